@@ -22,27 +22,27 @@ use crate::voters_rig::Voters;
 const FIRST_MIB: u64 = 1024;
 
 /// MiB per CPU second, counting the daemon and the programs that `work` waits for.
-fn rate(rig: &Rig, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
-    let before = rig.0.cpu_us()? + children_cpu_us()?;
+fn rate(fixture: &Rig, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
+    let before = fixture.0.cpu_us()? + children_cpu_us()?;
     work()?;
-    Ok(FIRST_MIB as f64 * 1e6 / (rig.0.cpu_us()? + children_cpu_us()? - before))
+    Ok(FIRST_MIB as f64 * 1e6 / (fixture.0.cpu_us()? + children_cpu_us()? - before))
 }
 
 fn peer(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
     let mut peer = command(&Path::new("/usr/bin").join(program));
     peer.args(line.split(' ')).current_dir(dir).env("HOME", dir);
-    let ran = peer.env("RESTIC_PASSWORD", "bench").env("BORG_PASSPHRASE", "bench").output();
-    let ran = ran.context("install the Debian packages restic and borgbackup")?;
-    ensure!(ran.status.success(), "{program}: {}", String::from_utf8_lossy(&ran.stderr));
+    let output = peer.env("RESTIC_PASSWORD", "bench").env("BORG_PASSPHRASE", "bench").output();
+    let output = output.context("install the Debian packages restic and borgbackup")?;
+    ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
-fn add_repository(rig: &Rig, dir: &Path) -> anyhow::Result<String> {
-    rig.run(&format!("repository add --key-file {0}/key main {0}/gantry", dir.display()))
+fn add_repository(fixture: &Rig, dir: &Path) -> anyhow::Result<String> {
+    fixture.run(&format!("repository add --key-file {0}/key main {0}/gantry", dir.display()))
 }
 
-fn first(rig: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
-    let disk = rig.add("web", "-t file -s 1G")?.context("no disk")?;
+fn first(fixture: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
+    let disk = fixture.add("web", "-t file -s 1G")?.context("no disk")?;
     let mut tar = command(Path::new("/bin/tar"));
     tar.args(["-c", "--sort=name", "-C", "/", "usr"]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut tar = tar.spawn()?;
@@ -55,54 +55,57 @@ fn first(rig: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
     let mut restic = Vec::new();
     let mut borg = Vec::new();
     for _ in 0..n_passes {
-        let place = tempfile::tempdir_in(rig.0.dir())?;
-        let dir = place.path();
+        let temp_dir = tempfile::tempdir_in(fixture.0.dir())?;
+        let dir = temp_dir.path();
         let disk = disk.display();
-        add_repository(rig, dir)?;
+        add_repository(fixture, dir)?;
         peer(dir, "restic", "-r restic init")?;
         peer(dir, "borg", "init -e repokey borg")?;
-        ours.push(rate(rig, || rig.run("backup create web").map(drop))?);
-        restic.push(rate(rig, || peer(dir, "restic", &format!("-r restic backup {disk}")))?);
-        borg.push(rate(rig, || peer(dir, "borg", &format!("create borg::first {disk}")))?);
-        rig.run("repository remove -f main")?;
+        ours.push(rate(fixture, || fixture.run("backup create web").map(drop))?);
+        restic.push(rate(fixture, || peer(dir, "restic", &format!("-r restic backup {disk}")))?);
+        borg.push(rate(fixture, || peer(dir, "borg", &format!("create borg::first {disk}")))?);
+        fixture.run("repository remove -f main")?;
     }
-    rig.run("instance remove -f web")?;
+    fixture.run("instance remove -f web")?;
     let figure = |peer| Figure::of_passes("first backup", "MiB per CPU s", &ours, peer);
     let peers = [("restic", &restic[..]), ("borg", &borg[..])];
     Ok(peers.map(|peer| figure(peer).budget(Budget::RatioMin(1.5))).into())
 }
 
-async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
-    let disk = rig.add("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
+async fn next(fixture: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
+    let disk = fixture.add("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
     let mut file = File::options().write(true).open(disk)?;
-    let mut piece = vec![0; 1 << 20];
-    let mut dice = fastrand::Rng::with_seed(1);
+    let mut block_data = vec![0; 1 << 20];
+    let mut rng = fastrand::Rng::with_seed(1);
     for number in 0..mib {
-        dice.fill(&mut piece);
+        rng.fill(&mut block_data);
         if number == 0 {
-            piece[..IMAGE.len()].copy_from_slice(IMAGE);
+            block_data[..IMAGE.len()].copy_from_slice(IMAGE);
         }
-        file.write_all(&piece)?;
+        file.write_all(&block_data)?;
     }
-    let path = rig.0.dir().join("monitor");
+    let path = fixture.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let extra = format!("kvm_extra=-qmp unix:{}", path.display());
-    rig.0.gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
-    rig.run("instance startup web")?;
+    fixture.0.gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
+    fixture.run("instance startup web")?;
     let mut monitor = Monitor::accept(&listener).await?;
-    add_repository(rig, rig.0.dir())?;
-    rig.run("backup create web")?;
+    add_repository(fixture, fixture.0.dir())?;
+    fixture.run("backup create web")?;
     monitor.tell("query-block", json!({})).await?;
-    let devices = monitor.until(|said| said["return"].is_array()).await?;
+    let devices = monitor.until(|message| message["return"].is_array()).await?;
     let device = devices["return"][0]["qdev"].as_str().context("no device")?;
     for block in (99..mib * 256).step_by(100) {
         let line =
-            format!("qemu-io -d {device} \"write -q -P {} {} 4k\"", dice.u8(1..), block * 4096);
+            format!("qemu-io -d {device} \"write -q -P {} {} 4k\"", rng.u8(1..), block * 4096);
         monitor.tell("human-monitor-command", json!({ "command-line": line })).await?;
-        ensure!(monitor.until(|said| said["event"].is_null()).await?["return"] == "", "no write");
+        ensure!(
+            monitor.until(|message| message["event"].is_null()).await?["return"] == "",
+            "no write"
+        );
     }
-    rig.run("backup create web")?;
-    let rows: Value = serde_json::from_str(&rig.run("backup catalog --json -o read,sent")?)?;
+    fixture.run("backup create web")?;
+    let rows: Value = serde_json::from_str(&fixture.run("backup catalog --json -o read,sent")?)?;
     let figure = |field| {
         let percent = rows[0][field].as_f64().context("no size")? * 100.0 / mib as f64;
         ensure!(percent > 0.5, "the changes are missing");
@@ -115,9 +118,9 @@ async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
 /// Needs 41 GiB of free space, or 3 GiB with `--quick`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let rig = Rig(Voters::start(1).await?);
-        let mut figures = first(&rig, options.passes(3))?;
-        figures.extend(next(&rig, if options.quick { 512 } else { 20 << 10 }).await?);
+        let fixture = Rig(Voters::start(1).await?);
+        let mut figures = first(&fixture, options.passes(3))?;
+        figures.extend(next(&fixture, if options.quick { 512 } else { 20 << 10 }).await?);
         Ok(figures)
     })
 }

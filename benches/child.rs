@@ -16,12 +16,12 @@ use crate::{idle_actor, quinn_peer, remote_ask, udp_peer};
 ///
 /// # Errors
 /// If the arguments are unknown or the peer fails.
-pub fn serve(words: &[String]) -> anyhow::Result<()> {
-    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+pub fn serve(args: &[String]) -> anyhow::Result<()> {
+    match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["udp"] => udp_peer::serve(),
         ["quinn", dir] => quinn_peer::serve(Path::new(dir)),
         ["actor", dir] => remote_ask::serve(Path::new(dir)),
-        ["idle", whose, n] => idle_actor::serve(whose, n.parse()?),
+        ["idle", implementation, n] => idle_actor::serve(implementation, n.parse()?),
         other => bail!("cannot serve {other:?}"),
     }
 }
@@ -40,7 +40,7 @@ pub(crate) fn wait_for_parent() {
     let _end = std::io::stdin().read_to_end(&mut rest);
 }
 
-#[expect(clippy::disallowed_methods, reason = "what the kernel counts of a child is the result")]
+#[expect(clippy::disallowed_methods, reason = "benchmarks measure the resource usage of children")]
 pub(crate) fn command(program: &Path) -> Command {
     Command::new(program)
 }
@@ -54,18 +54,18 @@ pub(crate) struct Served {
 
 impl Served {
     /// Starts the harness as a peer and waits for its first line.
-    pub(crate) fn start(words: &[&str]) -> anyhow::Result<Self> {
+    pub(crate) fn start(args: &[&str]) -> anyhow::Result<Self> {
         let mut command = command(&std::env::current_exe().context("find the harness")?);
-        command.arg("serve").args(words).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.arg("serve").args(args).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().context("start the far side")?;
         let stdout = child.stdout.take().context("standard output of the far side")?;
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line).context("hear the far side")?;
-        let served = Self { child, line: line.trim().to_owned() };
-        if served.line.is_empty() {
-            bail!("the far side {words:?} ended without a word");
+        let peer = Self { child, line: line.trim().to_owned() };
+        if peer.line.is_empty() {
+            bail!("the far side {args:?} ended without a word");
         }
-        Ok(served)
+        Ok(peer)
     }
 
     /// CPU time of all threads of the process.

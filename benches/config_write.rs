@@ -18,18 +18,19 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let n = options.repeats(INSTANCES);
         small.add_instances(0, 1).await?;
         large.add_instances(0, n).await?;
-        let mut of_small = [const { Vec::new() }; 3];
-        let mut of_large = [const { Vec::new() }; 3];
+        let mut small_samples = [const { Vec::new() }; 3];
+        let mut large_samples = [const { Vec::new() }; 3];
         for _ in 0..options.passes(20) {
-            for (rig, all) in [(&small, &mut of_small), (&large, &mut of_large)] {
-                for (all, one) in all.iter_mut().zip(pass(rig).await?) {
-                    all.push(one);
+            for (fixture, samples) in [(&small, &mut small_samples), (&large, &mut large_samples)] {
+                for (series, value) in samples.iter_mut().zip(pass(fixture).await?) {
+                    series.push(value);
                 }
             }
         }
-        let at_one = |n: usize| ("with 1 instance", of_small[n].as_slice());
-        let figure =
-            |n: usize, unit, what: String| Figure::of_passes(what, unit, &of_large[n], at_one(n));
+        let baseline = |n: usize| ("with 1 instance", small_samples[n].as_slice());
+        let figure = |n: usize, unit, what: String| {
+            Figure::of_passes(what, unit, &large_samples[n], baseline(n))
+        };
         Ok(vec![
             figure(0, "ms", format!("configuration change at {n} instances, p50"))
                 .budget(Budget::RatioMax(GROWTH_MAX)),
@@ -41,17 +42,17 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// Returns the latency of a change (ms), its CPU time (µs) and the latency of a no-op job (ms).
-async fn pass(rig: &Rig) -> anyhow::Result<[f64; 3]> {
+async fn pass(fixture: &Rig) -> anyhow::Result<[f64; 3]> {
     let mut changes = Vec::new();
     let mut no_ops = Vec::new();
-    let before = rig.daemon_cpu_us()?;
+    let before = fixture.daemon_cpu_us()?;
     for _ in 0..GROUP {
-        changes.push(rig.one_job_ms(stop(0)?).await?);
-        changes.push(rig.one_job_ms(start(0)?).await?);
+        changes.push(fixture.one_job_ms(stop(0)?).await?);
+        changes.push(fixture.one_job_ms(start(0)?).await?);
     }
-    let cpu = (rig.daemon_cpu_us()? - before) / changes.len() as f64;
+    let cpu = (fixture.daemon_cpu_us()? - before) / changes.len() as f64;
     for _ in 0..GROUP {
-        no_ops.push(rig.one_job_ms(no_op()).await?);
+        no_ops.push(fixture.one_job_ms(no_op()).await?);
     }
     Ok([median(&changes), cpu, median(&no_ops)])
 }

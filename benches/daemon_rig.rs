@@ -55,7 +55,7 @@ impl Rig {
         let dir = place()?;
         let state = dir.path().join("state");
         let address = free_address()?;
-        let made = command(&binary)
+        let output = command(&binary)
             .args(["cluster", "init", "--state-dir"])
             .arg(&state)
             .args(["--node-name", NODE, "--address", &address])
@@ -63,8 +63,8 @@ impl Rig {
             .args(["--enabled-disk-templates", "diskless", "cluster.bench"])
             .output()
             .context("run gantry cluster init")?;
-        if !made.status.success() {
-            bail!("gantry cluster init failed: {}", String::from_utf8_lossy(&made.stderr));
+        if !output.status.success() {
+            bail!("gantry cluster init failed: {}", String::from_utf8_lossy(&output.stderr));
         }
         let log = dir.path().join("daemon.log");
         let mut daemon = command(&binary)
@@ -107,18 +107,18 @@ impl Rig {
     }
 
     /// Runs a `gantry` command to completion and returns its cost.
-    pub(crate) fn cost_of(&self, words: &[&str]) -> anyhow::Result<Cost> {
+    pub(crate) fn cost_of(&self, args: &[&str]) -> anyhow::Result<Cost> {
         let start = Instant::now();
         let before = children_cpu_us()?;
         let mut command = command(&self.binary);
-        command.args(words).stdin(Stdio::null());
-        if words != ["--version"] {
+        command.args(args).stdin(Stdio::null());
+        if args != ["--version"] {
             command.arg("--state-dir").arg(self.state());
         }
-        let output = command.output().with_context(|| format!("run gantry {words:?}"))?;
+        let output = command.output().with_context(|| format!("run gantry {args:?}"))?;
         let wall_ms = start.elapsed().as_secs_f64() * 1e3;
         if !output.status.success() {
-            bail!("gantry {words:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+            bail!("gantry {args:?} failed: {}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(Cost { cpu_ms: (children_cpu_us()? - before) / 1e3, wall_ms })
     }
@@ -143,8 +143,8 @@ impl Rig {
 impl Drop for Rig {
     fn drop(&mut self) {
         let pid = i32::try_from(self.daemon.id()).expect("process ids fit");
-        let told = kill(Pid::from_raw(pid), Signal::SIGTERM);
-        if told.is_err() || self.daemon.wait().is_err() {
+        let signaled = kill(Pid::from_raw(pid), Signal::SIGTERM);
+        if signaled.is_err() || self.daemon.wait().is_err() {
             debug_assert!(false, "the daemon cannot be ended");
         }
     }
@@ -175,9 +175,9 @@ pub(crate) fn free_address() -> anyhow::Result<String> {
 }
 
 async fn connect(state: &Path, log: &Path, daemon: &mut Child) -> anyhow::Result<Client> {
-    let until = Instant::now() + START_WAIT;
+    let deadline = Instant::now() + START_WAIT;
     while !state.join(gantry_client::ENDPOINT_FILE).exists() {
-        if Instant::now() > until || daemon.try_wait()?.is_some() {
+        if Instant::now() > deadline || daemon.try_wait()?.is_some() {
             bail!("the daemon did not start: {}", read(log)?);
         }
         tokio::time::sleep(LOOK_PAUSE).await;

@@ -36,41 +36,46 @@ fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn disk_of(rig: &Voters, name: &str) -> anyhow::Result<PathBuf> {
-    let listed = rig.gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
+fn disk_of(cluster: &Voters, name: &str) -> anyhow::Result<PathBuf> {
+    let listed =
+        cluster.gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
     let listed: Value = serde_json::from_str(&listed)?;
     Ok(listed[0]["disk.logical_ids"][0][1].as_str().context("no path of the disk")?.into())
 }
 
 /// Adds an instance with random data in every `nth` MiB of its disk.
-fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
-    let words = format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
-    rig.gantry(
+fn add(cluster: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
+    let command_line =
+        format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
+    cluster.gantry(
         0,
-        &words.split(' ').chain(["--ignore-ipolicy", "-n", rig.name(0), name]).collect::<Vec<_>>(),
+        &command_line
+            .split(' ')
+            .chain(["--ignore-ipolicy", "-n", cluster.name(0), name])
+            .collect::<Vec<_>>(),
     )?;
-    let file = std::fs::File::options().write(true).open(disk_of(rig, name)?)?;
+    let file = std::fs::File::options().write(true).open(disk_of(cluster, name)?)?;
     let mut random = std::fs::File::open("/dev/urandom")?;
-    let mut piece = vec![0; 1 << 20];
+    let mut block = vec![0; 1 << 20];
     for mib in (0..size).step_by(nth) {
-        random.read_exact(&mut piece)?;
-        file.write_all_at(&piece, mib << 20)?;
+        random.read_exact(&mut block)?;
+        file.write_all_at(&block, mib << 20)?;
     }
     Ok(file.sync_all()?)
 }
 
 /// CPU seconds and wall seconds of our copy, and of the pipeline.
-fn pass(rig: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
-    let begun = Instant::now();
-    let before = rig.cpu_us()?;
-    rig.gantry(0, &["instance", "move", "-f", "-n", rig.name((number + 1) % 2), name])?;
-    let ours = ((rig.cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64());
-    let source = disk_of(rig, name)?.display().to_string();
+fn pass(cluster: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
+    let start = Instant::now();
+    let before = cluster.cpu_us()?;
+    cluster.gantry(0, &["instance", "move", "-f", "-n", cluster.name((number + 1) % 2), name])?;
+    let ours = ((cluster.cpu_us()? - before) / 1e6, start.elapsed().as_secs_f64());
+    let source = disk_of(cluster, name)?.display().to_string();
     let address = free_address()?;
-    let begun = Instant::now();
+    let start = Instant::now();
     let before = children_cpu_us()?;
-    shell(PIPELINE, rig.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
-    Ok([ours, ((children_cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64())])
+    shell(PIPELINE, cluster.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
+    Ok([ours, ((children_cpu_us()? - before) / 1e6, start.elapsed().as_secs_f64())])
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
@@ -78,14 +83,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         return Ok(vec![Figure::alone("skipped: the package socat is missing", "-", 0.0)]);
     }
     block_on(async {
-        let rig = Voters::start(3).await?;
+        let cluster = Voters::start(3).await?;
         let size = if options.quick { 20 } else { DISK_MIB };
-        shell(CERTIFICATE, rig.dir(), &[])?;
+        shell(CERTIFICATE, cluster.dir(), &[])?;
         let measure = |name, nth, value: &dyn Fn((f64, f64)) -> f64| -> anyhow::Result<_> {
-            add(&rig, name, size, nth)?;
-            let passes = (0..options.passes(5)).map(|number| pass(&rig, name, number));
+            add(&cluster, name, size, nth)?;
+            let passes = (0..options.passes(5)).map(|number| pass(&cluster, name, number));
             let passes = passes.collect::<anyhow::Result<Vec<_>>>()?;
-            Ok([0, 1].map(|side| passes.iter().map(|it| value(it[side])).collect::<Vec<_>>()))
+            Ok([0, 1].map(|side| passes.iter().map(|times| value(times[side])).collect::<Vec<_>>()))
         };
         let [ours, theirs] = measure("full.bench", 1, &|(cpu, _)| size as f64 / cpu)?;
         let full =

@@ -65,17 +65,23 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// Runs the benchmark with `harness`, and returns the name and the value of the result.
-fn measure(harness: &Path, of: &Compared, options: &Options) -> anyhow::Result<(String, f64)> {
+fn measure(
+    harness: &Path,
+    compared: &Compared,
+    options: &Options,
+) -> anyhow::Result<(String, f64)> {
     let mut command = command(harness);
-    command.args([of.question, "--json"]).args(options.quick.then_some("--quick"));
+    command.args([compared.question, "--json"]).args(options.quick.then_some("--quick"));
     let output = command.output().with_context(|| format!("run {}", harness.display()))?;
     if !output.status.success() {
         bail!("{} failed: {}", harness.display(), String::from_utf8_lossy(&output.stderr));
     }
     let report: Value = serde_json::from_slice(&output.stdout)?;
-    let figures = report["questions"][of.question].as_array().into_iter().flatten();
-    let mut figures = figures.filter_map(|it| Some((it["what"].as_str()?, it["ours"].as_f64()?)));
-    let found = figures.find(|(what, _)| what.starts_with(of.what.0) && what.ends_with(of.what.1));
-    let (what, value) = found.with_context(|| format!("no figure {:?}", of.what))?;
+    let figures = report["questions"][compared.question].as_array().into_iter().flatten();
+    let mut figures =
+        figures.filter_map(|figure| Some((figure["what"].as_str()?, figure["ours"].as_f64()?)));
+    let found = figures
+        .find(|(what, _)| what.starts_with(compared.what.0) && what.ends_with(compared.what.1));
+    let (what, value) = found.with_context(|| format!("no figure {:?}", compared.what))?;
     Ok((what.to_owned(), value))
 }

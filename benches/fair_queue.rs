@@ -31,8 +31,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-async fn flood(rig: &Rig) -> anyhow::Result<()> {
-    rig.cost_of(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
+async fn flood(fixture: &Rig) -> anyhow::Result<()> {
+    fixture.cost_of(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
     let hold = TestDelay {
         duration: Millis(600_000).into(),
         on_master: false,
@@ -40,14 +40,14 @@ async fn flood(rig: &Rig) -> anyhow::Result<()> {
         ..TestDelay::default()
     };
     let jobs = vec![NewJob { ops: vec![of_tenant(hold.into(), "bob")] }; N_WAITING];
-    ensure!(rig.client.submit(jobs).await?.iter().all(Result::is_ok), "a job was refused");
+    ensure!(fixture.client.submit(jobs).await?.iter().all(Result::is_ok), "a job was refused");
     Ok(())
 }
 
-async fn job_ms(rig: &Rig) -> anyhow::Result<f64> {
+async fn job_ms(fixture: &Rig) -> anyhow::Result<f64> {
     let mut times = Vec::new();
     for _ in 0..N_TIMED {
-        times.push(rig.one_job_ms(of_tenant(no_op(), "alice")).await?);
+        times.push(fixture.one_job_ms(of_tenant(no_op(), "alice")).await?);
     }
     Ok(median(&times))
 }

@@ -34,25 +34,25 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         return Ok(vec![Figure::alone(text, "-", 0.0)]);
     };
     block_on(async {
-        let rig = Rig::start().await?;
+        let fixture = Rig::start().await?;
         let mut figures = Vec::new();
-        for words in COMMANDS {
+        for command_line in COMMANDS {
             let mut ours = Vec::<Cost>::new();
             let mut theirs = Vec::<Cost>::new();
-            let own: Vec<&str> = words.split(' ').collect();
+            let args: Vec<&str> = command_line.split(' ').collect();
             for _ in 0..options.passes(7) {
-                theirs.push(ganeti.cost_of(words)?);
-                ours.push(rig.cost_of(&own)?);
+                theirs.push(ganeti.cost_of(command_line)?);
+                ours.push(fixture.cost_of(&args)?);
             }
-            for (what, of) in
-                [("wall", (|cost| cost.wall_ms) as fn(&Cost) -> f64), ("CPU", |c| c.cpu_ms)]
+            for (what, metric) in
+                [("wall", (|cost| cost.wall_ms) as fn(&Cost) -> f64), ("CPU", |cost| cost.cpu_ms)]
             {
-                let all = |costs: &[Cost]| costs.iter().map(of).collect::<Vec<_>>();
-                let peer = all(&theirs);
+                let samples = |costs: &[Cost]| costs.iter().map(metric).collect::<Vec<_>>();
+                let peer = samples(&theirs);
                 figures.push(Figure::of_passes(
-                    format!("{words}, {what}"),
+                    format!("{command_line}, {what}"),
                     "ms",
-                    &all(&ours),
+                    &samples(&ours),
                     ("Ganeti", &peer),
                 ));
             }
@@ -69,8 +69,8 @@ struct Ganeti {
 impl Ganeti {
     /// Finds the cluster that the prefix reaches, or else a local one.
     fn find() -> anyhow::Result<Option<Self>> {
-        let named = std::env::var(PREFIX_VARIABLE).unwrap_or_default();
-        let prefix: Vec<String> = named.split_whitespace().map(str::to_owned).collect();
+        let variable = std::env::var(PREFIX_VARIABLE).unwrap_or_default();
+        let prefix: Vec<String> = variable.split_whitespace().map(str::to_owned).collect();
         let ganeti = Self { prefix };
         match ganeti.cost_of("cluster getmaster") {
             Ok(_) => Ok(Some(ganeti)),
@@ -79,21 +79,21 @@ impl Ganeti {
         }
     }
 
-    fn cost_of(&self, words: &str) -> anyhow::Result<Cost> {
-        let (noun, rest) = words.split_once(' ').context("noun and verb")?;
+    fn cost_of(&self, command_line: &str) -> anyhow::Result<Cost> {
+        let (noun, rest) = command_line.split_once(' ').context("noun and verb")?;
         let program = format!("gnt-{noun}");
-        let mut all = self.prefix.iter().map(String::as_str).chain([program.as_str()]);
+        let mut argv = self.prefix.iter().map(String::as_str).chain([program.as_str()]);
         let start = Instant::now();
         let before = children_cpu_us()?;
-        let first = all.next().context("a program")?;
+        let first = argv.next().context("a program")?;
         let output = command(Path::new(first))
-            .args(all)
+            .args(argv)
             .args(rest.split(' '))
             .output()
             .with_context(|| format!("run {first}"))?;
         let wall_ms = start.elapsed().as_secs_f64() * 1e3;
         if !output.status.success() {
-            bail!("gnt-{words} failed: {}", String::from_utf8_lossy(&output.stderr));
+            bail!("gnt-{command_line} failed: {}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(Cost { cpu_ms: (children_cpu_us()? - before) / 1e3, wall_ms })
     }

@@ -51,9 +51,9 @@ impl Rig {
              -B memory=16 -H kvm:kvm_flag=disabled {name}",
             self.0.name(0)
         ))?;
-        let listed = self.run(&format!("instance list --json -o disk.logical_ids {name}"))?;
-        let listed: Value = serde_json::from_str(&listed)?;
-        Ok(listed[0]["disk.logical_ids"][0][1].as_str().map(PathBuf::from))
+        let list = self.run(&format!("instance list --json -o disk.logical_ids {name}"))?;
+        let list: Value = serde_json::from_str(&list)?;
+        Ok(list[0]["disk.logical_ids"][0][1].as_str().map(PathBuf::from))
     }
 }
 
@@ -61,12 +61,12 @@ impl Rig {
 struct Bare(Child);
 
 impl Bare {
-    fn start(disk: &Path, more: &[&str]) -> anyhow::Result<Self> {
+    fn start(disk: &Path, extra_args: &[&str]) -> anyhow::Result<Self> {
         let mut qemu = command(Path::new(QEMU));
         qemu.args("-no-user-config -nodefaults -display none -accel tcg -m 16392K".split(' '))
             .args(["-serial", "null", "-drive"])
             .arg(format!("file={},format=raw,if=virtio", disk.display()));
-        Ok(Self(qemu.args(more).stdin(Stdio::null()).spawn()?))
+        Ok(Self(qemu.args(extra_args).stdin(Stdio::null()).spawn()?))
     }
 }
 
@@ -85,14 +85,14 @@ async fn boot<T>(
     let mut counter = [0; 2];
     file.write_all_at(&[IMAGE, &counter].concat(), 0)?;
     file.sync_all()?;
-    let begun = Instant::now();
-    let started = start()?;
+    let started_at = Instant::now();
+    let guest = start()?;
     while counter == [0; 2] {
-        ensure!(begun.elapsed() < PATIENCE, "the guest did not boot");
+        ensure!(started_at.elapsed() < PATIENCE, "the guest did not boot");
         tokio::time::sleep(Duration::from_millis(1)).await;
         file.read_exact_at(&mut counter, 512)?;
     }
-    Ok((begun.elapsed().as_secs_f64() * 1e3, started))
+    Ok((started_at.elapsed().as_secs_f64() * 1e3, guest))
 }
 
 pub(crate) struct Monitor(BufReader<UnixStream>);
@@ -100,9 +100,9 @@ pub(crate) struct Monitor(BufReader<UnixStream>);
 impl Monitor {
     pub(crate) async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
         let mut monitor = Self(BufReader::new(timeout(PATIENCE, listener.accept()).await??.0));
-        monitor.until(|said| said.get("QMP").is_some()).await?;
+        monitor.until(|message| message.get("QMP").is_some()).await?;
         monitor.tell("qmp_capabilities", json!({})).await?;
-        monitor.until(|said| said.get("return").is_some()).await?;
+        monitor.until(|message| message.get("return").is_some()).await?;
         Ok(monitor)
     }
 
@@ -118,48 +118,50 @@ impl Monitor {
         loop {
             let mut line = String::new();
             timeout(PATIENCE, self.0.read_line(&mut line)).await??;
-            let said: Value = serde_json::from_str(&line).context("QEMU has ended")?;
-            if is_wanted(&said) {
-                return Ok(said);
+            let message: Value = serde_json::from_str(&line).context("QEMU has ended")?;
+            if is_wanted(&message) {
+                return Ok(message);
             }
         }
     }
 
     /// Waits for the QMP event `name` and returns its timestamp in milliseconds.
     async fn event(&mut self, name: &str) -> anyhow::Result<f64> {
-        let said = self.until(|said| said["event"] == name).await?;
-        let part = |unit: &str| said["timestamp"][unit].as_f64().context("no time in an event");
+        let message = self.until(|message| message["event"] == name).await?;
+        let part = |unit: &str| message["timestamp"][unit].as_f64().context("no time in an event");
         Ok(part("seconds")? * 1e3 + part("microseconds")? / 1e3)
     }
 }
 
-async fn starts(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+async fn starts(cluster: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     // The first start includes the daemon's probe of QEMU.
     for _ in 0..=n_passes {
-        ours.push(boot(disks[0], || rig.run("instance startup web")).await?.0);
-        rig.run("instance shutdown --timeout 0 web")?;
+        ours.push(boot(disks[0], || cluster.run("instance startup web")).await?.0);
+        cluster.run("instance shutdown --timeout 0 web")?;
         theirs.push(boot(disks[1], || Bare::start(disks[1], &[])).await?.0);
     }
     let figure = Figure::of_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
     Ok(figure.budget(Budget::RatioMax(1.25)))
 }
 
-async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
-    let path = rig.0.dir().join("monitor");
+async fn downtimes(cluster: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+    let path = cluster.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let monitor = format!("unix:{}", path.display());
-    rig.0.gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
-    boot(disks[0], || rig.run("instance startup web")).await?;
+    cluster
+        .0
+        .gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
+    boot(disks[0], || cluster.run("instance startup web")).await?;
     let mut our_source = Monitor::accept(&listener).await?;
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     for number in 0..n_passes {
         let mut migrate = command(&crate::daemon_rig::gantry()?);
-        migrate.args(["instance", "migrate", "-f", "-n", rig.0.name((number + 1) % 2), "web"]);
+        migrate.args(["instance", "migrate", "-f", "-n", cluster.0.name((number + 1) % 2), "web"]);
         let mut job =
-            migrate.arg("--state-dir").arg(rig.0.state(0)).stdout(Stdio::null()).spawn()?;
+            migrate.arg("--state-dir").arg(cluster.0.state(0)).stdout(Stdio::null()).spawn()?;
         let mut target = Monitor::accept(&listener).await?;
         ensure!(job.wait()?.success(), "the migration failed");
         ours.push(target.event("RESUME").await? - our_source.event("STOP").await?);
@@ -167,7 +169,7 @@ async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Res
 
         let _source = boot(disks[1], || Bare::start(disks[1], &["-qmp", &monitor])).await?;
         let mut source = Monitor::accept(&listener).await?;
-        let uri = format!("unix:{}/incoming{number}", rig.0.dir().display());
+        let uri = format!("unix:{}/incoming{number}", cluster.0.dir().display());
         let _target = Bare::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
         let mut target = Monitor::accept(&listener).await?;
         let limits = json!({ "downtime-limit": 30, "max-bandwidth": 32 << 20 });
@@ -175,22 +177,24 @@ async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Res
         source.tell("migrate", json!({ "uri": uri })).await?;
         theirs.push(target.event("RESUME").await? - source.event("STOP").await?);
     }
-    rig.run("instance shutdown --timeout 0 web")?;
+    cluster.run("instance shutdown --timeout 0 web")?;
     let figure = Figure::of_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
     Ok(figure.budget(Budget::RatioMax(1.5)))
 }
 
 /// Measures the daemon's memory per guest. Guests stay paused: two cores cannot emulate that many.
-fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
+fn memory(cluster: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
     let names: Vec<_> = (0..n_guests).map(|number| format!("idle{number}")).collect();
-    names.iter().try_for_each(|name| rig.add(name, "-t diskless").map(drop))?;
-    let before = rig.0.resident_kib(0)?;
-    names
-        .iter()
-        .try_for_each(|name| rig.run(&format!("instance startup --paused {name}")).map(drop))?;
-    let each = rig.0.resident_kib(0)?.saturating_sub(before) as f64 / n_guests as f64;
-    let what = format!("daemon's memory for each of {n_guests} guests");
-    Ok(Figure::alone(what, "KiB", each).budget(Budget::Max(20.0)))
+    for name in &names {
+        cluster.add(name, "-t diskless")?;
+    }
+    let before = cluster.0.resident_kib(0)?;
+    for name in &names {
+        cluster.run(&format!("instance startup --paused {name}"))?;
+    }
+    let kib_per_guest = cluster.0.resident_kib(0)?.saturating_sub(before) as f64 / n_guests as f64;
+    let label = format!("daemon's memory for each of {n_guests} guests");
+    Ok(Figure::alone(label, "KiB", kib_per_guest).budget(Budget::Max(20.0)))
 }
 
 /// Writes an image the size of Debian's cloud image: 1 GiB of data on a 3 GiB disk.
@@ -199,7 +203,9 @@ fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
     let data = vec![0xa5; 1 << 20];
     file.set_len(3 << 30)?;
     file.write_all_at(IMAGE, 0)?;
-    (0..1024).try_for_each(|number| file.write_all_at(&data, (1 + 2 * number) << 20))?;
+    for number in 0..1024 {
+        file.write_all_at(&data, (1 + 2 * number) << 20)?;
+    }
     Ok(file.sync_all()?)
 }
 
@@ -207,25 +213,28 @@ fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
 /// once the guest is running. The budget assumes a file system with reflinks, such as XFS.
 pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let rig = Rig(Voters::start(1).await?);
-        let [image, copy] = ["cloud.raw", "copy.raw"].map(|name| rig.0.dir().join(name));
+        let cluster = Rig(Voters::start(1).await?);
+        let [image, copy] = ["cloud.raw", "copy.raw"].map(|name| cluster.0.dir().join(name));
         write_cloud_image(&image)?;
-        std::fs::write(rig.0.state(0).join("image-paths"), rig.0.dir().display().to_string())?;
-        rig.run(&format!("image add {}", image.display()))?;
+        std::fs::write(
+            cluster.0.state(0).join("image-paths"),
+            cluster.0.dir().display().to_string(),
+        )?;
+        cluster.run(&format!("image add {}", image.display()))?;
         let mut ours = Vec::new();
         let mut theirs = Vec::new();
         for _ in 0..options.passes(9) {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let add = "instance add -t file -o image:cloud --no-nics --ignore-ipolicy";
-            rig.run(&format!("{add} -H kvm:kvm_flag=disabled web"))?;
-            ours.push(begun.elapsed().as_secs_f64() * 1e3);
-            rig.run("instance remove -f --shutdown-timeout 0 web")?;
+            cluster.run(&format!("{add} -H kvm:kvm_flag=disabled web"))?;
+            ours.push(started_at.elapsed().as_secs_f64() * 1e3);
+            cluster.run("instance remove -f --shutdown-timeout 0 web")?;
 
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let copied = command(Path::new("/bin/cp")).args([&image, &copy]).status()?;
             ensure!(copied.success(), "cp has failed");
             File::open(&copy)?.sync_all()?;
-            theirs.push(begun.elapsed().as_secs_f64() * 1e3);
+            theirs.push(started_at.elapsed().as_secs_f64() * 1e3);
             std::fs::remove_file(&copy)?;
         }
         let figure =
@@ -243,16 +252,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         )]);
     }
     block_on(async {
-        let rig = Rig(Voters::start(3).await?);
-        let ours = rig.add("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
-        let theirs = rig.0.dir().join("bare.img");
+        let cluster = Rig(Voters::start(3).await?);
+        let ours = cluster.add("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
+        let theirs = cluster.0.dir().join("bare.img");
         std::fs::copy(&ours, &theirs)?;
         let disks = [ours.as_path(), &theirs];
         let n_passes = options.passes(15);
         Ok(vec![
-            starts(&rig, disks, n_passes).await?,
-            downtimes(&rig, disks, n_passes).await?,
-            memory(&rig, options.repeats(N_GUESTS))?,
+            starts(&cluster, disks, n_passes).await?,
+            downtimes(&cluster, disks, n_passes).await?,
+            memory(&cluster, options.repeats(N_GUESTS))?,
         ])
     })
 }

@@ -18,13 +18,13 @@ pub struct Options {
 
 impl Options {
     /// Returns the number of passes for a benchmark with the given default.
-    pub(crate) fn passes(&self, usual: usize) -> usize {
-        self.n_passes.unwrap_or(if self.quick { usual.div_ceil(10) } else { usual })
+    pub(crate) fn passes(&self, default: usize) -> usize {
+        self.n_passes.unwrap_or(if self.quick { default.div_ceil(10) } else { default })
     }
 
     /// Returns the number of repetitions within a pass, given the benchmark's default.
-    pub(crate) fn repeats(&self, usual: usize) -> usize {
-        if self.quick { usual.div_ceil(10) } else { usual }
+    pub(crate) fn repeats(&self, default: usize) -> usize {
+        if self.quick { default.div_ceil(10) } else { default }
     }
 }
 
@@ -69,13 +69,13 @@ pub struct Figure {
 
 impl Figure {
     /// Creates a figure that has no baseline.
-    pub(crate) fn alone(what: impl Into<String>, unit: &'static str, ours: f64) -> Self {
-        Self { what: what.into(), unit, ours, peer: None, ratio: None, budget: None }
+    pub(crate) fn alone(label: impl Into<String>, unit: &'static str, ours: f64) -> Self {
+        Self { what: label.into(), unit, ours, peer: None, ratio: None, budget: None }
     }
 
     /// Creates a figure from paired samples: element `n` of both lists was measured in pass `n`.
     pub(crate) fn of_passes(
-        what: impl Into<String>,
+        label: impl Into<String>,
         unit: &'static str,
         ours: &[f64],
         peer: (&'static str, &[f64]),
@@ -84,7 +84,7 @@ impl Figure {
         Self {
             peer: Some((peer.0, median(peer.1))),
             ratio: Some(median(&ratios)),
-            ..Self::alone(what, unit, median(ours))
+            ..Self::alone(label, unit, median(ours))
         }
     }
 
@@ -165,8 +165,8 @@ impl Report {
     }
 
     /// Adds the figures of one benchmark.
-    pub fn add(&mut self, question: &'static str, figures: Vec<Figure>) {
-        self.answers.push((question, figures));
+    pub fn add(&mut self, benchmark: &'static str, figures: Vec<Figure>) {
+        self.answers.push((benchmark, figures));
     }
 
     /// Records the load average after the last benchmark.
@@ -180,10 +180,10 @@ impl Report {
 
     /// Formats the figures of one benchmark as a Markdown table.
     #[must_use]
-    pub fn table(question: &str, figures: &[Figure]) -> String {
-        let head = [question, "figure", "peer", "ratio", "budget", "met"].map(str::to_owned);
+    pub fn table(benchmark: &str, figures: &[Figure]) -> String {
+        let header = [benchmark, "figure", "peer", "ratio", "budget", "met"].map(str::to_owned);
         let rows: Vec<[String; 6]> =
-            std::iter::once(head).chain(figures.iter().map(Figure::cells)).collect();
+            std::iter::once(header).chain(figures.iter().map(Figure::cells)).collect();
         let mut text = String::new();
         for (n, row) in rows.iter().enumerate() {
             for (column, cell) in row.iter().enumerate() {
@@ -208,12 +208,12 @@ impl Report {
     /// Returns the whole report as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
-        let answers: serde_json::Map<String, Value> = self
+        let results: serde_json::Map<String, Value> = self
             .answers
             .iter()
             .map(|(name, figures)| ((*name).to_owned(), figures.iter().map(Figure::json).collect()))
             .collect();
-        json!({ "load": self.load, "questions": answers })
+        json!({ "load": self.load, "questions": results })
     }
 }
 
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_of_the_sorted_values() {
+    fn percentile_sorts_its_input() {
         let values: Vec<f64> = (0..100).rev().map(f64::from).collect();
         assert_eq!([percentile(&values, 50), percentile(&values, 99)], [50.0, 99.0]);
         assert_eq!(percentile(&[7.0], 99), 7.0);

@@ -25,17 +25,18 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n = options.repeats(N_ACTORS);
     let mut bytes = [const { Vec::new() }; 3];
     for _ in 0..options.passes(3) {
-        for (all, whose) in bytes.iter_mut().zip([OURS, ACTIX, RAW]) {
-            let told = Served::start(&["idle", whose, &n.to_string()])?;
-            all.push(told.line.parse::<f64>().with_context(|| format!("told: {}", told.line))?);
+        for (samples, kind) in bytes.iter_mut().zip([OURS, ACTIX, RAW]) {
+            let child = Served::start(&["idle", kind, &n.to_string()])?;
+            samples
+                .push(child.line.parse::<f64>().with_context(|| format!("told: {}", child.line))?);
         }
     }
     let [ours, actix, raw] = bytes;
-    let what = format!("idle actor, of {n}");
+    let label = format!("idle actor, of {n}");
     Ok(vec![
-        Figure::of_passes(&what, "bytes", &ours, ("plain actix", &actix))
+        Figure::of_passes(&label, "bytes", &ours, ("plain actix", &actix))
             .budget(Budget::Max(1536.0)),
-        Figure::of_passes(&what, "bytes", &ours, ("raw tokio task and mpsc", &raw)),
+        Figure::of_passes(&label, "bytes", &ours, ("raw tokio task and mpsc", &raw)),
     ])
 }
 
@@ -55,10 +56,10 @@ impl actix::Actor for PlainIdle {
 }
 
 /// Runs in the child process: spawns `n` actors of one kind and reports the bytes per actor.
-pub(crate) fn serve(whose: &str, n: usize) -> anyhow::Result<()> {
-    let whose = whose.to_owned();
+pub(crate) fn serve(kind: &str, n: usize) -> anyhow::Result<()> {
+    let kind = kind.to_owned();
     let kib = simulate(async move {
-        match whose.as_str() {
+        match kind.as_str() {
             OURS => ours(n).await,
             ACTIX => {
                 let mut addrs = Vec::with_capacity(n);

@@ -26,19 +26,19 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         // The write benchmark needs one instance to change.
         empty.add_instances(0, 1).await?;
         let n = options.repeats(INSTANCES);
-        let mut of_batches = Vec::new();
+        let mut batch_rates = Vec::new();
         for from in (0..n).step_by(BATCH) {
             let batch = BATCH.min(n - from);
             let ms = large.add_instances(from, batch).await?;
-            of_batches.push(batch as f64 * 1e3 / ms);
+            batch_rates.push(batch as f64 * 1e3 / ms);
         }
-        let rate = |what: &str, at: Option<&f64>| {
-            let rate = at.copied().unwrap_or_default();
-            Figure::alone(format!("instance add, {what} {BATCH} of {n}"), "jobs/s", rate)
+        let rate = |which: &str, batch_rate: Option<&f64>| {
+            let rate = batch_rate.copied().unwrap_or_default();
+            Figure::alone(format!("instance add, {which} {BATCH} of {n}"), "jobs/s", rate)
         };
         let mut figures = vec![
-            rate("first", of_batches.first()),
-            rate("last", of_batches.last()),
+            rate("first", batch_rates.first()),
+            rate("last", batch_rates.last()),
             Figure::alone(format!("daemon RssAnon at {n}"), "MiB", large.resident_mib()?),
         ];
         figures.extend(writes(&empty, &large, options, n).await?);
@@ -60,33 +60,34 @@ async fn writes(
     n: usize,
 ) -> anyhow::Result<Vec<Figure>> {
     // For each daemon: the medians of its configuration changes and of its no-op jobs.
-    let mut all = [const { [const { Vec::new() }; 2] }; 2];
-    let mut changes_of = [const { Vec::new() }; 2];
+    let mut medians = [const { [const { Vec::new() }; 2] }; 2];
+    let mut change_samples = [const { Vec::new() }; 2];
     for _ in 0..options.passes(20) {
-        let rigs = [empty, large].into_iter().zip(&mut all).zip(&mut changes_of);
-        for ((rig, of_rig), of_all) in rigs {
+        let daemons = [empty, large].into_iter().zip(&mut medians).zip(&mut change_samples);
+        for ((daemon, medians), samples) in daemons {
             let mut changes = Vec::new();
             let mut no_ops = Vec::new();
             for _ in 0..GROUP {
-                changes.push(rig.one_job_ms(stop(0)?).await?);
-                changes.push(rig.one_job_ms(start(0)?).await?);
-                no_ops.push(rig.one_job_ms(no_op()).await?);
+                changes.push(daemon.one_job_ms(stop(0)?).await?);
+                changes.push(daemon.one_job_ms(start(0)?).await?);
+                no_ops.push(daemon.one_job_ms(no_op()).await?);
             }
-            of_rig[0].push(median(&changes));
-            of_all.extend(changes);
-            of_rig[1].push(median(&no_ops));
+            medians[0].push(median(&changes));
+            samples.extend(changes);
+            medians[1].push(median(&no_ops));
         }
     }
-    let [of_empty, of_large] = &all;
-    let figure = |which: usize, what: String| {
-        let peer = ("with 1 instance", of_empty[which].as_slice());
-        Figure::of_passes(what, "ms", &of_large[which], peer).budget(Budget::RatioMax(GROWTH_MAX))
+    let [empty_medians, large_medians] = &medians;
+    let figure = |index: usize, label: String| {
+        let peer = ("with 1 instance", empty_medians[index].as_slice());
+        Figure::of_passes(label, "ms", &large_medians[index], peer)
+            .budget(Budget::RatioMax(GROWTH_MAX))
     };
-    let [p99_of_empty, p99_of_large] = changes_of.map(|changes| percentile(&changes, 99));
+    let [empty_p99, large_p99] = change_samples.map(|changes| percentile(&changes, 99));
     Ok(vec![
         figure(0, format!("configuration change at {n}, p50")),
-        Figure::alone(format!("configuration change at {n}, p99"), "ms", p99_of_large),
-        Figure::alone("configuration change at 1, p99", "ms", p99_of_empty),
+        Figure::alone(format!("configuration change at {n}, p99"), "ms", large_p99),
+        Figure::alone("configuration change at 1, p99", "ms", empty_p99),
         figure(1, format!("no-op job at {n}, p50")),
     ])
 }
@@ -104,34 +105,34 @@ async fn default_change(large: &Rig, options: &Options, n: usize) -> anyhow::Res
 }
 
 fn looks(empty: &Rig, large: &Rig, options: &Options, n: usize) -> anyhow::Result<Vec<Figure>> {
-    let one = instance_name(n / 2)?.to_string();
+    let instance = instance_name(n / 2)?.to_string();
     let commands = [
         vec!["instance", "list"],
-        vec!["instance", "list", &one],
+        vec!["instance", "list", &instance],
         vec!["instance", "list", "-o", "name,hvparams,beparams,status"],
         vec!["job", "list"],
         vec!["node", "list"],
     ];
     let mut figures = Vec::new();
-    for words in &commands {
+    for args in &commands {
         let mut theirs = Vec::new();
         let mut ours = Vec::new();
         let mut wall = Vec::new();
         for _ in 0..options.passes(7) {
             // The small cluster has no such instance.
-            let there = if words.contains(&one.as_str()) { &words[..2] } else { words };
-            theirs.push(empty.cost_of(there)?.cpu_ms);
-            let cost = large.cost_of(words)?;
+            let empty_args = if args.contains(&instance.as_str()) { &args[..2] } else { args };
+            theirs.push(empty.cost_of(empty_args)?.cpu_ms);
+            let cost = large.cost_of(args)?;
             ours.push(cost.cpu_ms);
             wall.push(cost.wall_ms);
         }
-        let what = format!("{} at {n}", words.join(" "));
+        let label = format!("{} at {n}", args.join(" "));
         let peer = ("with 1 instance", theirs.as_slice());
         figures.push(
-            Figure::of_passes(format!("{what}, CPU"), "ms", &ours, peer)
+            Figure::of_passes(format!("{label}, CPU"), "ms", &ours, peer)
                 .budget(Budget::Max(CPU_MS_MAX)),
         );
-        figures.push(Figure::alone(format!("{what}, wall"), "ms", median(&wall)));
+        figures.push(Figure::alone(format!("{label}, wall"), "ms", median(&wall)));
     }
     Ok(figures)
 }

@@ -10,37 +10,38 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n_passes = options.passes(61);
     let n = options.repeats(ASKS);
     let [ours, actix, raw] = on_one_thread(move |receivers| async move {
-        let mut all = [const { Vec::new() }; 3];
+        let mut samples = [const { Vec::new() }; 3];
         for _ in 0..n_passes {
-            for (all, one) in all.iter_mut().zip(pass(&receivers, n).await) {
-                all.push(one);
+            for (series, ns) in samples.iter_mut().zip(pass(&receivers, n).await) {
+                series.push(ns);
             }
         }
-        all
+        samples
     })?;
-    let what = "ask one by one, same thread";
+    let label = "ask one by one, same thread";
     Ok(vec![
-        Figure::of_passes(what, "ns", &ours, ("plain actix", &actix)).budget(Budget::RatioMax(1.3)),
-        Figure::of_passes(what, "ns", &ours, ("raw tokio mpsc+oneshot", &raw)),
+        Figure::of_passes(label, "ns", &ours, ("plain actix", &actix))
+            .budget(Budget::RatioMax(1.3)),
+        Figure::of_passes(label, "ns", &ours, ("raw tokio mpsc+oneshot", &raw)),
     ])
 }
 
-async fn pass(to: &Receivers, n: usize) -> [f64; 3] {
+async fn pass(receivers: &Receivers, n: usize) -> [f64; 3] {
     let ours = ns_each(n, async {
         for _ in 0..n {
-            to.ours.ask(Add(1), PATIENCE).await.expect("it lives");
+            receivers.ours.ask(Add(1), PATIENCE).await.expect("the actor is running");
         }
     });
     let actix = ns_each(n, async {
         for _ in 0..n {
-            to.actix.send(PlainAdd(1)).await.expect("it lives");
+            receivers.actix.send(PlainAdd(1)).await.expect("the actor is running");
         }
     });
     let raw = ns_each(n, async {
         for _ in 0..n {
             let (reply, sum) = tokio::sync::oneshot::channel();
-            to.raw.send((1, Some(reply))).expect("it lives");
-            sum.await.expect("it lives");
+            receivers.raw.send((1, Some(reply))).expect("the task is running");
+            sum.await.expect("the task is running");
         }
     });
     [ours.await, actix.await, raw.await]

@@ -108,18 +108,18 @@ where
     let platform = Platform::real(RealConfig { workers: 0, ..RealConfig::default() })?;
     let id = Uuid::from_u128(1);
     let system = System::new(platform.clone(), SystemConfig { node: NodeId(id), boot: BootId(id) });
-    let (tell, told) = oneshot::channel();
+    let (result_tx, result_rx) = oneshot::channel();
     system.clone().spawn_task(async move {
         tokio::task::spawn_local(async move {
-            let answer = match Receivers::start(&system) {
+            let result = match Receivers::start(&system) {
                 Ok(receivers) => Ok(work(receivers).await),
                 Err(error) => Err(error),
             };
             // Cannot fail, because the receiver waits below.
-            let _received = tell.send(answer);
+            let _received = result_tx.send(result);
         });
     });
-    let answer = told.blocking_recv().context("the measuring task ended without an answer");
+    let result = result_rx.blocking_recv().context("the measuring task ended without an answer");
     platform.stop();
-    answer?
+    result?
 }

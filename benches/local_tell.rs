@@ -10,13 +10,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n_passes = options.passes(61);
     let n = options.repeats(TELLS);
     let [ours, actix, raw] = on_one_thread(move |receivers| async move {
-        let mut all = [const { Vec::new() }; 3];
+        let mut samples = [const { Vec::new() }; 3];
         for _ in 0..n_passes {
-            for (all, one) in all.iter_mut().zip(pass(&receivers, n).await) {
-                all.push(one);
+            for (series, ns) in samples.iter_mut().zip(pass(&receivers, n).await) {
+                series.push(ns);
             }
         }
-        all
+        samples
     })?;
     Ok(vec![
         Figure::of_passes("tell, same thread", "ns", &ours, ("plain actix", &actix))
@@ -26,26 +26,26 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// Each measurement ends with an `ask`, which ensures that all messages have been handled.
-async fn pass(to: &Receivers, n: usize) -> [f64; 3] {
+async fn pass(receivers: &Receivers, n: usize) -> [f64; 3] {
     let ours = ns_each(n, async {
         for _ in 0..n {
-            to.ours.tell(Add(1)).expect("the queue has no bound");
+            receivers.ours.tell(Add(1)).expect("the queue is unbounded");
         }
-        to.ours.ask(Add(0), PATIENCE).await.expect("it lives");
+        receivers.ours.ask(Add(0), PATIENCE).await.expect("the actor is running");
     });
     let actix = ns_each(n, async {
         for _ in 0..n {
-            to.actix.do_send(PlainAdd(1));
+            receivers.actix.do_send(PlainAdd(1));
         }
-        to.actix.send(PlainAdd(0)).await.expect("it lives");
+        receivers.actix.send(PlainAdd(0)).await.expect("the actor is running");
     });
     let raw = ns_each(n, async {
         for _ in 0..n {
-            to.raw.send((1, None)).expect("it lives");
+            receivers.raw.send((1, None)).expect("the task is running");
         }
         let (reply, sum) = tokio::sync::oneshot::channel();
-        to.raw.send((0, Some(reply))).expect("it lives");
-        sum.await.expect("it lives");
+        receivers.raw.send((0, Some(reply))).expect("the task is running");
+        sum.await.expect("the task is running");
     });
     [ours.await, actix.await, raw.await]
 }

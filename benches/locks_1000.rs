@@ -19,7 +19,7 @@ const JOB: JobId = JobId(1_000_000);
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n_passes = options.passes(101);
     let mut figures = Vec::new();
-    for (beside, n_held) in [("in an empty table", 0), ("beside 20,000 held", HELD)] {
+    for (scenario, n_held) in [("in an empty table", 0), ("beside 20,000 held", HELD)] {
         let mut table = LockTable::default();
         for job in 0..n_held / SET {
             granted(&table.step(acquire(JobId(job + 1), job * SET)))?;
@@ -45,10 +45,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         }
         let peer = ("a BTreeMap of as many", maps.as_slice());
         figures.push(
-            Figure::of_passes(format!("1,000 locks granted {beside}"), "us", &grants, peer)
+            Figure::of_passes(format!("1,000 locks granted {scenario}"), "us", &grants, peer)
                 .budget(Budget::Max(1_000.0)),
         );
-        figures.push(Figure::of_passes(format!("and released {beside}"), "us", &releases, peer));
+        figures.push(Figure::of_passes(format!("and released {scenario}"), "us", &releases, peer));
     }
     Ok(figures)
 }

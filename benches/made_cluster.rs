@@ -16,9 +16,9 @@ struct Node {
 
 /// Generates one node group with unevenly placed instances: the first nodes are the fullest.
 pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> String {
-    let mut dice = Rng::with_seed(seed);
-    let node = |at: usize| {
-        let kind = NODES[at % NODES.len()];
+    let mut rng = Rng::with_seed(seed);
+    let node = |index: usize| {
+        let kind = NODES[index % NODES.len()];
         Node { kind, free_memory_mib: kind.0 - 1024, free_disk_mib: kind.1 }
     };
     let mut nodes: Vec<Node> = (0..n_nodes).map(node).collect();
@@ -26,22 +26,22 @@ pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> Str
     let share_mib = 60_000 * n_nodes / n_instances.max(1);
     let mut instances = String::new();
     for number in 0..n_instances {
-        let memory = (share_mib / 4 + dice.usize(0..share_mib * 3 / 2)) as u64;
-        let disk = memory * dice.u64(2..14);
-        let mut place = |nodes: &[Node], memory: u64, other: usize| {
+        let memory = (share_mib / 4 + rng.usize(0..share_mib * 3 / 2)) as u64;
+        let disk = memory * rng.u64(2..14);
+        let mut pick_node = |nodes: &[Node], memory: u64, excluded: usize| {
             for _ in 0..64 {
-                let part = dice.f64();
-                let at = (part * part.sqrt() * n_nodes as f64) as usize % n_nodes;
-                let node = &nodes[at];
-                let has_room = node.free_memory_mib > memory + node.kind.0 / 10;
-                if at != other && has_room && node.free_disk_mib > disk + node.kind.1 / 20 {
-                    return Some(at);
+                let random = rng.f64();
+                let index = (random * random.sqrt() * n_nodes as f64) as usize % n_nodes;
+                let node = &nodes[index];
+                let has_memory = node.free_memory_mib > memory + node.kind.0 / 10;
+                if index != excluded && has_memory && node.free_disk_mib > disk + node.kind.1 / 20 {
+                    return Some(index);
                 }
             }
             None
         };
-        let Some(primary) = place(&nodes, memory, n_nodes) else { continue };
-        let Some(secondary) = place(&nodes, 0, primary) else { continue };
+        let Some(primary) = pick_node(&nodes, memory, n_nodes) else { continue };
+        let Some(secondary) = pick_node(&nodes, 0, primary) else { continue };
         nodes[primary].free_memory_mib -= memory;
         nodes[primary].free_disk_mib -= disk;
         nodes[secondary].free_disk_mib -= disk;
@@ -49,17 +49,17 @@ pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> Str
             instances,
             "instance{number}|{memory}|{disk}|{}|running|Y|node{primary}|node{secondary}|drbd||1\
              |-|N",
-            dice.u32(1..5)
+            rng.u32(1..5)
         );
     }
     let mut text = "default|group-uuid|preferred||\n\n".to_owned();
-    for (at, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         let (memory, disk, cpus) = node.kind;
         let free = node.free_memory_mib;
         let free_disk = node.free_disk_mib;
         let _infallible = writeln!(
             text,
-            "node{at}|{memory}|1024|{free}|{disk}|{free_disk}|{cpus}|N|group-uuid|12||N|0|1|1.0"
+            "node{index}|{memory}|1024|{free}|{disk}|{free_disk}|{cpus}|N|group-uuid|12||N|0|1|1.0"
         );
     }
     let _infallible = write!(text, "\n{instances}\n\n");

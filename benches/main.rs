@@ -15,78 +15,79 @@ struct Wanted {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let done = match words.split_first() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let result = match args.split_first() {
         Some((first, rest)) if first == SERVE => serve(rest),
-        _ => parse(&words).and_then(|wanted| measure(&wanted)),
+        _ => parse(&args).and_then(|invocation| measure(&invocation)),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error),
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a program says why it failed")]
+#[expect(clippy::print_stderr, reason = "the program must report why it failed")]
 fn fail(error: &anyhow::Error) -> ExitCode {
     eprintln!("gantry-benches: {error:#}");
     ExitCode::FAILURE
 }
 
-fn parse(words: &[String]) -> anyhow::Result<Wanted> {
-    let mut wanted = Wanted { questions: Vec::new(), options: Options::default(), json: false };
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        match word.as_str() {
-            "--quick" => wanted.options.quick = true,
-            "--json" => wanted.json = true,
+fn parse(args: &[String]) -> anyhow::Result<Wanted> {
+    let mut invocation = Wanted { questions: Vec::new(), options: Options::default(), json: false };
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--quick" => invocation.options.quick = true,
+            "--json" => invocation.json = true,
             "--passes" => {
-                let n = words.next().context("--passes needs a number")?;
+                let n = args.next().context("--passes needs a number")?;
                 let n = n.parse().with_context(|| format!("--passes {n}"))?;
                 if n == 0 {
                     bail!("--passes 0: at least 1 is needed");
                 }
-                wanted.options.n_passes = Some(n);
+                invocation.options.n_passes = Some(n);
             }
             name => {
-                let known = || QUESTIONS.iter().map(|q| q.name).collect::<Vec<_>>().join(", ");
-                let question = QUESTIONS.iter().find(|question| question.name == name);
+                let known =
+                    || QUESTIONS.iter().map(|known| known.name).collect::<Vec<_>>().join(", ");
+                let benchmark = QUESTIONS.iter().find(|benchmark| benchmark.name == name);
                 let unknown = || format!("no question {name:?}; there are: {}", known());
-                wanted.questions.push(question.with_context(unknown)?);
+                invocation.questions.push(benchmark.with_context(unknown)?);
             }
         }
     }
-    if wanted.questions.is_empty() {
-        wanted.questions = QUESTIONS.iter().collect();
+    if invocation.questions.is_empty() {
+        invocation.questions = QUESTIONS.iter().collect();
     }
-    Ok(wanted)
+    Ok(invocation)
 }
 
 /// Runs every selected benchmark, even after one fails. Returns the first error.
-#[expect(clippy::print_stdout, reason = "its output is its purpose")]
-fn measure(wanted: &Wanted) -> anyhow::Result<()> {
-    let mut failed = Ok(());
+#[expect(clippy::print_stdout, reason = "the report goes to stdout")]
+fn measure(invocation: &Wanted) -> anyhow::Result<()> {
+    let mut outcome = Ok(());
     let mut report = Report::begin()?;
-    for question in &wanted.questions {
-        let answer =
-            (question.run)(&wanted.options).with_context(|| format!("question {}", question.name));
-        match answer {
+    for benchmark in &invocation.questions {
+        let result = (benchmark.run)(&invocation.options)
+            .with_context(|| format!("question {}", benchmark.name));
+        match result {
             Ok(figures) => {
-                if !wanted.json {
-                    print!("{}", Report::table(question.name, &figures));
+                if !invocation.json {
+                    print!("{}", Report::table(benchmark.name, &figures));
                 }
-                report.add(question.name, figures);
+                report.add(benchmark.name, figures);
             }
             Err(error) => {
                 fail(&error);
-                failed = failed.and(Err(error));
+                outcome = outcome.and(Err(error));
             }
         }
     }
     report.end()?;
-    if wanted.json {
+    if invocation.json {
         println!("{}", report.json())
     } else {
         println!("{}", report.machine())
     }
-    failed.context("not every question was answered")
+    outcome.context("not every question was answered")
 }

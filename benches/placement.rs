@@ -40,13 +40,13 @@ struct Run {
     wall_s: f64,
 }
 
-fn run_program(program: &Path, words: &[&str]) -> anyhow::Result<Run> {
+fn run_program(program: &Path, args: &[&str]) -> anyhow::Result<Run> {
     let start = Instant::now();
     let before = children_cpu_us()?;
-    let output = command(program).args(words).output();
+    let output = command(program).args(args).output();
     let output = output.with_context(|| format!("run {}", program.display()))?;
     if !output.status.success() {
-        bail!("{} {words:?}: {}", program.display(), String::from_utf8_lossy(&output.stderr));
+        bail!("{} {args:?}: {}", program.display(), String::from_utf8_lossy(&output.stderr));
     }
     Ok(Run {
         output: String::from_utf8(output.stdout).context("output in UTF-8")?,
@@ -68,8 +68,8 @@ impl Bench {
         path.to_str().map(str::to_owned).context("a path in UTF-8")
     }
 
-    fn ours(&self, tool: &str, words: &[&str]) -> anyhow::Result<Run> {
-        run_program(&self.binary, &[&["placement", tool], words].concat())
+    fn ours(&self, tool: &str, args: &[&str]) -> anyhow::Result<Run> {
+        run_program(&self.binary, &[&["placement", tool], args].concat())
     }
 
     /// Compares both of our balancing algorithms with hbal.
@@ -85,34 +85,35 @@ impl Bench {
             let peer = run_program(Path::new(HBAL), &["-t", &file, "-C"])?;
             let ours = self.ours("hbal", &["-t", &file, "-C", "--algorithm=hbal", PEER_RULES])?;
             n_different += f64::from(u8::from(peer.output != ours.output));
-            let documents = ["--algorithm=cheapest", "--algorithm=hbal"]
-                .map(|how| self.ours("hbal", &["-t", &file, "--json", how, PEER_RULES]));
-            for (at, run) in documents.into_iter().enumerate() {
+            let documents = ["--algorithm=cheapest", "--algorithm=hbal"].map(|algorithm| {
+                self.ours("hbal", &["-t", &file, "--json", algorithm, PEER_RULES])
+            });
+            for (index, run) in documents.into_iter().enumerate() {
                 let run = run?;
                 let document: Value = serde_json::from_str(&run.output).context("a document")?;
                 let number = |key: &str| document[key].as_f64().context("a number");
-                scores[at].push(number("score")?);
-                copied[at].push(number("copied_mib")? / 1024.0);
-                if at == 0 {
+                scores[index].push(number("score")?);
+                copied[index].push(number("copied_mib")? / 1024.0);
+                if index == 0 {
                     cheapest.push(run.cpu_s * 1e3);
                 }
             }
             theirs.push(peer.cpu_s * 1e3);
             same.push(ours.cpu_s * 1e3);
         }
-        let beside = |what: &str, unit, ours: &[f64], peer: &[f64], max| {
-            Figure::of_passes(what, unit, ours, ("hbal", peer)).budget(Budget::RatioMax(max))
+        let compare = |label: &str, unit, ours: &[f64], peer: &[f64], max| {
+            Figure::of_passes(label, unit, ours, ("hbal", peer)).budget(Budget::RatioMax(max))
         };
         let last = theirs.len() - 1;
         Ok(vec![
             Figure::alone("clusters whose moves are not those of hbal", "", n_different)
                 .budget(Budget::Max(0.0)),
-            beside("the same moves, CPU", "ms", &same, &theirs, 0.1),
-            beside("the same, largest", "ms", &same[last..], &theirs[last..], 0.02),
-            beside("our moves, CPU", "ms", &cheapest, &theirs, 0.1),
-            beside("our moves, largest", "ms", &cheapest[last..], &theirs[last..], 0.02),
-            beside("our moves, score", "", &scores[0], &scores[1], 1.0),
-            beside("our moves, disks copied", "GiB", &copied[0], &copied[1], 0.5),
+            compare("the same moves, CPU", "ms", &same, &theirs, 0.1),
+            compare("the same, largest", "ms", &same[last..], &theirs[last..], 0.02),
+            compare("our moves, CPU", "ms", &cheapest, &theirs, 0.1),
+            compare("our moves, largest", "ms", &cheapest[last..], &theirs[last..], 0.02),
+            compare("our moves, score", "", &scores[0], &scores[1], 1.0),
+            compare("our moves, disks copied", "GiB", &copied[0], &copied[1], 0.5),
         ])
     }
 
@@ -123,16 +124,16 @@ impl Bench {
         let request = self.dir.path().join("request.json");
         std::fs::write(&request, request_document().to_string()).context("write a request")?;
         let request = request.to_str().context("a path in UTF-8")?;
-        let words = ["--no-capacity-checks", "-t", &file, request];
+        let args = ["--no-capacity-checks", "-t", &file, request];
         let mut costs = [Vec::new(), Vec::new()];
         for _ in 0..options.passes(3) {
-            costs[0].push(self.ours("hail", &words)?.cpu_s * 1e3);
-            costs[1].push(run_program(Path::new(HAIL), &words)?.cpu_s * 1e3);
+            costs[0].push(self.ours("hail", &args)?.cpu_s * 1e3);
+            costs[1].push(run_program(Path::new(HAIL), &args)?.cpu_s * 1e3);
         }
         let hail = Figure::of_passes("hail, CPU", "ms", &costs[0], ("hail", &costs[1]));
-        let words = [EMPTY, "--machine-readable", "--disk-template", "drbd"];
-        let ours = self.ours("hspace", &words)?;
-        let peer = run_program(Path::new(HSPACE), &words)?;
+        let args = [EMPTY, "--machine-readable", "--disk-template", "drbd"];
+        let ours = self.ours("hspace", &args)?;
+        let peer = run_program(Path::new(HSPACE), &args)?;
         let ours = [ours.cpu_s * 1e3];
         let peer = [peer.cpu_s * 1e3];
         let hspace = Figure::of_passes("hspace, CPU", "ms", &ours, ("hspace", &peer));
@@ -143,26 +144,25 @@ impl Bench {
     fn reboot(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut costs = [Vec::new(), Vec::new()];
         let mut groups = [Vec::new(), Vec::new()];
-        let large = if options.quick { &SMALL[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
-        for &(n_nodes, n_instances) in large {
+        let sizes = if options.quick { &SMALL[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
+        for &(n_nodes, n_instances) in sizes {
             let file = self.cluster(n_nodes, n_instances)?;
-            for guests in [None, Some("--offline-maintenance")] {
-                let words = ["-t", &file, "--force", "--no-headers"];
-                let words: Vec<&str> = words.into_iter().chain(guests).collect();
-                let runs =
-                    [self.ours("hroller", &words)?, run_program(Path::new(HROLLER), &words)?];
-                for (at, run) in runs.iter().enumerate() {
-                    costs[at].push(run.cpu_s * 1e3);
-                    groups[at].push(run.output.lines().count() as f64);
+            for mode in [None, Some("--offline-maintenance")] {
+                let args = ["-t", &file, "--force", "--no-headers"];
+                let args: Vec<&str> = args.into_iter().chain(mode).collect();
+                let runs = [self.ours("hroller", &args)?, run_program(Path::new(HROLLER), &args)?];
+                for (index, run) in runs.iter().enumerate() {
+                    costs[index].push(run.cpu_s * 1e3);
+                    groups[index].push(run.output.lines().count() as f64);
                 }
             }
         }
-        let beside = |what: &str, unit, [ours, peer]: &[Vec<f64>; 2], max| {
-            Figure::of_passes(what, unit, ours, ("hroller", peer)).budget(Budget::RatioMax(max))
+        let compare = |label: &str, unit, [ours, peer]: &[Vec<f64>; 2], max| {
+            Figure::of_passes(label, unit, ours, ("hroller", peer)).budget(Budget::RatioMax(max))
         };
         Ok(vec![
-            beside("hroller, groups of nodes", "", &groups, 1.0),
-            beside("hroller, CPU", "ms", &costs, 0.5),
+            compare("hroller, groups of nodes", "", &groups, 1.0),
+            compare("hroller, CPU", "ms", &costs, 0.5),
         ])
     }
 
@@ -171,8 +171,8 @@ impl Bench {
         let figure = |&(n_nodes, n_instances, max_s): &(usize, usize, f64)| {
             let file = self.cluster(n_nodes, n_instances)?;
             let run = self.ours("hbal", &["-t", &file, "-q"])?;
-            let what = format!("our moves, {n_nodes} nodes, {n_instances} instances");
-            Ok(Figure::alone(what, "s", run.wall_s).budget(Budget::Max(max_s)))
+            let label = format!("our moves, {n_nodes} nodes, {n_instances} instances");
+            Ok(Figure::alone(label, "s", run.wall_s).budget(Budget::Max(max_s)))
         };
         let mut figures: Vec<Figure> = LARGE[..options.repeats(LARGE.len())]
             .iter()
@@ -181,8 +181,8 @@ impl Bench {
         let (n_nodes, n_instances) = if options.quick { (20, 150) } else { (1000, 20_000) };
         let file = self.cluster(n_nodes, n_instances)?;
         let run = self.ours("hroller", &["-t", &file, "--force"])?;
-        let what = format!("hroller, {n_nodes} nodes, {n_instances} instances");
-        figures.push(Figure::alone(what, "s", run.wall_s).budget(Budget::Max(1.0)));
+        let label = format!("hroller, {n_nodes} nodes, {n_instances} instances");
+        figures.push(Figure::alone(label, "s", run.wall_s).budget(Budget::Max(1.0)));
         Ok(figures)
     }
 }
@@ -217,12 +217,12 @@ fn request_document() -> Value {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let dir = tempfile::tempdir().context("a directory for clusters")?;
-    let bench = Bench { dir, binary: gantry()? };
+    let fixture = Bench { dir, binary: gantry()? };
     let mut figures = if Path::new(HBAL).exists() {
-        [bench.balance(options)?, bench.allocate(options)?, bench.reboot(options)?].concat()
+        [fixture.balance(options)?, fixture.allocate(options)?, fixture.reboot(options)?].concat()
     } else {
         vec![Figure::alone("skipped: the package ganeti-htools is not installed", "-", 0.0)]
     };
-    figures.extend(bench.large(options)?);
+    figures.extend(fixture.large(options)?);
     Ok(figures)
 }

@@ -41,8 +41,8 @@ fn runtime() -> anyhow::Result<Runtime> {
 
 type Certified = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn certificate(authority: &CertificateAuthority) -> anyhow::Result<Certified> {
-    let issued = authority.issue_new(Role::Node, Uuid::new_v4(), now_unix_s()?)?;
+fn certificate(ca: &CertificateAuthority) -> anyhow::Result<Certified> {
+    let issued = ca.issue_new(Role::Node, Uuid::new_v4(), now_unix_s()?)?;
     let key = PrivateKeyDer::from_pem_slice(issued.to_pem().as_bytes()).context("its key")?;
     Ok((issued.chain().to_vec(), key))
 }
@@ -55,30 +55,30 @@ fn now_unix_s() -> anyhow::Result<u64> {
 
 pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(dir.join(AUTHORITY_FILE)).context("the authority")?;
-    let authority = CertificateAuthority::from_pem(CLUSTER, &text)?;
+    let ca = CertificateAuthority::from_pem(CLUSTER, &text)?;
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(authority.certificate().clone())?;
+    roots.add(ca.certificate().clone())?;
     let verifier =
         rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-    let (chain, key) = certificate(&authority)?;
+    let (chain, key) = certificate(&ca)?;
     let mut tls = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier.build()?)
         .with_single_cert(chain, key)?;
     tls.alpn_protocols = vec![ALPN.to_vec()];
     let config = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
-    let (tell, told) = std::sync::mpsc::channel();
+    let (addr_tx, addr_rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         runtime()?.block_on(async {
             let endpoint = Endpoint::server(config, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
-            tell.send(endpoint.local_addr()?)?;
+            addr_tx.send(endpoint.local_addr()?)?;
             let connection = endpoint.accept().await.context("endpoint closed")?.await?;
             let (send, recv) = connection.accept_bi().await?;
             // Spawned, because a root future would poll the event queue on every wake-up.
             tokio::spawn(answer(send, recv)).await?
         })
     });
-    tell_parent(&told.recv().context("the endpoint did not start")?.to_string())?;
+    tell_parent(&addr_rx.recv().context("the endpoint did not start")?.to_string())?;
     wait_for_parent();
     Ok(())
 }
@@ -115,13 +115,13 @@ fn put_frame(output: &mut Vec<u8>, record: &Record) -> anyhow::Result<()> {
 /// Calls `visit` for each complete frame and returns the number of bytes consumed.
 fn for_each_frame(
     input: &[u8],
-    mut each: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    mut visit: impl FnMut(&[u8]) -> anyhow::Result<()>,
 ) -> anyhow::Result<usize> {
     let mut used = 0;
     while let Some((length, rest)) = input[used..].split_first_chunk::<LENGTH_BYTES>() {
         let length = u32::from_be_bytes(*length) as usize;
         let Some(body) = rest.get(..length) else { break };
-        each(body)?;
+        visit(body)?;
         used += LENGTH_BYTES + length;
     }
     Ok(used)
@@ -136,10 +136,10 @@ pub(crate) struct QuinnPeer {
 
 impl QuinnPeer {
     pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
-        let authority = CertificateAuthority::create(CLUSTER, now_unix_s()?)?;
-        std::fs::write(dir.join(AUTHORITY_FILE), authority.to_pem())?;
-        let far = Served::start(&["quinn", dir.to_str().context("a path that is no text")?])?;
-        let (chain, key) = certificate(&authority)?;
+        let ca = CertificateAuthority::create(CLUSTER, now_unix_s()?)?;
+        std::fs::write(dir.join(AUTHORITY_FILE), ca.to_pem())?;
+        let server = Served::start(&["quinn", dir.to_str().context("a path that is no text")?])?;
+        let (chain, key) = certificate(&ca)?;
         let mut tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
@@ -148,14 +148,14 @@ impl QuinnPeer {
         tls.alpn_protocols = vec![ALPN.to_vec()];
         let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         let runtime = runtime()?;
-        let addr = far.line.parse()?;
+        let addr = server.line.parse()?;
         let (endpoint, streams) = runtime.block_on(async {
             let endpoint = Endpoint::client(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
             let connection = endpoint.connect_with(config, addr, "any.bench")?.await?;
             let streams = connection.open_bi().await?;
             anyhow::Ok((endpoint, streams))
         })?;
-        Ok(Self { runtime, streams: Some(streams), _endpoint: endpoint, far })
+        Ok(Self { runtime, streams: Some(streams), _endpoint: endpoint, far: server })
     }
 
     fn run<T: Send + 'static, F>(
@@ -167,15 +167,15 @@ impl QuinnPeer {
     {
         let (send, recv) = self.streams.take().context("its stream has broken")?;
         let work = work(send, recv);
-        let (answer, send, recv) = self.runtime.block_on(async { tokio::spawn(work).await })??;
+        let (result, send, recv) = self.runtime.block_on(async { tokio::spawn(work).await })??;
         self.streams = Some((send, recv));
-        Ok(answer)
+        Ok(result)
     }
 
     /// Measures `n` sequential round trips, each in microseconds.
     pub(crate) fn round_trips_us(&mut self, n: usize) -> anyhow::Result<Vec<f64>> {
         self.run(move |mut send, mut recv| async move {
-            let mut all = Vec::with_capacity(n);
+            let mut samples = Vec::with_capacity(n);
             let mut output = Vec::new();
             let mut input = Vec::new();
             for number in 0..n as u64 {
@@ -184,9 +184,9 @@ impl QuinnPeer {
                 put_frame(&mut output, &Record::numbered(number))?;
                 send.write_all(&output).await?;
                 receive(&mut recv, &mut input, 1).await?;
-                all.push(start.elapsed().as_nanos() as f64 / 1e3);
+                samples.push(start.elapsed().as_nanos() as f64 / 1e3);
             }
-            Ok((all, send, recv))
+            Ok((samples, send, recv))
         })
     }
 
@@ -208,14 +208,14 @@ impl QuinnPeer {
     where
         F: Future<Output = anyhow::Result<((), SendStream, RecvStream)>> + Send + 'static,
     {
-        let near = cpu_us(std::process::id())?;
-        let far = self.far.cpu_us()?;
+        let client_cpu_us = cpu_us(std::process::id())?;
+        let server_cpu_us = self.far.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
-        let near = cpu_us(std::process::id())? - near;
-        let far = self.far.cpu_us()? - far;
-        Ok(Flow::of(n, wall_us, near, far))
+        let client_cpu_us = cpu_us(std::process::id())? - client_cpu_us;
+        let server_cpu_us = self.far.cpu_us()? - server_cpu_us;
+        Ok(Flow::of(n, wall_us, client_cpu_us, server_cpu_us))
     }
 }
 

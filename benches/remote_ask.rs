@@ -48,12 +48,14 @@ pub(crate) struct Record {
 mod as_bytes {
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
-        bytes::Bytes::copy_from_slice(bytes).serialize(to)
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        bytes::Bytes::copy_from_slice(bytes).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-        bytes::Bytes::deserialize(from).map(Vec::from)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<u8>, D::Error> {
+        bytes::Bytes::deserialize(deserializer).map(Vec::from)
     }
 }
 
@@ -92,11 +94,9 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
-    pub(crate) fn of(n: usize, wall_us: f64, near_cpu_us: f64, far_cpu_us: f64) -> Self {
+    pub(crate) fn of(n: usize, wall_us: f64, client_cpu_us: f64, server_cpu_us: f64) -> Self {
         let n = n as f64;
-        let near_cpu_us = near_cpu_us / n;
-        let far_cpu_us = far_cpu_us / n;
-        Self { wall_us: wall_us / n, near_cpu_us, far_cpu_us }
+        Self { wall_us: wall_us / n, near_cpu_us: client_cpu_us / n, far_cpu_us: server_cpu_us / n }
     }
 }
 
@@ -142,11 +142,11 @@ struct Asker {
 impl Asker {
     fn start(dir: &Path) -> anyhow::Result<Self> {
         let node = QuickNode::start(dir, NEAR)?;
-        let far = Served::start(&["actor", dir.to_str().context("a path that is no text")?])?;
-        node.know(FAR, far.line.parse()?);
+        let server = Served::start(&["actor", dir.to_str().context("a path that is no text")?])?;
+        node.know(FAR, server.line.parse()?);
         let actor = node.system.spawn(ActorPath::new("/asker")?, control(), || Echo)?;
-        let there = node.system.remote::<Record>(QuickNode::node_id(FAR), echo_path()?);
-        Ok(Self { actor, there, _node: node, far })
+        let echo = node.system.remote::<Record>(QuickNode::node_id(FAR), echo_path()?);
+        Ok(Self { actor, there: echo, _node: node, far: server })
     }
 
     /// Runs `work` as a future of the client actor.
@@ -157,26 +157,26 @@ impl Asker {
     where
         F: Future<Output = anyhow::Result<T>> + 'static,
     {
-        let (tell, told) = mpsc::channel();
-        let there = self.there.clone();
+        let (result_tx, result_rx) = mpsc::channel();
+        let echo = self.there.clone();
         self.actor.act(move |_, ctx| {
-            ctx.spawn_then(work(there), move |_, answer, _| {
+            ctx.spawn_then(work(echo), move |_, result, _| {
                 // Cannot fail, because the receiver waits below.
-                let _received = tell.send(answer);
+                let _received = result_tx.send(result);
             });
         })?;
-        told.recv().context("the asking actor failed")?
+        result_rx.recv().context("the asking actor failed")?
     }
 
     fn round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
-        self.run(move |there| async move {
-            let mut all = Vec::with_capacity(n);
+        self.run(move |echo| async move {
+            let mut samples = Vec::with_capacity(n);
             for number in 0..n as u64 {
                 let start = Instant::now();
-                there.ask(Record::numbered(number), PATIENCE).await?;
-                all.push(start.elapsed().as_nanos() as f64 / 1e3);
+                echo.ask(Record::numbered(number), PATIENCE).await?;
+                samples.push(start.elapsed().as_nanos() as f64 / 1e3);
             }
-            Ok(all)
+            Ok(samples)
         })
     }
 
@@ -188,18 +188,18 @@ impl Asker {
     where
         F: Future<Output = anyhow::Result<()>> + 'static,
     {
-        let near = cpu_us(std::process::id())?;
-        let far = self.far.cpu_us()?;
+        let client_cpu_us = cpu_us(std::process::id())?;
+        let server_cpu_us = self.far.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
-        let near = cpu_us(std::process::id())? - near;
-        let far = self.far.cpu_us()? - far;
-        Ok(Flow::of(n, wall_us, near, far))
+        let client_cpu_us = cpu_us(std::process::id())? - client_cpu_us;
+        let server_cpu_us = self.far.cpu_us()? - server_cpu_us;
+        Ok(Flow::of(n, wall_us, client_cpu_us, server_cpu_us))
     }
 
     fn pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |there| async move {
+        self.flow(n, move |echo| async move {
             // Replies arrive in request order, so it is enough to wait for the oldest. The quinn
             // baseline does not spawn a task per request either.
             let mut window = VecDeque::with_capacity(in_flight);
@@ -210,7 +210,7 @@ impl Asker {
                     let oldest: Ask<Record> = oldest;
                     oldest.await.context("an answer was lost")?;
                 }
-                window.push_back(there.ask(Record::numbered(number), PATIENCE));
+                window.push_back(echo.ask(Record::numbered(number), PATIENCE));
             }
             for ask in window {
                 ask.await.context("an answer was lost")?;
@@ -220,14 +220,14 @@ impl Asker {
     }
 
     fn one_way(&self, n: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |there| async move {
+        self.flow(n, move |echo| async move {
             let mut n_sent = 0;
             while n_sent < n {
                 let burst = BURST.min(n - n_sent);
                 for number in 1..burst as u64 {
-                    there.tell(Record::numbered(number))?;
+                    echo.tell(Record::numbered(number))?;
                 }
-                there.ask(Record::numbered(0), PATIENCE).await?;
+                echo.ask(Record::numbered(0), PATIENCE).await?;
                 n_sent += burst;
             }
             Ok(())
@@ -270,8 +270,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let n = options.repeats(ONE_WAY);
         let tells = [quinn.one_way(n)?, ours.one_way(n)?];
         if pass > 0 {
-            for (all, one) in p50s.iter_mut().zip(trips) {
-                all.push(median(&one));
+            for (series, samples) in p50s.iter_mut().zip(trips) {
+                series.push(median(&samples));
             }
             quinn_asks.push(asks[0]);
             our_asks.push(asks[1]);
@@ -290,9 +290,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     Ok(figures)
 }
 
-fn flow_figures(what: &str, ours: &Flows, quinn: &Flows, cpu_us_max: Option<f64>) -> [Figure; 3] {
+fn flow_figures(label: &str, ours: &Flows, quinn: &Flows, cpu_us_max: Option<f64>) -> [Figure; 3] {
     let figure = |part: &str, ours: &[f64], quinn: &[f64]| {
-        Figure::of_passes(format!("{what}, {part}"), "us", ours, ("plain quinn, mTLS", quinn))
+        Figure::of_passes(format!("{label}, {part}"), "us", ours, ("plain quinn, mTLS", quinn))
     };
     let cpu = |figure: Figure| match cpu_us_max {
         Some(max) => figure.budget(Budget::Max(max)),

@@ -47,19 +47,23 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let n = options.repeats(INSTANCES);
         let n_changes = options.repeats(CHANGES);
-        let (with, dir) = changes(n, n_changes, EVERY).await?;
+        let (with_snapshots, dir) = changes(n, n_changes, EVERY).await?;
         let snapshot = std::fs::metadata(dir.path().join("state.snapshot"));
         let mib = snapshot.context("no snapshot was made")?.len() as f64 / f64::from(1 << 20);
-        let (without, _) = changes(n, n_changes, u64::MAX).await?;
-        let figure = |what: &str, of: fn(&[f64]) -> f64| Figure {
-            peer: Some(("without snapshots", of(&without))),
-            ..Figure::alone(format!("a change while snapshots are made, {what}"), "ms", of(&with))
+        let (without_snapshots, _) = changes(n, n_changes, u64::MAX).await?;
+        let figure = |label: &str, statistic: fn(&[f64]) -> f64| Figure {
+            peer: Some(("without snapshots", statistic(&without_snapshots))),
+            ..Figure::alone(
+                format!("a change while snapshots are made, {label}"),
+                "ms",
+                statistic(&with_snapshots),
+            )
         };
         Ok(vec![
             Figure::alone(format!("snapshot of {n} instances"), "MiB", mib),
             figure("p50", median),
-            figure("p99", |all| percentile(all, 99)),
-            figure("at most", |all| percentile(all, 100)),
+            figure("p99", |samples| percentile(samples, 99)),
+            figure("at most", |samples| percentile(samples, 100)),
         ])
     })
 }
@@ -71,10 +75,10 @@ async fn changes(
     snapshot_every: u64,
 ) -> anyhow::Result<(Vec<f64>, tempfile::TempDir)> {
     let dir = place()?;
-    let (store, reign) = open(dir.path(), snapshot_every).await?;
+    let (store, term) = open(dir.path(), snapshot_every).await?;
     for from in (0..n).step_by(BATCH) {
-        let some = (from..(from + BATCH).min(n)).map(added).collect::<anyhow::Result<_>>()?;
-        change(&store, reign, some).await?;
+        let deltas = (from..(from + BATCH).min(n)).map(added).collect::<anyhow::Result<_>>()?;
+        change(&store, term, deltas).await?;
     }
     let mut times = Vec::with_capacity(n_changes);
     for number in 0..n_changes {
@@ -83,16 +87,16 @@ async fn changes(
             0 => added(n)?,
             _ => ConfigDelta::InstanceRemove { instance },
         };
-        let since = Instant::now();
-        change(&store, reign, vec![delta]).await?;
-        times.push(since.elapsed().as_secs_f64() * 1e3);
+        let started_at = Instant::now();
+        change(&store, term, vec![delta]).await?;
+        times.push(started_at.elapsed().as_secs_f64() * 1e3);
     }
     store.shutdown().await?;
     Ok((times, dir))
 }
 
-async fn change(store: &Store, reign: ReignId, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
-    match store.propose(Command::Config { reign, deltas }, DEADLINE).await?.applied {
+async fn change(store: &Store, term: ReignId, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
+    match store.propose(Command::Config { reign: term, deltas }, DEADLINE).await?.applied {
         Applied::Refused(fault) => bail!("the change was refused: {fault:?}"),
         _ => Ok(()),
     }
@@ -129,27 +133,27 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
         seed: 1,
     })
     .await?;
-    let at = Timestamp::default();
+    let now = Timestamp::default();
     let name = ClusterName::new("cluster.bench")?;
     let host = NodeName::new("node1.bench")?;
     let address = "127.0.0.1:1811".to_owned();
     let entry = InitCluster {
         cluster: Cluster {
             candidate_pool_size: 1,
-            ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), name, at)
+            ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), name, now)
         },
-        group: NodeGroup::new(GROUP, GroupName::new("default")?, at),
-        node: Node { master_candidate: true, ..Node::new(THIS, host, address, GROUP, at) },
+        group: NodeGroup::new(GROUP, GroupName::new("default")?, now),
+        node: Node { master_candidate: true, ..Node::new(THIS, host, address, GROUP, now) },
         level: STATE_LEVEL,
     };
     store.bootstrap(entry).await?;
-    let reign = store.take_over(DEADLINE).await?;
-    Ok((store, reign))
+    let term = store.take_over(DEADLINE).await?;
+    Ok((store, term))
 }
 
 fn added(number: usize) -> anyhow::Result<ConfigDelta> {
     let number = number as u128;
-    let at = Timestamp::default();
+    let now = Timestamp::default();
     let uuid = InstanceUuid(Uuid::from_u128(number));
     let disk = Disk {
         growth: None,
@@ -181,8 +185,8 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
         open_migration: None,
         unstopped: std::collections::BTreeSet::new(),
         snapshots: Vec::new(),
-        ctime: at,
-        mtime: at,
+        ctime: now,
+        mtime: now,
         serial: Serial(1),
         tags: Vec::new(),
         network_port: None,

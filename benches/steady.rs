@@ -31,33 +31,33 @@ const BLOCKS_MAX: u64 = 256;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let rig = Voters::start(VOTERS).await?;
-        let any = rig.client_at(0).await?;
-        let door = rig.another(rig.master(&any).await?);
-        let client = rig.client_at(door).await?;
+        let cluster = Voters::start(VOTERS).await?;
+        let first_client = cluster.client_at(0).await?;
+        let entry_node = cluster.another(cluster.master(&first_client).await?);
+        let client = cluster.client_at(entry_node).await?;
         let before = client.cluster().await?.reign;
-        let hog = Hog::start(rig.dir().join("hog"))?;
-        let begun = Instant::now();
+        let hog = Hog::start(cluster.dir().join("hog"))?;
+        let started_at = Instant::now();
         let submitters = Submitters::start(&client, SUBMITTERS);
         let seconds = u64::try_from(options.repeats(SECONDS))?;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let acks = submitters.end().await?;
-        let took = begun.elapsed().as_secs_f64();
+        let elapsed_s = started_at.elapsed().as_secs_f64();
         let mib = hog.end()?;
         let after = client.cluster().await?.reign;
-        let waits: Vec<f64> =
+        let latencies: Vec<f64> =
             acks.iter().map(|ack| (ack.at - ack.begun).as_secs_f64() * 1e3).collect();
         // A master term is identified by the index of its first log entry.
         let changed = f64::from(u8::from(before != after));
-        let alone = |what: &str, unit, value| Figure::alone(what, unit, value);
+        let figure = |label: &str, unit, value| Figure::alone(label, unit, value);
         Ok(vec![
             Figure::alone(format!("another reign within {seconds} s"), "", changed)
                 .budget(Budget::Max(0.0)),
-            alone("jobs acknowledged", "jobs/s", acks.len() as f64 / took),
-            alone("submit to acknowledged, p50", "ms", percentile(&waits, 50)),
-            alone("submit to acknowledged, p99", "ms", percentile(&waits, 99)),
-            alone("longest time without an answer", "ms", gap_ms(&acks, begun)),
-            alone("written and flushed beside it", "MiB/s", mib as f64 / took),
+            figure("jobs acknowledged", "jobs/s", acks.len() as f64 / elapsed_s),
+            figure("submit to acknowledged, p50", "ms", percentile(&latencies, 50)),
+            figure("submit to acknowledged, p99", "ms", percentile(&latencies, 99)),
+            figure("longest time without an answer", "ms", gap_ms(&acks, started_at)),
+            figure("written and flushed beside it", "MiB/s", mib as f64 / elapsed_s),
         ])
     })
 }
@@ -71,10 +71,10 @@ struct Hog {
 impl Hog {
     fn start(path: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
-        let ends = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&ends);
-        let thread = std::thread::spawn(move || write(file, &told));
-        Ok(Self { ends, thread })
+        let stop = Arc::new(AtomicBool::new(false));
+        let thread_stop = Arc::clone(&stop);
+        let thread = std::thread::spawn(move || write(file, &thread_stop));
+        Ok(Self { ends: stop, thread })
     }
 
     /// Stops the thread and returns the number of MiB written.
@@ -85,10 +85,10 @@ impl Hog {
     }
 }
 
-fn write(mut file: File, ends: &AtomicBool) -> std::io::Result<u64> {
+fn write(mut file: File, stop: &AtomicBool) -> std::io::Result<u64> {
     let block = vec![7_u8; BLOCK_BYTES];
     let mut n_blocks = 0;
-    while !ends.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         if n_blocks % BLOCKS_MAX == 0 {
             file.rewind()?;
         }

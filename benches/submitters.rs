@@ -35,11 +35,11 @@ pub(crate) struct Submitters {
 impl Submitters {
     /// Starts `n` submitters that share one connection.
     pub(crate) fn start(client: &Client, n: usize) -> Self {
-        let ends = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Mutex::new(Vec::new()));
-        let start = || tokio::spawn(submit(client.clone(), Arc::clone(&ends), Arc::clone(&acks)));
+        let start = || tokio::spawn(submit(client.clone(), Arc::clone(&stop), Arc::clone(&acks)));
         let tasks = (0..n).map(|_| start()).collect();
-        Self { ends, acks, tasks }
+        Self { ends: stop, acks, tasks }
     }
 
     /// Stops the submitters and returns the acknowledgements in the order of their arrival.
@@ -54,21 +54,21 @@ impl Submitters {
 
 async fn submit(
     client: Client,
-    ends: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     acks: Arc<Mutex<Vec<Ack>>>,
 ) -> anyhow::Result<()> {
-    while !ends.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+    while !stop.load(Ordering::Relaxed) {
+        let submitted_at = Instant::now();
         let ids = match client.submit(vec![NewJob { ops: vec![no_op()] }]).await {
             // Submissions outpace the jobs, so the load is at its maximum.
-            Err(error) if error.fault().is_some_and(|f| f.code == FaultCode::QueueFull) => {
+            Err(error) if error.fault().is_some_and(|fault| fault.code == FaultCode::QueueFull) => {
                 tokio::time::sleep(QUEUE_FULL_PAUSE).await;
                 continue;
             }
             ids => ids?,
         };
         let [Ok(job)] = ids.as_slice() else { bail!("the job was refused: {ids:?}") };
-        let ack = Ack { begun, at: Instant::now(), job: *job };
+        let ack = Ack { begun: submitted_at, at: Instant::now(), job: *job };
         acks.lock().unwrap_or_else(PoisonError::into_inner).push(ack);
     }
     Ok(())

@@ -59,69 +59,73 @@ struct Pass {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let mut rig = Voters::start(VOTERS).await?;
+        let mut cluster = Voters::start(VOTERS).await?;
         let mut figures = Vec::new();
-        for trouble in Trouble::ALL {
+        for disruption in Trouble::ALL {
             let mut passes = Vec::new();
             for _ in 0..options.passes(20) {
-                let pass = pass(&mut rig, trouble).await;
-                passes.push(pass.with_context(|| trouble.name())?);
+                let pass = pass(&mut cluster, disruption).await;
+                passes.push(pass.with_context(|| disruption.name())?);
             }
-            figures.extend(shown(trouble, &passes));
+            figures.extend(shown(disruption, &passes));
         }
         Ok(figures)
     })
 }
 
-fn shown(trouble: Trouble, passes: &[Pass]) -> Vec<Figure> {
-    let what = trouble.name();
+fn shown(disruption: Trouble, passes: &[Pass]) -> Vec<Figure> {
+    let label = disruption.name();
     let gaps: Vec<f64> = passes.iter().map(|pass| pass.gap_ms).collect();
-    let sum = |of: fn(&Pass) -> usize| passes.iter().map(of).sum::<usize>() as f64;
-    let none = Budget::Max(0.0);
+    let sum = |count: fn(&Pass) -> usize| passes.iter().map(count).sum::<usize>() as f64;
+    let zero = Budget::Max(0.0);
     vec![
-        Figure::alone(format!("{what}, no answer for, p50 of {}", gaps.len()), "ms", median(&gaps))
-            .budget(Budget::Max(2_000.0)),
-        Figure::alone(format!("{what}, at most"), "ms", percentile(&gaps, 100)),
-        Figure::alone(format!("{what}, jobs acknowledged"), "jobs", sum(|pass| pass.n_jobs)),
-        Figure::alone(format!("{what}, lost"), "jobs", sum(|pass| pass.lost)).budget(none),
-        Figure::alone(format!("{what}, repeated"), "jobs", sum(|pass| pass.repeated)).budget(none),
+        Figure::alone(
+            format!("{label}, no answer for, p50 of {}", gaps.len()),
+            "ms",
+            median(&gaps),
+        )
+        .budget(Budget::Max(2_000.0)),
+        Figure::alone(format!("{label}, at most"), "ms", percentile(&gaps, 100)),
+        Figure::alone(format!("{label}, jobs acknowledged"), "jobs", sum(|pass| pass.n_jobs)),
+        Figure::alone(format!("{label}, lost"), "jobs", sum(|pass| pass.lost)).budget(zero),
+        Figure::alone(format!("{label}, repeated"), "jobs", sum(|pass| pass.repeated)).budget(zero),
     ]
 }
 
-async fn pass(rig: &mut Voters, trouble: Trouble) -> anyhow::Result<Pass> {
-    let any = rig.client_at(0).await?;
-    rig.until_all_vote(&any).await?;
-    let old = rig.master(&any).await?;
-    let door = rig.another(old);
-    let heir = rig.another(rig.another(old));
-    let client = rig.client_at(door).await?;
+async fn pass(cluster: &mut Voters, disruption: Trouble) -> anyhow::Result<Pass> {
+    let first_client = cluster.client_at(0).await?;
+    cluster.until_all_vote(&first_client).await?;
+    let old_master = cluster.master(&first_client).await?;
+    let entry_node = cluster.another(old_master);
+    let successor = cluster.another(cluster.another(old_master));
+    let client = cluster.client_at(entry_node).await?;
     let before = all_jobs(&client).await?;
     let submitters = Submitters::start(&client, SUBMITTERS);
     tokio::time::sleep(LOAD).await;
-    let cut = Instant::now();
-    match trouble {
-        Trouble::Killed => rig.kill(old)?,
-        Trouble::Paused => rig.signal(old, Signal::SIGSTOP)?,
+    let disrupted_at = Instant::now();
+    match disruption {
+        Trouble::Killed => cluster.kill(old_master)?,
+        Trouble::Paused => cluster.signal(old_master, Signal::SIGSTOP)?,
         Trouble::HandsOver => {
-            let heir = client.node_uuid(rig.name(heir)).await?;
-            client.fail_master_over(heir).await?;
+            let successor = client.node_uuid(cluster.name(successor)).await?;
+            client.fail_master_over(successor).await?;
         }
     }
-    while rig.master(&client).await? == old {
+    while cluster.master(&client).await? == old_master {
         tokio::time::sleep(LOOK_PAUSE).await;
     }
     tokio::time::sleep(LOAD).await;
     let acks = submitters.end().await?;
-    match trouble {
-        Trouble::Killed => rig.restart(old).await?,
-        Trouble::Paused => rig.signal(old, Signal::SIGCONT)?,
+    match disruption {
+        Trouble::Killed => cluster.restart(old_master).await?,
+        Trouble::Paused => cluster.signal(old_master, Signal::SIGCONT)?,
         Trouble::HandsOver => {}
     }
     let jobs: BTreeSet<JobId> = acks.iter().map(|ack| ack.job).collect();
     let lost = not_successful(&client, &jobs).await?;
     let known: BTreeSet<JobId> = before.union(&jobs).copied().collect();
     let repeated = all_jobs(&client).await?.difference(&known).count();
-    Ok(Pass { gap_ms: gap_ms(&acks, cut), n_jobs: jobs.len(), lost, repeated })
+    Ok(Pass { gap_ms: gap_ms(&acks, disrupted_at), n_jobs: jobs.len(), lost, repeated })
 }
 
 async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
@@ -135,16 +139,16 @@ async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
 
 /// Waits for `jobs` to succeed and returns how many have not succeeded by the timeout.
 async fn not_successful(client: &Client, jobs: &BTreeSet<JobId>) -> anyhow::Result<usize> {
-    let until = Instant::now() + END_WAIT;
-    let all: Vec<JobId> = jobs.iter().copied().collect();
+    let deadline = Instant::now() + END_WAIT;
+    let ids: Vec<JobId> = jobs.iter().copied().collect();
     loop {
-        let mut open = 0;
-        for some in all.chunks(JOBS_ASKED) {
-            let records = client.jobs(some.to_vec()).await?;
-            open += records.iter().filter(|job| job.status() != JobStatus::Success).count();
+        let mut n_pending = 0;
+        for chunk in ids.chunks(JOBS_ASKED) {
+            let records = client.jobs(chunk.to_vec()).await?;
+            n_pending += records.iter().filter(|job| job.status() != JobStatus::Success).count();
         }
-        if open == 0 || Instant::now() > until {
-            return Ok(open);
+        if n_pending == 0 || Instant::now() > deadline {
+            return Ok(n_pending);
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }

@@ -36,24 +36,24 @@ pub(crate) async fn many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow
     let start = Instant::now();
     let jobs = ops.into_iter().map(|op| NewJob { ops: vec![op] }).collect();
     let mut ids: Vec<JobId> = Vec::new();
-    for answer in client.submit(jobs).await? {
-        ids.push(answer.map_err(|fault| anyhow::anyhow!("a job was refused: {fault:?}"))?);
+    for result in client.submit(jobs).await? {
+        ids.push(result.map_err(|fault| anyhow::anyhow!("a job was refused: {fault:?}"))?);
     }
     // The last job submitted usually finishes last. Repeat with any that are still running.
     while let Some(id) = ids.last() {
         let mut watch = client.watch(*id);
         while watch.next(WATCH_WAIT).await?.is_some() {}
-        let mut open = Vec::new();
-        for some in ids.chunks(JOBS_ASKED) {
-            for job in client.jobs(some.to_vec()).await? {
+        let mut pending = Vec::new();
+        for chunk in ids.chunks(JOBS_ASKED) {
+            for job in client.jobs(chunk.to_vec()).await? {
                 match job.status() {
                     JobStatus::Success => {}
                     status if status.is_final() => bail!("job {:?} ended: {job:?}", job.id),
-                    _ => open.push(job.id),
+                    _ => pending.push(job.id),
                 }
             }
         }
-        ids = open;
+        ids = pending;
     }
     Ok(start.elapsed().as_secs_f64() * 1e3)
 }

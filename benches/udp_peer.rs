@@ -35,23 +35,23 @@ pub(crate) struct UdpPeer {
 
 impl UdpPeer {
     pub(crate) fn start() -> anyhow::Result<Self> {
-        let far = Served::start(&["udp"])?;
+        let server = Served::start(&["udp"])?;
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-        socket.connect(&far.line).with_context(|| format!("connect to {}", far.line))?;
+        socket.connect(&server.line).with_context(|| format!("connect to {}", server.line))?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { socket, _far: far })
+        Ok(Self { socket, _far: server })
     }
 
     /// Measures `n` sequential round trips, each in microseconds.
     pub(crate) fn round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
         let mut buffer = [0; BYTES];
-        let mut all = Vec::with_capacity(n);
+        let mut samples = Vec::with_capacity(n);
         for _ in 0..n {
             let (us, echoed) =
                 us_of(|| self.socket.send(&buffer).and_then(|_| self.socket.recv(&mut [0; BYTES])));
             buffer[0] = buffer[0].wrapping_add(u8::try_from(echoed? % 2)?);
-            all.push(us);
+            samples.push(us);
         }
-        Ok(all)
+        Ok(samples)
     }
 }

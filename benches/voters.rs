@@ -25,36 +25,46 @@ const AT_ONCE: usize = 1_000;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let mut rigs = Vec::new();
+        let mut clusters = Vec::new();
         for (n, placement) in CLUSTERS {
-            let rig = Voters::start(n).await?;
-            let client = rig.client_at(0).await?;
+            let cluster = Voters::start(n).await?;
+            let client = cluster.client_at(0).await?;
             let job_placement = Some(placement);
-            let placed = ClusterSetParams { job_placement, ..ClusterSetParams::default() };
-            one_job_ms(&client, OpCode::from(placed).into()).await?;
-            rigs.push((rig, client));
+            let op = ClusterSetParams { job_placement, ..ClusterSetParams::default() };
+            one_job_ms(&client, OpCode::from(op).into()).await?;
+            clusters.push((cluster, client));
         }
         let n_jobs = options.repeats(AT_ONCE);
-        let mut waits = vec![Vec::new(); CLUSTERS.len()];
+        let mut latencies = vec![Vec::new(); CLUSTERS.len()];
         let mut rates = vec![Vec::new(); CLUSTERS.len()];
         for _ in 0..options.passes(7) {
-            for (at, (_, client)) in rigs.iter().enumerate() {
-                let mut some = Vec::with_capacity(GROUP);
+            for (index, (_, client)) in clusters.iter().enumerate() {
+                let mut samples = Vec::with_capacity(GROUP);
                 for _ in 0..GROUP {
-                    some.push(one_job_ms(client, no_op()).await?);
+                    samples.push(one_job_ms(client, no_op()).await?);
                 }
-                waits[at].push(median(&some));
+                latencies[index].push(median(&samples));
                 let ms = many_jobs_ms(client, vec![no_op(); n_jobs]).await?;
-                rates[at].push(n_jobs as f64 * 1e3 / ms);
+                rates[index].push(n_jobs as f64 * 1e3 / ms);
             }
         }
         let mut figures = Vec::new();
-        for (at, (n, placement)) in CLUSTERS.into_iter().enumerate() {
+        for (index, (n, placement)) in CLUSTERS.into_iter().enumerate() {
             let spread = if placement == JobPlacement::Spread { ", spread" } else { "" };
-            let wait = format!("no-op job with {n} voters{spread}, p50");
-            let rate = format!("no-op jobs with {n} voters{spread}, {n_jobs} in a batch");
-            figures.push(Figure::of_passes(wait, "ms", &waits[at], ("with 1", &waits[0])));
-            figures.push(Figure::of_passes(rate, "jobs/s", &rates[at], ("with 1", &rates[0])));
+            let latency_label = format!("no-op job with {n} voters{spread}, p50");
+            let rate_label = format!("no-op jobs with {n} voters{spread}, {n_jobs} in a batch");
+            figures.push(Figure::of_passes(
+                latency_label,
+                "ms",
+                &latencies[index],
+                ("with 1", &latencies[0]),
+            ));
+            figures.push(Figure::of_passes(
+                rate_label,
+                "jobs/s",
+                &rates[index],
+                ("with 1", &rates[0]),
+            ));
         }
         Ok(figures)
     })

@@ -39,17 +39,17 @@ pub(crate) struct Voters {
 impl Voters {
     /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
-        let mut rig = Self { members: Vec::new(), binary: gantry()?, dir: place()? };
+        let mut cluster = Self { members: Vec::new(), binary: gantry()?, dir: place()? };
         for number in 0..n {
             let name = format!("node{number}.bench");
-            let state = rig.dir.path().join(&name);
-            rig.members.push(Member { name, state, address: free_address()?, daemon: None });
-            rig.make(number)?;
-            rig.restart(number).await?;
+            let state = cluster.dir.path().join(&name);
+            cluster.members.push(Member { name, state, address: free_address()?, daemon: None });
+            cluster.make(number)?;
+            cluster.restart(number).await?;
         }
-        let client = rig.client_at(0).await?;
-        rig.until_all_vote(&client).await?;
-        Ok(rig)
+        let client = cluster.client_at(0).await?;
+        cluster.until_all_vote(&client).await?;
+        Ok(cluster)
     }
 
     /// Returns the directory that holds the state of all members.
@@ -75,11 +75,11 @@ impl Voters {
         )
     }
 
-    pub(crate) fn gantry(&self, of: usize, words: &[&str]) -> anyhow::Result<String> {
-        let state = &self.members[of].state;
-        let output = command(&self.binary).args(words).arg("--state-dir").arg(state).output()?;
+    pub(crate) fn gantry(&self, number: usize, args: &[&str]) -> anyhow::Result<String> {
+        let state = &self.members[number].state;
+        let output = command(&self.binary).args(args).arg("--state-dir").arg(state).output()?;
         if !output.status.success() {
-            bail!("gantry {words:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+            bail!("gantry {args:?} failed: {}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(String::from_utf8(output.stdout)?)
     }
@@ -88,14 +88,14 @@ impl Voters {
     fn make(&self, number: usize) -> anyhow::Result<()> {
         let Member { name, address, .. } = &self.members[number];
         if number == 0 {
-            let words = ["cluster", "init", "--node-name", name, "--address", address];
-            let words =
-                [&words[..], &["--enabled-hypervisors", "fake,kvm", "-B", "memory=128"]].concat();
+            let args = ["cluster", "init", "--node-name", name, "--address", address];
+            let args =
+                [&args[..], &["--enabled-hypervisors", "fake,kvm", "-B", "memory=128"]].concat();
             let files = format!("--file-storage-dir={}/disks", self.dir.path().display());
             let shared = format!("--shared-file-storage-dir={}/shared", self.dir.path().display());
             let templates = "--enabled-disk-templates=diskless,file,sharedfile";
-            let more = [templates, &files, &shared, "cluster.bench"];
-            return self.gantry(0, &[&words[..], &more].concat()).map(drop);
+            let storage_args = [templates, &files, &shared, "cluster.bench"];
+            return self.gantry(0, &[&args[..], &storage_args].concat()).map(drop);
         }
         let issued = self.gantry(0, &["node", "add", "--json", name])?;
         let issued: Value = serde_json::from_str(&issued)?;
@@ -122,9 +122,9 @@ impl Voters {
             .spawn()
             .context("start gantry daemon")?;
         member.daemon = Some(daemon);
-        let until = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_WAIT;
         while !endpoint.exists() {
-            if Instant::now() > until {
+            if Instant::now() > deadline {
                 bail!("the daemon did not start: {}", read(&log)?);
             }
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -142,8 +142,8 @@ impl Voters {
     /// Returns the number of the member that is the master.
     pub(crate) async fn master(&self, client: &Client) -> anyhow::Result<usize> {
         let name = client.cluster().await?.master.name.to_string();
-        let found = self.members.iter().position(|member| member.name == name);
-        found.with_context(|| format!("{name} is no member"))
+        let index = self.members.iter().position(|member| member.name == name);
+        index.with_context(|| format!("{name} is no member"))
     }
 
     pub(crate) fn name(&self, number: usize) -> &str {
@@ -151,15 +151,15 @@ impl Voters {
     }
 
     /// Returns the member after `number`, wrapping around.
-    pub(crate) fn another(&self, than: usize) -> usize {
-        (than + 1) % self.members.len()
+    pub(crate) fn another(&self, number: usize) -> usize {
+        (number + 1) % self.members.len()
     }
 
     /// Waits until all members are voters.
     pub(crate) async fn until_all_vote(&self, client: &Client) -> anyhow::Result<()> {
-        let until = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_WAIT;
         while client.cluster().await?.holders.voters.len() != self.members.len() {
-            if Instant::now() > until {
+            if Instant::now() > deadline {
                 bail!("not all members vote");
             }
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -186,7 +186,7 @@ impl Drop for Voters {
     fn drop(&mut self) {
         for number in 0..self.members.len() {
             if self.members[number].daemon.is_some() && self.kill(number).is_err() {
-                debug_assert!(false, "the daemon of {number} cannot be ended");
+                debug_assert!(false, "cannot kill the daemon of member {number}");
             }
         }
     }
