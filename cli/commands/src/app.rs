@@ -1,4 +1,4 @@
-//! The command line as a whole: global options, nouns, and how arguments become a command.
+//! The top-level command line: global options, subcommands and argument parsing.
 
 use std::ffi::OsString;
 
@@ -36,10 +36,10 @@ use crate::top::{
 };
 use crate::usage_list::usage_list;
 
-/// The noun of the placement tools.
+/// The subcommand that contains the placement tools.
 const PLACEMENT: &str = "placement";
 
-/// Columns of help where nobody looks at it: in pipes and tests.
+/// The width of help text when stdout is not a terminal, as in pipes and tests.
 const HELP_COLUMNS: usize = 100;
 
 /// All commands.
@@ -117,10 +117,6 @@ pub(crate) enum GantryCommand {
 }
 
 impl GantryCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// When it fails.
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
             Self::Cluster(command) => command.run(ctx).await,
@@ -156,17 +152,17 @@ impl GantryCommand {
         }
     }
 
-    /// Whether it treats Ctrl-C itself, and logs by itself.
+    /// Whether this is a long-running service, which handles Ctrl-C and sets up logging itself.
     pub(crate) fn is_daemon(&self) -> bool {
         matches!(self, Self::Daemon(_) | Self::Demo(_) | Self::Gateway(GatewayCommand::Run(_)))
     }
 
-    /// Whether Ctrl-C is for the command itself, which then ends with what it has.
+    /// Whether the command handles Ctrl-C itself and then exits with its partial result.
     pub(crate) fn handles_interrupt(&self) -> bool {
         matches!(self, Self::Placement(command) if command.handles_interrupt())
     }
 
-    /// Whether it stands in the log of commands: what people run, not what shells ask.
+    /// Whether the command goes into the command log. Services and shell completion do not.
     pub(crate) fn is_logged(&self) -> bool {
         !self.is_daemon() && !matches!(self, Self::Complete(_) | Self::Completion(_))
     }
@@ -207,7 +203,7 @@ impl GantryCommand {
     }
 }
 
-/// What was asked for.
+/// A parsed command line.
 #[derive(Debug)]
 pub(crate) struct Invocation {
     pub(crate) globals: GlobalArgs,
@@ -216,12 +212,12 @@ pub(crate) struct Invocation {
     pub(crate) name: (&'static str, String),
 }
 
-/// Arguments that are no command: a question for help or the version, or an error.
+/// The outcome of parsing when there is no command to run: help, the version or an error.
 #[derive(Debug)]
 pub(crate) enum NoCommand {
     Help(String),
     Version(String),
-    /// What is wrong, and which there are.
+    /// The subcommand is missing or unknown. Holds the error and the list of subcommands.
     NoSubcommand {
         wrong: String,
         list: String,
@@ -230,7 +226,7 @@ pub(crate) enum NoCommand {
     Arguments(String),
 }
 
-/// What all command lines have.
+/// Builds the settings and global options that all programs share.
 fn base_of(program: Program) -> Command {
     let base = Command::new(program.name())
         .version(env!("CARGO_PKG_VERSION"))
@@ -239,14 +235,15 @@ fn base_of(program: Program) -> Command {
         .infer_long_args(true)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        // As with Ganeti's parser the last one counts, so that defaults from the environment can be
-        // overridden.
+        // As in Ganeti, the last occurrence of an option wins. This lets the user override defaults
+        // from the environment.
         .args_override_self(true);
     GlobalArgs::augment_args(base)
 }
 
-/// `gantry` with one of its nouns and without descriptions: defining all commands takes longer than
-/// most of them run. What it cannot read is for the complete definition, which knows why.
+/// Defines `gantry` with only one noun and without descriptions. This is a fast path: defining all
+/// commands takes longer than running most of them. If parsing fails, the caller retries with the
+/// full definition, which produces the error message.
 fn command_of_noun(noun: &str) -> Option<Command> {
     let verbs = match noun {
         "cluster" => ClusterCommand::augment_subcommands,
@@ -263,7 +260,7 @@ fn command_of_noun(noun: &str) -> Option<Command> {
     Some(take_what_follows(base_of(Program::Gantry).subcommand(command)))
 }
 
-/// The definition of a command line, complete.
+/// Builds the full clap definition of `program`.
 #[must_use]
 pub fn command_of(program: Program) -> Command {
     if let Some(words) = program.command() {
@@ -302,11 +299,11 @@ pub fn command_of(program: Program) -> Command {
         }
         _ => (DebugCommand::augment_subcommands(base), "Debugging tools"),
     };
-    // Last, because the definitions above bring descriptions of their own.
+    // Set last, because `augment_subcommands` overwrites the description.
     take_what_follows(command.about(about).long_about(about))
 }
 
-/// A single command under a name of its own.
+/// Defines a program that is a single `gantry` subcommand under its own name, such as `hbal`.
 fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
     let all = GantryCommand::augment_subcommands(Command::new(GANTRY));
     let tool = all.find_subcommand(noun).and_then(|noun| noun.find_subcommand(verb)).cloned();
@@ -318,13 +315,13 @@ fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
         };
         tool.mut_arg(name, |arg| arg.default_value(value))
     });
-    // The global options bring a description of their own.
+    // Save the description, because `augment_args` overwrites it.
     let [about, long] = [tool.get_about(), tool.get_long_about()].map(|it| it.cloned());
     let tool = GlobalArgs::augment_args(tool);
     take_what_follows(tool.about(about.unwrap_or_default()).long_about(long.unwrap_or_default()))
 }
 
-/// The words of a tool below `gantry`, as the parser takes them.
+/// Rewrites a tool's arguments as a `gantry` command line, in the form that clap expects.
 fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
     let args = match program.command() {
         Some([noun, verb]) => {
@@ -344,8 +341,8 @@ fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
     before.iter().cloned().chain(as_clap_reads_it(name, after)).collect()
 }
 
-/// The value of an option is what follows it, even if it begins with a hyphen, as with Ganeti's
-/// parser: `-s -1G` is a size that is refused, not an option that nobody knows.
+/// Lets option values start with a hyphen, as in Ganeti. For example, `-s -1G` is an invalid size
+/// rather than an unknown option.
 fn take_what_follows(command: Command) -> Command {
     let one = |arg: &Arg| arg.get_num_args().is_none_or(|range| range == 1.into());
     let take = |arg: Arg| match arg.is_positional() {
@@ -356,7 +353,7 @@ fn take_what_follows(command: Command) -> Command {
     command.mut_args(take).mut_subcommands(take_what_follows)
 }
 
-/// Reads arguments; the first is the name of the program.
+/// Parses the command line. The first argument is the program name.
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand> {
     let called = args.first().map_or(Program::Gantry, |path| Program::of_path(path));
     if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
@@ -364,7 +361,7 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand>
     }
     let program = if called.is_tool() { Program::Gantry } else { called };
     let args = &with_tool(called, &with_list_defaults(program, args, io)?);
-    // The name in the help is that of the program, not the path that led to it.
+    // Help should show the program's name, not the path by which it was called.
     let given = || std::iter::once(program.name().into()).chain(args.iter().skip(1).cloned());
     let read_in_full = || {
         let mut command = command_of(program);
@@ -385,7 +382,7 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand>
     Ok(Invocation { globals, name: (command.noun(), verb), command })
 }
 
-/// Puts the words of a variable such as GNT_NODE_LIST behind `list`, before what was typed (C209).
+/// Inserts the default options from a variable such as `GNT_NODE_LIST` after `list`, as in Ganeti.
 fn with_list_defaults(
     program: Program,
     args: &[OsString],
@@ -441,10 +438,10 @@ fn deepest_name(matches: &ArgMatches) -> String {
     }
 }
 
-/// What clap says of a text that is none, without saying which.
+/// clap's message for invalid UTF-8. It does not name the argument.
 const NO_TEXT: &str = "invalid UTF-8 was detected in one or more arguments";
 
-/// The same with the arguments that are meant, each behind the option that it belongs to.
+/// Makes clap's invalid UTF-8 message name the offending arguments and their options.
 fn name_no_text(usage: &str, args: &[OsString]) -> String {
     let bad = args.windows(2).filter(|pair| pair[1].to_str().is_none());
     let bad: Vec<String> = bad
@@ -456,7 +453,7 @@ fn name_no_text(usage: &str, args: &[OsString]) -> String {
     usage.replace(NO_TEXT, &format!("{} is not valid UTF-8", bad.join(", ")))
 }
 
-/// Why arguments are no command, by the definition that they were read with.
+/// Converts a clap error into the text to print. `command` is the definition used for parsing.
 fn no_command(
     program: Program,
     command: &Command,
@@ -494,7 +491,7 @@ fn no_command(
                 NoCommand::NoSubcommand { wrong, list: String::new() }
             }
         }
-        // Ganeti's tools read values after options, and end with 1 if they cannot.
+        // Ganeti's htools check values after option parsing, so an invalid value exits with 1.
         ErrorKind::ValueValidation if args.iter().any(|arg| arg == PLACEMENT) => {
             NoCommand::Arguments(text(io.stderr_is_coloured()))
         }

@@ -1,10 +1,9 @@
-//! What the command would notice in Ganeti, and not its option parser: too few or too many
-//! arguments, one that cannot be read, and what lists of keys say.
+//! Recognizes the clap errors that Ganeti reports from the command and not from its option parser.
 //!
-//! Ganeti's option parser looks at the form of options only, and ends with 2 where it does not like
-//! one. Arguments are counted and read by the command itself, and so is what stands in lists such
-//! as `0:size=1G`; it then ends with 1 (C200). This makes the same difference where one parser does
-//! both. Used by [`gantry_commands::app`] and nothing else.
+//! Ganeti's option parser only checks the syntax of options, and exits with 2 on an error. The
+//! command itself counts and parses positional arguments and key-value lists such as `0:size=1G`,
+//! and exits with 1. clap does both jobs, so this module restores the distinction for
+//! [`crate::app`].
 
 use std::error::Error as _;
 use std::ffi::OsString;
@@ -15,8 +14,8 @@ use gantry_framework::error::text::{fault_text, wrong_input, wrong_name};
 use gantry_framework::parse::{NoticedBy, ParseError};
 use gantry_model::errors::{Fault, FaultCode};
 
-/// What is wrong with the arguments, in Ganeti's words and with the usage; nothing if it is an
-/// option that is wrong.
+/// Returns Ganeti's message if `error` is one that the command would report, or `None` if it is an
+/// option syntax error.
 pub(crate) fn wrong_arguments(
     command: &Command,
     args: &[OsString],
@@ -38,7 +37,7 @@ pub(crate) fn wrong_arguments(
             if !is_argument(arg) {
                 return noticed_by_command(meant(command, args), args, arg, error);
             }
-            // What begins like an option is one that nobody knows, unless it is behind `--`.
+            // A value that starts with a hyphen is an unknown option, unless it follows `--`.
             let all_behind = args.iter().any(|arg| arg == "--");
             let is_value = |value: &&str| all_behind || is_argument(value);
             let value = text(error, ContextKind::InvalidValue).filter(is_value)?;
@@ -56,7 +55,7 @@ pub(crate) fn wrong_arguments(
     }
 }
 
-/// What is wrong with a time, in Ganeti's words.
+/// Returns Ganeti's message for an invalid time specification.
 fn no_time(value: &str, expected: &str) -> String {
     match value {
         "" => format!("Empty time specification passed, which is not {expected}"),
@@ -67,7 +66,7 @@ fn no_time(value: &str, expected: &str) -> String {
     }
 }
 
-/// What Ganeti's option parser passes on and the command refuses: what lists of keys say.
+/// Returns the message for an option value that only the command rejects, such as a key-value list.
 fn noticed_by_command(
     command: &Command,
     args: &[OsString],
@@ -85,7 +84,7 @@ fn noticed_by_command(
     Some(format!("{text}\n"))
 }
 
-/// The option in the form that was typed: its letter, unless its name stands among the words.
+/// Returns the option as the user typed it: the long form if it is in `args`, else the short form.
 fn as_typed(command: &Command, args: &[OsString], option: &str) -> String {
     let named = args.iter().any(|arg| arg.to_string_lossy().starts_with(option));
     let name = option.trim_start_matches('-');
@@ -116,8 +115,8 @@ fn miscounted(command: &Command, args: &[OsString], error: &Error) -> String {
     }
 }
 
-/// How many arguments the command takes, as Ganeti says it. That both too few and too many are
-/// possible only where the number is fixed is true of every command.
+/// Describes in Ganeti's words how many arguments the command takes. This assumes that a command
+/// can get both too few and too many arguments only if their number is fixed.
 fn expected(command: &Command) -> String {
     let mut least = 0_usize;
     let mut most = Some(0_usize);
@@ -130,12 +129,12 @@ fn expected(command: &Command) -> String {
         Some(0) => "no arguments".to_owned(),
         Some(most) if most == least => format!("{least} argument(s)"),
         Some(most) => format!("only {most} argument(s)"),
-        // It can be required unless an option is given.
+        // The argument may be required only in the absence of some option.
         None => format!("at least {} argument(s)", least.max(1)),
     }
 }
 
-/// The command that the words lead to: each word that names one below the present one is a step.
+/// Follows the subcommand names in `args` down from `root` and returns the command they select.
 fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
     let mut command = root;
     let mut words = args.iter().skip(1).filter_map(|word| word.to_str());
@@ -143,7 +142,7 @@ fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
         if let Some(below) = command.find_subcommand(word) {
             command = below;
         } else if takes_next(root, word) {
-            // Its value is no command, whatever it is called.
+            // Skip the option's value, even if it looks like a subcommand.
             words.next();
         }
         if !command.has_subcommands() {
@@ -153,7 +152,7 @@ fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
     command
 }
 
-/// Whether a global option has its value in the word behind it.
+/// Whether `word` is a global option whose value is the next word.
 fn takes_next(root: &Command, word: &str) -> bool {
     let Some(name) = word.strip_prefix("--") else { return false };
     let mut options = root.get_arguments();

@@ -1,4 +1,4 @@
-//! What the clients of confd share.
+//! Options and helpers shared by the confd clients.
 
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -11,7 +11,7 @@ use crate::installation::gateway::DirectoryArgs;
 
 const PORT: u16 = 1814;
 
-/// Types of questions (row X173).
+/// confd request types, with Ganeti's numbers.
 pub(crate) const PING: u8 = 0;
 pub(crate) const NODE_ROLE: u8 = 1;
 pub(crate) const NODE_OF_ADDRESS: u8 = 2;
@@ -44,7 +44,7 @@ impl From<ConfdArgs> for Confd {
     }
 }
 
-/// `what` names the question in an error.
+/// Sends a query to confd. `description` names the query in error messages.
 pub(crate) async fn ask(
     ctx: &Context<'_>,
     confd: &Confd,
@@ -56,7 +56,7 @@ pub(crate) async fn ask(
         .map_err(|it| CommandError::failure(format!("confd has no answer to {what}: {}", why(&it))))
 }
 
-/// What the answer of a failure means (row X176).
+/// Describes the error code or message in a failed confd reply.
 pub(crate) fn why(answer: &Value) -> &str {
     match answer.as_u64() {
         Some(0 | 2) => "it does not know that",

@@ -1,12 +1,12 @@
-//! The commands as a library: [`run`] takes arguments and surroundings and gives an exit code.
+//! The command-line commands as a library: [`run`] executes one and returns its exit code.
 //!
-//! `gantry <noun> <verb>`, or by the name of a link `gnt-<noun> <verb>`, with Ganeti's options,
-//! output and exit codes for what is there. One file per command: `<noun>/<verb>.rs` holds the
-//! options (their comments are the help) and an async function. The binary is the caller; tests run
-//! commands in process against a cluster of their own.
+//! Commands are invoked as `gantry <noun> <verb>`, or through a link as `gnt-<noun> <verb>`, and
+//! have Ganeti's options, output and exit codes. Each command has one file, `<noun>/<verb>.rs`,
+//! with its options (whose doc comments are the help text) and a `run` function. The binary calls
+//! this library, and tests run commands in process against their own cluster.
 //!
-//! Commands are clients. Deliberately absent: the runtime, the engine, and everything that acts on
-//! this machine; that is asked of the [`gantry_framework::machine::Machine`] that the binary passes in.
+//! Commands are clients, and depend on neither the runtime nor the engine. Actions on the local
+//! machine go through the [`gantry_framework::machine::Machine`] that the binary passes in.
 
 mod app;
 mod arity;

@@ -1,4 +1,4 @@
-//! `gantry ovf`, `ovfconverter` (C259)
+//! The `gantry ovf` commands, also available as `ovfconverter`.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Running one command from arguments to exit code.
+//! Runs one command, from parsing the arguments to the exit code.
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::app::{Invocation, NoCommand, parse};
 
-/// Runs the command that `args` name; the first is the name of the program.
+/// Runs the command in `args`, whose first element is the name of the program.
 pub async fn run(
     args: Vec<OsString>,
     io: &mut Io,
@@ -89,7 +89,7 @@ async fn finish(
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let coloured = ctx.io.stderr_is_coloured();
-            // Whoever closed the output does not read why, and nothing else can be told them.
+            // If the output pipe is closed, nobody is left to read an error message.
             if error.kind != CommandErrorKind::BrokenPipe {
                 for line in error_lines(&error, coloured) {
                     drop(ctx.warn(&line));
@@ -100,7 +100,7 @@ async fn finish(
     }
 }
 
-/// A hint whose commands, which stand in backticks, are about the state directory that was named.
+/// Appends `--state-dir` to each Gantry command that the hint quotes in backticks.
 fn for_state_dir(hint: &str, state_dir: &Path) -> String {
     let is_ours = |text: &str| text.starts_with("gantry ") || text.starts_with("gnt-");
     let parts = hint.split('`').enumerate().map(|(number, part)| match number % 2 {

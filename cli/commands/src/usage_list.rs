@@ -1,15 +1,16 @@
-//! The list of sub-commands that Ganeti's commands print where none is named, or one that does not
-//! exist (C224). Scripts read it, so it has Ganeti's form; `gantry` itself prints its help.
+//! The list of subcommands that the `gnt-*` programs print if the subcommand is missing or unknown.
+//!
+//! Scripts parse this list, so it has Ganeti's format. `gantry` itself prints its help instead.
 
 use clap::Command;
 
-/// Longest name that widens the column of names.
+/// Maximum width of the name column.
 const NAME_CHARS_MAX: usize = 60;
 
-/// Columns of the whole.
+/// Maximum width of a line.
 const LINE_CHARS: usize = 79;
 
-/// The list, with what each command is for.
+/// Formats the visible subcommands of `command`, each with its one-line description.
 #[must_use]
 pub(crate) fn usage_list(command: &Command) -> String {
     let program = command.get_name();
@@ -36,7 +37,8 @@ pub(crate) fn usage_list(command: &Command) -> String {
     text
 }
 
-/// Lines of whole words, of at most so many characters where a word is not longer; at least one.
+/// Wraps `text` at word boundaries into lines of at most `chars_max` characters. A longer word gets
+/// a line to itself. Always returns at least one line.
 fn wrapped(text: &str, chars_max: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {

@@ -36,7 +36,7 @@ pub(crate) struct Args {
     units: UnitsArgs,
 }
 
-/// How many instances without a backup are named.
+/// The warning about instances without a backup lists at most this many names.
 const NAMED_MAX: usize = 10;
 
 fn size(bytes: u64) -> Cell {
@@ -80,12 +80,12 @@ impl View for InstanceAge {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// An instance whose backups always fail has no row that could look old.
+/// Warns about instances without a backup. Otherwise backups that always fail would go unnoticed.
 async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(), CommandError> {
     let saved: BTreeMap<_, _> =
         rows.iter().filter_map(|it| Some((it.instance.as_ref()?.as_str(), it.id.0))).collect();
     let instances: Vec<InstanceAge> = ctx.client().await?.list(&[]).await?;
-    // An older backup belongs to an earlier instance with that name.
+    // A backup older than the instance belongs to an earlier instance with the same name.
     let missing: Vec<&str> = instances
         .iter()
         .filter(|instance| saved.get(instance.name.as_str()).copied() < Some(instance.ctime.0))

@@ -1,4 +1,4 @@
-//! `gantry backup export` (C3)
+//! `gantry backup export`
 
 use std::slice::from_ref;
 

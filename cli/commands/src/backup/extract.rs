@@ -78,7 +78,7 @@ fn extraction(args: &Args) -> Result<Extraction, CommandError> {
     }
 }
 
-/// The place and the region of a repository of the cluster.
+/// Asks the cluster for the location and region of the named repository, or of its only one.
 async fn ask_cluster(
     ctx: &mut Context<'_>,
     name: Option<&RepositoryName>,

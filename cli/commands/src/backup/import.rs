@@ -1,4 +1,4 @@
-//! `gantry backup import` (C4)
+//! `gantry backup import`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

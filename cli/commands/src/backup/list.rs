@@ -1,4 +1,4 @@
-//! `gantry backup list` (C1)
+//! `gantry backup list`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry backup list-fields` (C2)
+//! `gantry backup list-fields`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry backup`, `gnt-backup`.
+//! The `gantry backup` commands, also available as `gnt-backup`.
 
 mod catalog;
 mod create;

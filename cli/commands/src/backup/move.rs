@@ -1,7 +1,8 @@
-//! `gantry backup move`, which replaces Ganeti's `move-instance` (C257)
+//! `gantry backup move`, which replaces Ganeti's `move-instance`.
 //!
-//! The guest never runs twice, wherever this command is interrupted: the old instance is marked
-//! offline before the new one exists, and the new one starts only when the old one is gone.
+//! The guest never runs twice, even if this command is interrupted: the old instance is marked
+//! offline before the new one exists, and the new one starts only after the old one is removed
+//! or, with `--keep-source-instance`, left offline.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -110,7 +111,7 @@ pub(crate) struct Args {
     force: bool,
 }
 
-/// An instance that is to be moved.
+/// The fields of a source instance that a move needs.
 #[derive(Deserialize)]
 struct Source {
     name: InstanceName,
@@ -124,14 +125,14 @@ impl View for Source {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// One instance on its way.
+/// The state of one instance's move.
 struct Move {
     name: InstanceName,
-    /// Just before the move.
+    /// The admin state just before the move.
     admin_state: AdminState,
-    /// Its serial once it is offered.
+    /// The instance's serial number, known once the source cluster has offered it.
     serial: Option<u64>,
-    /// Without the handshake.
+    /// The opcode that creates the new instance, still without the handshake.
     create: InstanceCreate,
 }
 
@@ -161,7 +162,7 @@ async fn job_in(
     ctx.swap_cluster(other);
     let ended = job(ctx, vec![op.into()]).await;
     ctx.swap_cluster(other);
-    // The usual hints name commands that would ask this cluster.
+    // The usual hints suggest commands that would run against the source cluster.
     let hints = vec!["this is the answer of the other cluster".to_owned()];
     ended.map(drop).map_err(|error| CommandError { hints, ..error })
 }
@@ -204,7 +205,7 @@ impl Move {
         BackupPrepare { instance_name, offer, serial, preview: false, mark: false }
     }
 
-    /// `offered` is the result of an offer with that secret.
+    /// Builds the import opcode. `offered` must come from an offer that was made with `secret`.
     fn import(&self, secret: &PrivateParams, offered: &MoveOffer) -> InstanceCreate {
         let keys = HANDSHAKE.map(str::to_owned);
         let values = [&offered.node, &offered.address, &offered.authority].map(String::clone);
@@ -212,7 +213,7 @@ impl Move {
         InstanceCreate { source_handshake, ..self.create.clone() }
     }
 
-    /// Lets the other cluster check the import and the start while the guest still runs here.
+    /// Dry-runs the import and start on the destination while the guest still runs here.
     async fn check(
         &self,
         ctx: &mut Context<'_>,
@@ -228,7 +229,7 @@ impl Move {
         checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
     }
 
-    /// Earlier moves and the question may have taken long.
+    /// Reloads the admin state, which may have changed during the prompt or earlier moves.
     async fn refresh(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let source: Source = ctx.client().await?.get(self.name.as_str()).await?;
         self.admin_state = source.admin_state;
@@ -257,8 +258,9 @@ impl Move {
         job_in(ctx, other, self.import(&secret, &offered)).await
     }
 
-    /// The new instance is stopped, even if its job ends later. Only the mark of this move is
-    /// removed: another one may stand for a guest that runs elsewhere, and prevents the start.
+    /// Restores the source instance after a failed copy. This is safe even if the import job is
+    /// still running, because the new instance stays stopped. Only this move's offline mark is
+    /// removed: another mark may mean that the guest runs elsewhere, and must prevent the start.
     async fn take_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.serial.is_some() {
             let mark = self.admin_state != AdminState::Offline;
@@ -332,7 +334,7 @@ impl Move {
     }
 }
 
-/// Its id and name, the template for new instances, and the names that are taken.
+/// Returns the destination's configuration, the disk template to use and its instance names.
 async fn look_at_other(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -409,7 +411,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "--dest-instance-name and --net are for a single instance";
         return Err(CommandError::argument(text));
     }
-    // Mistakes in the options are reported before any cluster is asked.
+    // Report invalid options before contacting either cluster.
     args.instances.iter().try_for_each(|it| creation(&args, it, DiskTemplate::File).map(drop))?;
     let mut other = Destination::new(args.to.clone(), args.to_endpoint.clone());
     let moved = move_all(ctx, &mut other, &args).await;

@@ -1,4 +1,4 @@
-//! `gantry backup remove` (C5)
+//! `gantry backup remove`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

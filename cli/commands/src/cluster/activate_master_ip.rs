@@ -1,4 +1,4 @@
-//! `gantry cluster activate-master-ip` (C29)
+//! `gantry cluster activate-master-ip`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

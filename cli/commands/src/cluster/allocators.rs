@@ -1,4 +1,4 @@
-//! What is said of allocators when a cluster is made or changed (C6, C26).
+//! The allocator options of `cluster init` and `cluster modify`.
 
 use gantry_framework::error::CommandError;
 use gantry_framework::inherited_params::{Plain, text_of};
@@ -18,12 +18,12 @@ pub(super) struct AllocatorArgs {
 }
 
 impl AllocatorArgs {
-    /// Its name; empty is the one that is built in.
+    /// Returns the default allocator, if given. An empty name selects the built-in allocator.
     pub(super) fn name(&self) -> Option<String> {
         self.default_iallocator.clone()
     }
 
-    /// All that allocators are to be told.
+    /// Returns the default allocator parameters, if given.
     pub(super) fn parameters(&self) -> Result<Option<Plain>, CommandError> {
         let Some(KeyValuesArgument(pairs)) = &self.default_iallocator_params else {
             return Ok(None);

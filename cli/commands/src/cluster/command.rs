@@ -1,4 +1,4 @@
-//! `gantry cluster command` (C18)
+//! `gantry cluster command`
 
 use futures_util::StreamExt as _;
 use gantry_framework::context::Context;

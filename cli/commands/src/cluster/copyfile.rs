@@ -1,4 +1,4 @@
-//! `gantry cluster copyfile` (C17)
+//! `gantry cluster copyfile`
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use gantry_framework::error::CommandError;
 use gantry_framework::target_nodes::{NodesArgs, all_done, why_not};
 use serde_json::json;
 
-/// Largest file. It is read at once, so that all nodes get the same content; higher needs more
-/// memory on this machine.
+/// The file is read into memory once, so that all nodes get the same content. A higher limit would
+/// need more memory on this machine.
 const FILE_BYTES_MAX: u64 = 4 << 30;
 
 /// Copy a file to the same path on all nodes
@@ -30,7 +30,7 @@ pub(crate) struct Args {
     use_replication_network: bool,
 }
 
-/// Its absolute path, content and permissions.
+/// Returns the file's absolute path, content and mode.
 fn read(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
     let about = file.metadata()?;
     if !about.is_file() || about.len() > FILE_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! `gantry cluster deactivate-master-ip` (C30)
+//! `gantry cluster deactivate-master-ip`
 
 use gantry_framework::confirm::confirm;
 use gantry_framework::context::Context;
@@ -22,7 +22,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-/// Ganeti's words.
+/// The prompt that Ganeti shows.
 const QUESTION: &str = "This will disable the master IP. All the open connections to the master \
     IP will be closed. To reach the master you will need to use its node IP. Continue?";
 

@@ -1,4 +1,4 @@
-//! `gantry cluster destroy` (C7)
+//! `gantry cluster destroy`
 
 use gantry_client::LocalTransport;
 use gantry_framework::context::Context;

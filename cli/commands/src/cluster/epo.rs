@@ -1,4 +1,4 @@
-//! `gantry cluster epo` (C28)
+//! `gantry cluster epo`: emergency power-off.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ use tokio::time::Instant;
 
 use crate::node::{power_delay, show_power};
 
-/// How long the watcher leaves the stopped instances alone: longer than an outage lasts. Nobody
-/// can type this time, so it also tells that the pause is ours.
+/// Keeps the watcher from restarting the stopped instances for longer than any outage. Users cannot
+/// enter this exact duration, so it also identifies the pause as set by this command.
 const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000 + 1);
 
-/// How long machines may take to boot, as in Ganeti, and how often they are looked for.
+/// How long machines may take to boot, as in Ganeti.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 const BOOT_LOOK: Duration = Duration::from_secs(2);
 
@@ -66,13 +66,13 @@ pub(crate) struct Args {
     power_delay: Millis,
 }
 
-/// A node and its power switch.
+/// A node and its power state.
 #[derive(Deserialize)]
 struct Machine {
     name: NodeName,
     group: GroupName,
     offline: bool,
-    /// `None` if it has no `oob_program`.
+    /// `None` if the node has no `oob_program`.
     powered: Option<bool>,
     master: bool,
 }
@@ -81,12 +81,12 @@ impl View for Machine {
     const RESOURCE: Resource = Resource::Node;
 }
 
-/// Tells whether a node has reported to the master.
+/// The fields that show whether a node has reported to the master.
 #[derive(Deserialize)]
 struct NodeReport {
     name: NodeName,
     offline: bool,
-    /// `None` until it has reported.
+    /// `None` until the node has reported.
     #[serde(rename = "mtotal")]
     memory: Option<MiB>,
 }
@@ -101,7 +101,7 @@ struct Guest {
     #[serde(rename = "pnode")]
     primary: NodeName,
     admin_state: AdminState,
-    /// `None` if its node does not say.
+    /// `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     runs: Option<bool>,
 }
@@ -124,10 +124,10 @@ impl Guest {
     }
 }
 
-/// The nodes that are meant, without those that are marked offline.
+/// The selected nodes, excluding those marked offline.
 struct Selected {
     all: Vec<String>,
-    /// Those whose machines are switched.
+    /// The nodes to power on or off.
     switched: Vec<NodeName>,
 }
 
@@ -219,7 +219,7 @@ async fn off(
     switch(ctx, args, nodes, OobAction::PowerOff).await
 }
 
-/// Does as much as it can: one machine that stays dark must not keep the other guests down.
+/// Continues after errors, so that one machine that fails to boot does not keep other guests down.
 async fn on(
     ctx: &mut Context<'_>,
     client: &Client,
@@ -250,7 +250,7 @@ async fn on(
     switched.and(started).and(late)
 }
 
-/// Only our own pause ends, and only if the watcher would not start the guests of other nodes.
+/// Ends the watcher pause if this command set it and the watcher would start no other guests.
 async fn end_pause(
     ctx: &mut Context<'_>,
     client: &Client,
@@ -269,7 +269,7 @@ async fn end_pause(
     ctx.say("The watcher is no longer paused.")
 }
 
-/// The nodes that have reported, or have nothing to report, and the others.
+/// Splits the nodes into those that have reported or are offline, and those still awaited.
 fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
     let mut up = Vec::new();
     let mut silent = Vec::new();
@@ -283,7 +283,7 @@ fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
     (up, silent)
 }
 
-/// One job for each wanted instance of these nodes.
+/// Runs one job for each instance on `nodes` that `is_selected` accepts.
 async fn on_instances(
     ctx: &mut Context<'_>,
     nodes: &[String],
@@ -311,7 +311,7 @@ async fn switch(
     nodes: &Selected,
     action: OobAction,
 ) -> Result<(), CommandError> {
-    // No names would mean all nodes.
+    // An empty list would select all nodes.
     if nodes.switched.is_empty() {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! `gantry cluster getmaster` (C16)
+//! `gantry cluster getmaster`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

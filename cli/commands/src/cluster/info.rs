@@ -1,7 +1,7 @@
-//! `gantry cluster info` (C19)
+//! `gantry cluster info`
 //!
-//! Ganeti's sections and keys in its order, all of them, because scripts look for them. A key of
-//! something that Gantry does not have says "none" or "no", or has the value that it was given.
+//! It prints all of Ganeti's sections and keys in Ganeti's order, because scripts search for them.
+//! Keys for features that Gantry lacks show "none", "no" or the stored value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ fn document(info: &ClusterInfo) -> Value {
 
 fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     let cluster = &info.cluster;
-    // What nodes have where nothing was set for them.
+    // The effective parameters of a node without overrides.
     let node_parameters = Info::json(&cluster.settings.ndparams.filled().to_json());
     let kinds: Vec<String> = cluster.enabled_hypervisors.iter().map(ToString::to_string).collect();
     let backend = cluster.beparams.rows().into_iter().map(|(key, value)| (key, Info::text(value)));
@@ -99,7 +99,7 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Data collectors", collectors(&cluster.settings)),
         ("Master IP", Info::text(master_ip(info))),
     ]);
-    // Ganeti has nothing like these, so they are there only when they say something.
+    // Ganeti has no such rows, so they appear only when they are relevant.
     let LogHolders { silent, keyless, voters, learners } = &info.holders;
     if !keyless.is_empty() {
         rows.push(("Master candidates without cluster.key", Info::words(keyless)));
@@ -149,7 +149,7 @@ fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<Strin
     ])
 }
 
-/// Where clients reach the master, and whether they do.
+/// Describes the master IP and whether it is up.
 fn master_ip(info: &ClusterInfo) -> String {
     let settings = &info.cluster.settings;
     let MasterIpStanding { is_up, trouble } = &info.master_ip;
@@ -164,7 +164,7 @@ fn master_ip(info: &ClusterInfo) -> String {
     }
 }
 
-/// Who keeps the state level from rising, if anybody does.
+/// Describes which nodes keep the state level from being raised, if any do.
 fn held_back(standing: &LevelStanding) -> Option<String> {
     let LevelStanding { level, newest, held_by } = standing;
     if held_by.is_empty() {
@@ -174,7 +174,7 @@ fn held_back(standing: &LevelStanding) -> Option<String> {
     Some(format!("{level}, {newest} is held back by {}", nodes.join(", ")))
 }
 
-/// Ganeti's way to say it.
+/// Formats the architecture as Ganeti does.
 fn architecture(info: &ClusterInfo) -> String {
     let (bits, machine) = info.architecture_words();
     format!("{bits}bits ({machine})")
@@ -241,7 +241,7 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
         ("zeroing image", Info::text(&set.zeroing_image)),
         ("compression tools", list_or_none(&set.compression_tools)),
         ("enabled user shutdown", Info::flag(set.user_shutdown)),
-        // Nodes talk with certificates.
+        // Nodes authenticate with certificates, not with ssh.
         ("modify ssh setup", Info::flag(false)),
         ("ssh_key_type", Info::text("None")),
         ("ssh_key_bits", Info::text("None")),
@@ -249,7 +249,7 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
     Info::map(rows)
 }
 
-/// What this cluster has none of, as Ganeti writes it.
+/// An empty value, as Ganeti prints it.
 fn none() -> Info {
     Info::text("")
 }
@@ -286,7 +286,7 @@ fn interface_parameters(cluster: &Cluster) -> Info {
     ])
 }
 
-/// Of all templates that Ganeti has, and of our own, which have none.
+/// Lists the parameters of all Ganeti templates and of Gantry's own templates, which have none.
 fn disk_parameters(cluster: &Cluster) -> Info {
     let ours = DiskTemplate::ALL.map(DiskTemplate::as_str).into_iter();
     let names: BTreeSet<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).chain(ours).collect();
@@ -301,7 +301,7 @@ fn disk_parameters(cluster: &Cluster) -> Info {
     Info::map(entries.collect())
 }
 
-/// A policy in Ganeti's layout.
+/// Formats an instance policy in Ganeti's layout.
 fn instance_policy(policy: &InstancePolicy) -> Info {
     Info::map(policy_rows(policy).map(|(_, label, value)| (label, value)).to_vec())
 }
@@ -316,7 +316,7 @@ pub(crate) enum PolicyPart {
     SpindleRatio,
 }
 
-/// Each part with its label and value, in Ganeti's order.
+/// Returns each part of the policy with its label and value, in Ganeti's order.
 pub(crate) fn policy_rows(policy: &InstancePolicy) -> [(PolicyPart, &'static str, Info); 5] {
     let spec = |spec: &InstanceSpec| {
         Info::map(spec.values().map(|(name, value)| (name, Info::text(value))).to_vec())

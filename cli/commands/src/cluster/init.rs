@@ -1,4 +1,4 @@
-//! `gantry cluster init` (C6)
+//! `gantry cluster init`
 
 pub(super) mod policy;
 pub(super) mod settings;
@@ -90,7 +90,7 @@ pub(crate) struct Args {
     policy: PolicyArgs,
 }
 
-/// Reads the size of a candidate pool for clap.
+/// Parses the candidate pool size for clap.
 pub(crate) fn pool_size_argument(text: &str) -> Result<u32, ParseError> {
     let size = text.parse().ok().filter(|size| *size > 0);
     size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes (1 or more)"))
@@ -110,7 +110,7 @@ fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
         })
         .collect::<Result<_, _>>()?;
     match bytes.as_slice() {
-        // An odd first byte is that of a group address, which no interface may have.
+        // An odd first byte makes a multicast address, which an interface must not have.
         [first, _, _] if first % 2 == 0 => Ok(text.to_ascii_lowercase()),
         _ => Err(refuse()),
     }
@@ -192,7 +192,7 @@ fn nic_parameters(given: Option<&KeyValuesArgument>) -> Result<NicOverrides, Com
         Some(KeyValuesArgument(pairs)) => nic_overrides(pairs)?,
         None => NicOverrides::default(),
     };
-    // Whether an interface has an address is known of the interface only.
+    // Whether a NIC has an IP address can only be checked on the NIC itself.
     let params = own.over(&NicParams::default());
     params.check(None, false).map_err(|error| CommandError::argument(error.to_string()))?;
     Ok(own)

@@ -46,7 +46,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         HolderRole::Reader => Role::Reader,
         HolderRole::Console => Role::Console,
     };
-    // A certificate that is there would be lost, and stay valid.
+    // Overwriting an existing certificate would lose it while it remains valid.
     if std::fs::read_dir(&out).is_ok_and(|mut entries| entries.next().is_some()) {
         let text = format!("{} is not empty: give another directory with --out", out.display());
         return Err(CommandError::argument(&text));

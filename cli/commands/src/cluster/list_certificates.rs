@@ -16,7 +16,7 @@ const COLUMNS: &[Column<CertificateRow>] = &[
     column!("holder", "Holder", Text, |row| Cell::Value(json!(row.record.holder))),
 ];
 
-/// Shown where no columns are asked for.
+/// The columns shown without `-o`.
 const USUAL: [&str; 5] = ["id", "role", "issued", "revoked", "holder"];
 
 /// List the certificates created with issue-certificate

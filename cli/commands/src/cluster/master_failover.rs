@@ -1,4 +1,4 @@
-//! `gantry cluster master-failover` (C13, P81)
+//! `gantry cluster master-failover`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -59,7 +59,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if ctx.json() { Ok(()) } else { ctx.say(&format!("{new} is now the master.")) }
 }
 
-/// The node that was named, or that of this machine.
+/// Returns the node given with `--to`, or else the local node.
 fn target(ctx: &Context<'_>, to: Option<NodeName>) -> Result<NodeName, CommandError> {
     if let Some(name) = to {
         return Ok(name);

@@ -1,4 +1,4 @@
-//! What `init` and `modify` take of the address of the master (C6, C26, P63).
+//! The master IP options of `cluster init` and `cluster modify`.
 
 use gantry_framework::options::Choice;
 use gantry_framework::parse::ParseError;
@@ -28,7 +28,7 @@ fn interface_argument(text: &str) -> Result<String, ParseError> {
     is_interface(text).then(|| text.to_owned()).ok_or_else(refuse)
 }
 
-/// Reads an address, or none, for clap.
+/// Parses an IP address or `none` for clap.
 pub(crate) fn master_ip_argument(text: &str) -> Result<MasterIpChoice, ParseError> {
     text.parse().map_err(|_| ParseError::new("address", text, "an IP address, or none"))
 }

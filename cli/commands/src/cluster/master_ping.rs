@@ -1,4 +1,4 @@
-//! `gantry cluster master-ping` (C14)
+//! `gantry cluster master-ping`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -20,7 +20,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
             ctx.set_document(json!({"master": info.master.name}));
             Ok(())
         }
-        // Whatever the reason: Ganeti says none, and scripts expect nothing else.
+        // Fail silently whatever the reason, as in Ganeti. Scripts rely on that.
         Err(error) => {
             tracing::debug!(error = %gantry_wire::ErrorChain(error.error.as_ref()), "no answer");
             Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))

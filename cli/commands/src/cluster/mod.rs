@@ -1,4 +1,4 @@
-//! `gantry cluster`, `gnt-cluster`
+//! The `gantry cluster` commands, also available as `gnt-cluster`.
 
 mod activate_master_ip;
 mod allocators;
@@ -44,7 +44,7 @@ pub(crate) use show_ispecs_cmd::bounds_option;
 /// Commands on the cluster itself.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum ClusterCommand {
-    // In boxes because they are much larger than the others.
+    // Some variants are boxed because they are much larger than the others.
     Init(Box<init::Args>),
     #[command(visible_alias = "show")]
     Info(info::Args),
@@ -74,7 +74,6 @@ pub(crate) enum ClusterCommand {
     Watcher(watcher::Args),
     Version(version::Args),
     Destroy(destroy::Args),
-    // In a box for the same reason.
     RenewCrypto(Box<renew_crypto::Args>),
     AddTags(tags::AddArgs),
     RemoveTags(tags::RemoveArgs),

@@ -1,4 +1,4 @@
-//! `gantry cluster modify` (C26)
+//! `gantry cluster modify`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -96,7 +96,7 @@ fn jobs_argument(text: &str) -> Result<u32, ParseError> {
     jobs.ok_or_else(|| ParseError::new("number", text, "a whole number of jobs (1 or more)"))
 }
 
-/// Elsewhere the word stands for what is changed here.
+/// Rejects the value `default`. Elsewhere it refers to the defaults that this command changes.
 fn check_no_default(pairs: &KeyValues) -> Result<(), CommandError> {
     let is_default = |value: &KeyValue| matches!(value, KeyValue::Text(text) if text == "default");
     match pairs.iter().find(|(_, value)| is_default(value)) {

@@ -1,4 +1,4 @@
-//! `gantry cluster queue` (C24)
+//! `gantry cluster queue`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry cluster redist-conf` (C9)
+//! `gantry cluster redist-conf`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

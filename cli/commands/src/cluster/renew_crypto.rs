@@ -1,4 +1,4 @@
-//! `gantry cluster renew-crypto` (C27)
+//! `gantry cluster renew-crypto`
 
 use std::path::PathBuf;
 
@@ -80,7 +80,7 @@ const NO_SPICE: &str = "SPICE takes its certificates from the parameter spice_x5
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";
 
 impl WithoutMeaning {
-    /// The first that was given, and why it cannot be done.
+    /// Returns the first unsupported option that was given, and the reason why it is unsupported.
     fn first(&self) -> Option<(&'static str, &'static str)> {
         [
             (self.new_cluster_domain_secret, "--new-cluster-domain-secret", NO_MOVES),
@@ -133,7 +133,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         verbose: args.verbose,
         ..ClusterRenewCrypto::default()
     };
-    // First, so that a job which is refused leaves all keys as they are.
+    // Run the job first, so that no key changes if the job is rejected.
     if has_job {
         let request = ctx.request(op, &args.job.op());
         run_one(ctx, request, args.job.submit).await?;

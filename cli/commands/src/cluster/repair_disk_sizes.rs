@@ -1,4 +1,4 @@
-//! `gantry cluster repair-disk-sizes` (C12)
+//! `gantry cluster repair-disk-sizes`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry cluster search-tags` (C23)
+//! `gantry cluster search-tags`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};

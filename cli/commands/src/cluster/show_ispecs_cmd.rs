@@ -15,7 +15,7 @@ fn pairs(spec: &InstanceSpec) -> String {
     spec.values().map(|(name, value)| format!("{name}={value}")).join(",")
 }
 
-/// The option that sets these bounds, with a space before it; empty if there are none.
+/// Formats the option that sets `bounds`, with a leading space. Empty if there are no bounds.
 pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
     let pair =
         |SpecBounds { min, max }: &SpecBounds| format!("min:{}/max:{}", pairs(min), pairs(max));

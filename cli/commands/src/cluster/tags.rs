@@ -1,4 +1,4 @@
-//! `gantry cluster add-tags`, `remove-tags`, `list-tags` (C20, C21, C22)
+//! `gantry cluster add-tags`, `remove-tags` and `list-tags`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

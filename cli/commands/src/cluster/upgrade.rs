@@ -1,4 +1,4 @@
-//! `gantry cluster upgrade` (C32, S173, P84)
+//! `gantry cluster upgrade`
 
 use std::path::{Path, PathBuf};
 
@@ -12,11 +12,11 @@ use gantry_model::verify::Code;
 use super::rolling::{Guests, Step, Work, roll};
 use super::verify::code_argument;
 
-/// Largest program. It is in memory; a build with debugging information has a few hundred MiB.
+/// The binary is held in memory. A build with debug information takes a few hundred MiB.
 const PROGRAM_BYTES_MAX: u64 = 1 << 30;
 
-/// Runs on each node after `new=…`. The new program must start and talk to the old daemon before
-/// anything is replaced.
+/// Runs on each node, with `$new` set to the new binary. It checks that the new binary starts and
+/// can talk to the old daemon before it replaces anything.
 const SCRIPT: &str = r#"set -e
 [ "$new" = "$GANTRY_PROGRAM" ] || trap 'rm -f "$new"' EXIT
 "$new" --version | grep '^gantry ' || { echo "$new is not a Gantry for this machine"; exit 1; }
@@ -83,7 +83,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let program = args.to.as_ref().map(read).transpose()?;
     let suffix = if program.is_some() { ".new" } else { "" };
     let command = format!("new=$GANTRY_PROGRAM{suffix}\n{SCRIPT}");
-    // Versions differ until the end, and a restart needs no spare memory.
+    // Node versions differ until the upgrade is done, and a daemon restart needs no spare memory.
     let ignored = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
     let work = Work {
         steps: vec![Step { command, title: "Restarting the daemon", reboots: false }],

@@ -1,4 +1,4 @@
-//! `gantry cluster verify` (C10)
+//! `gantry cluster verify`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -62,8 +62,8 @@ pub(super) fn code_argument(word: &str) -> Result<Code, UnknownCode> {
     Code::from_word(word).ok_or(UnknownCode)
 }
 
-/// Runs an opcode that submits a job for each node group, and returns their results. Each of them
-/// has one opcode with the result of an `O`.
+/// Runs an opcode that submits one job per node group, and returns the results of those jobs. Each
+/// job consists of a single `O`.
 pub(super) async fn run_for_groups<O: Operation>(
     ctx: &mut Context<'_>,
     request: OpRequest,
@@ -88,7 +88,7 @@ pub(super) async fn run_for_groups<O: Operation>(
     Ok(answers)
 }
 
-/// Exit code 1 without another word, unless all is well.
+/// Unless `is_good`, returns an error that exits with 1 and prints nothing.
 pub(super) fn outcome(is_good: bool) -> Result<(), CommandError> {
     if is_good {
         Ok(())

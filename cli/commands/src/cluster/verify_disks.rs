@@ -1,4 +1,4 @@
-//! `gantry cluster verify-disks` (C11, V57)
+//! `gantry cluster verify-disks`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,13 +1,13 @@
-//! `gantry cluster version` (C15)
+//! `gantry cluster version`
 //!
-//! Ganeti's six lines; programs cut them at the colon. What they say of this cluster:
+//! It prints Ganeti's six lines, which scripts split at the colon. In Gantry they mean:
 //!
-//! - software version: of the master's program;
-//! - internode protocol: the newest version of the hello that the master offers to other nodes;
-//! - configuration format: the committed level of the replicated state, which rises only when every
-//!   holder of the log supports it;
-//! - OS api version, export interface: 0 as long as there are no OS scripts and no exports;
-//! - VCS version: what the build was told in `GANTRY_VCS_VERSION`, and otherwise the release.
+//! - Software version: the version of the master's binary.
+//! - Internode protocol: the newest handshake version that the master offers to other nodes.
+//! - Configuration format: the committed level of the replicated state. It rises only when every
+//!   Raft member supports the new level.
+//! - OS api version, export interface: the master currently reports 0 for both.
+//! - VCS version: `GANTRY_VCS_VERSION` at build time, or else the release.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

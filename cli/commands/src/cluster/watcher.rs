@@ -1,4 +1,4 @@
-//! `gantry cluster watcher` (C25, S175)
+//! `gantry cluster watcher`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

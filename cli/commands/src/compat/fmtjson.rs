@@ -1,11 +1,11 @@
-//! `gantry debug fmtjson`, `fmtjson` (C263)
+//! `gantry debug fmtjson`, also available as `fmtjson`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 
-/// More than the configuration of the largest cluster. Longer input is cut off, and so refused.
+/// Larger than any cluster's configuration. Longer input is truncated, and so fails to parse.
 const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// Indent the JSON document on standard input, and sort its keys

@@ -1,4 +1,4 @@
-//! `gantry debug listrunner`, `ganeti-listrunner` (C264)
+//! `gantry debug listrunner`, also available as `ganeti-listrunner`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -87,7 +87,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let word = if end.is_ok() { "ok" } else { "FAILED" };
         failed.extend(end.is_err().then_some(host.as_str()));
         let output = end.unwrap_or_else(|error| format!("{}\n", ErrorChain(&error)));
-        // The other machines are still at work.
+        // Only warn, because the other machines are still running their commands.
         if crate::state::save(&log, output.as_bytes()).is_err() {
             ctx.warn(&format!("Cannot write {}, so here is its text:\n{output}", log.display()))?;
         }
@@ -110,7 +110,7 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
         let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
         all.extend(lines.map(str::to_owned));
     }
-    // The name becomes that of a file.
+    // The host name becomes part of a file name.
     let is_host = |name: &str| {
         name.starts_with(char::is_alphanumeric)
             && name.len() <= 250
@@ -126,7 +126,7 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
 async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
     let login = format!("{}@{host}", args.user);
     let time = Duration::from(args.timeout);
-    // Files go through standard input, because a fresh machine may have no server for scp.
+    // Send files through stdin, because a fresh machine may not support scp.
     let ssh = |line: &str, input: &Path| {
         let input = input.to_string_lossy();
         let line = format!("exec 2>&1; {line}");

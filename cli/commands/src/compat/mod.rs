@@ -1,4 +1,4 @@
-//! Ganeti's tools for its own developers. They are frozen: we keep them working, and add nothing.
+//! Ganeti's developer tools. They are frozen: we keep them working but add no features.
 
 pub(crate) mod fmtjson;
 pub(crate) mod listrunner;

@@ -1,4 +1,4 @@
-//! `gantry gateway test-confd`, `confd-client` (C260)
+//! `gantry gateway test-confd`, also available as `confd-client`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -12,10 +12,10 @@ use crate::confd::{
     NODE_ROLE, PING, ask,
 };
 
-/// Items of a list that are printed. `--json` has all.
+/// At most this many items of a list are printed. `--json` includes all of them.
 const SHOWN_MAX: usize = 5;
 
-/// Addresses in one question, whose answer must fit into a datagram.
+/// Addresses per query, limited so that the reply fits into a datagram.
 const ADDRESSES_MAX: usize = 500;
 
 /// Check that confd answers, and measure how fast

@@ -1,4 +1,4 @@
-//! `gantry debug test-jobqueue` (C36)
+//! `gantry debug test-jobqueue`
 
 use gantry_client::Client;
 use gantry_framework::context::Context;
@@ -9,8 +9,8 @@ use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpRequest, TestDelay,
 use gantry_model::units::Millis;
 use serde_json::json;
 
-/// The number of short pauses in the job that another one waits for. It is canceled between two of
-/// them, long before its end.
+/// The number of delay opcodes in the blocking job. The test cancels that job between two of them,
+/// long before it would finish.
 const N_PAUSES: usize = 200;
 const PAUSE: Millis = Millis(300);
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     test.failures().await?;
     test.dependencies().await?;
     test.cancellation().await?;
-    // Several have failed on purpose, and would alarm an operator who lists the jobs.
+    // Archive the jobs: several failed on purpose and would alarm an operator who lists them.
     test.client.archive(test.jobs).await?;
     test.ctx.set_document(json!({ "passed": test.passed }));
     test.ctx.say("The job queue has passed all tests.")

@@ -1,4 +1,4 @@
-//! `gantry debug test-osparams` (C37)
+//! `gantry debug test-osparams`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry debug wconfd` (C39). The master does the work of Ganeti's daemon of that name.
+//! `gantry debug wconfd`. In Gantry, the master does the work of Ganeti's wconfd.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -44,7 +44,7 @@ enum Function {
 struct Lock {
     name: String,
     mode: Option<LockMode>,
-    /// The numbers of the jobs that hold it.
+    /// The ids of the jobs that hold the lock.
     #[serde(rename = "owner")]
     owners: Vec<String>,
 }

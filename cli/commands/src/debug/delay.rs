@@ -1,4 +1,4 @@
-//! `gantry debug delay` (C33)
+//! `gantry debug delay`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::nodes::ask_nodes;
 
-/// A turn, with the name of its node.
+/// A node's name and one of its actor turns.
 type Row = (String, FlightRow);
 
 const COLUMNS: &[Column<Row>] = &[
@@ -52,7 +52,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let path = path.clone();
         async move {
             match client.flight(node, path, limit).await {
-                // It lives on another node, perhaps.
+                // The actor may live on another node.
                 Err(error) if everywhere && is_unknown(&error) => Ok(None),
                 answer => answer.map(Some),
             }

@@ -1,4 +1,4 @@
-//! `gantry debug iallocator` (C35)
+//! `gantry debug iallocator`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

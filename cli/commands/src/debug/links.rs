@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::nodes::ask_nodes;
 
-/// A connection, with the name of the node whose side it is.
+/// A node's name and one of its connections.
 type Row = (String, LinkRow);
 
 const COLUMNS: &[Column<Row>] = &[

@@ -1,4 +1,4 @@
-//! `gantry debug locks` (C38, L23, L74)
+//! `gantry debug locks`
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     interval: Option<Millis>,
 }
 
-/// Shortest interval. Less only keeps the lock actor busy with answers that nobody can read.
+/// A shorter interval would only load the lock actor with output that nobody can read.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -41,7 +41,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         };
         list(ctx, listing).await?;
         match args.interval {
-            // One document is the answer to one question.
+            // `--json` prints a single document, so it never repeats.
             Some(interval) if interval.0 > 0 && !ctx.json() => {
                 tokio::time::sleep(Duration::from(interval).max(INTERVAL_MIN)).await;
                 ctx.say("")?;

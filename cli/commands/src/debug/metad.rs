@@ -1,4 +1,4 @@
-//! `gantry debug metad` (C40). The metadata service is part of each node's daemon.
+//! `gantry debug metad`. The metadata service is part of each node's daemon.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

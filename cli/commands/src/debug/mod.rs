@@ -1,4 +1,4 @@
-//! `gantry debug`, `gnt-debug`
+//! The `gantry debug` commands, also available as `gnt-debug`.
 
 mod actors;
 mod delay;

@@ -1,4 +1,4 @@
-//! Asking the nodes themselves, all or some of them.
+//! Sends queries directly to one node or to all nodes.
 
 use futures_util::future::join_all;
 use gantry_client::{Client, ClientError, View};
@@ -20,7 +20,7 @@ impl View for NamedNode {
     const RESOURCE: Resource = Resource::Node;
 }
 
-/// Names and ids of the nodes that were named, or of all.
+/// Returns the name and id of the node `name`, or of all nodes.
 pub(crate) async fn nodes(
     ctx: &mut Context<'_>,
     name: Option<&str>,
@@ -31,8 +31,8 @@ pub(crate) async fn nodes(
     Ok(nodes.into_iter().map(|node| (node.name.to_string(), node.uuid)).collect())
 }
 
-/// Asks each node the same, and returns the answers beside their names. One that was named must
-/// answer; of all, those that do not are told and left out.
+/// Sends the same query to the node `name` or to all nodes, and returns each node's name and reply.
+/// A named node must answer. When all nodes are queried, failures only cause a warning.
 pub(crate) async fn ask_nodes<T, F>(
     ctx: &mut Context<'_>,
     name: Option<&str>,

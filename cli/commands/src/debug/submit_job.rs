@@ -1,4 +1,4 @@
-//! `gantry debug submit-job` (C34)
+//! `gantry debug submit-job`
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use gantry_model::opcodes::{NewJob, OpRequest};
 use gantry_model::units::Timestamp;
 use serde_json::Value;
 
-/// How often opcodes and jobs can be repeated.
+/// Describes the allowed repeat counts in error messages.
 const REPEATS: &str = "a whole number from 1 to 65535";
 
 /// Submit jobs from files with opcodes
@@ -82,7 +82,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> String {
     format!("{}.{:04}", micros / 1_000_000, micros % 1_000_000 / 100)
 }
 
-/// The job of each file, with the name under which it is told.
+/// Builds the jobs from the files, each with the name under which it is reported.
 fn load(ctx: &Context<'_>, args: &Args) -> Result<Vec<(String, NewJob)>, CommandError> {
     let mut jobs = Vec::new();
     let files: Vec<(&PathBuf, Vec<OpRequest>)> = args
@@ -124,7 +124,7 @@ fn opcodes(ctx: &Context<'_>, file: &Path, args: &Args) -> Result<Vec<OpRequest>
     documents.iter().enumerate().map(read).collect()
 }
 
-/// With what the options say of it, and who submits it.
+/// Applies the command-line options to `request` and extends its reason trail.
 fn with_options(ctx: &Context<'_>, request: OpRequest, args: &Args) -> OpRequest {
     let options = OpOptions {
         dry_run: args.dry_run.dry_run || request.common.dry_run,

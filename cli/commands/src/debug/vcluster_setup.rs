@@ -1,4 +1,4 @@
-//! `gantry debug vcluster-setup`, `vcluster-setup` (C268)
+//! `gantry debug vcluster-setup`, also available as `vcluster-setup`.
 
 use std::io::Write as _;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `gantry filter add` (C41)
+//! `gantry filter add`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -40,7 +40,7 @@ pub(super) struct RuleArgs {
 }
 
 impl RuleArgs {
-    /// Stores the rule under this id.
+    /// Stores the rule under `uuid`.
     pub(super) async fn store(
         self,
         ctx: &mut Context<'_>,
@@ -49,7 +49,7 @@ impl RuleArgs {
         let filter = JobFilter {
             uuid,
             priority: self.priority,
-            // The cluster sets it.
+            // The master sets the watermark.
             watermark: JobId(0),
             predicates: self.predicates.unwrap_or_default(),
             action: self.action,

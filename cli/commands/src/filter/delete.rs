@@ -1,4 +1,4 @@
-//! `gantry filter delete` (C46)
+//! `gantry filter delete`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry filter info` (C44)
+//! `gantry filter info`
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -26,7 +26,7 @@ struct FilterDetails {
     watermark: JobId,
     priority: u32,
     predicates: Value,
-    /// A word, or a list of a word and its argument.
+    /// The action's name, or a list of the name and its argument.
     action: Value,
     reason_trail: Value,
 }

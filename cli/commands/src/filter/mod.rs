@@ -1,4 +1,4 @@
-//! `gantry filter`, `gnt-filter`
+//! The `gantry filter` commands, also available as `gnt-filter`.
 
 mod add;
 mod delete;

@@ -1,4 +1,4 @@
-//! `gantry filter replace` (C45)
+//! `gantry filter replace`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::installation::gateway::DirectoryArgs;
 
-/// In characters. The shortest one is hard to guess at the rate that the gateway allows.
+/// In characters. Even the shortest password is hard to guess at the gateway's rate limit.
 const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
 
 /// Add a user of the remote API and the web interface, or replace one
@@ -37,7 +37,8 @@ pub(crate) struct Args {
     directory: DirectoryArgs,
 }
 
-/// A terminal is raw meanwhile, so this does what it would do for a line.
+/// Reads a password from stdin. A terminal is put into raw mode to hide the input, so this function
+/// handles backspace, Ctrl-C and Ctrl-D itself.
 async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
     let is_typed = ctx.io.stdin_is_terminal;
     let hidden = is_typed.then(|| ctx.io.terminal.raw()).transpose();
@@ -73,7 +74,7 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
-    // A name at the provider and the same one here can be two people.
+    // An OIDC user and a local user with the same name may be different people.
     let users = ctx.machine.gateway_users(&directory)?;
     let find = |oidc| users.iter().rfind(|it| it.name == name && (it.login == "oidc") == oidc);
     let kept = find(oidc).filter(|_| rights.is_none()).map(|it| it.rights.clone());

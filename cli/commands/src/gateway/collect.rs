@@ -1,4 +1,4 @@
-//! `gantry gateway collect`, `mon-collector` (X187)
+//! `gantry gateway collect`, also available as `mon-collector`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

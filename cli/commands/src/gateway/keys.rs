@@ -1,4 +1,4 @@
-//! The part of `gantry cluster renew-crypto` that replaces the keys of the gateways (C27, P65).
+//! The part of `gantry cluster renew-crypto` that replaces the keys of the gateways.
 
 use std::path::PathBuf;
 
@@ -16,8 +16,8 @@ use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Each command only looks at a directory, or renames a file. The user waits this long for a node
-/// that is down.
+/// Short, because each command only checks a directory or renames a file, and the user waits this
+/// long for a node that is down.
 const COMMAND_TIME: Millis = Millis(15_000);
 
 const MOVE: &str = r#"set -e; for file in "$from"/*; do
@@ -46,13 +46,13 @@ pub(crate) struct KeyArgs {
     gateway_directory: PathBuf,
 }
 
-/// Files for the gateways, and the nodes that get them.
+/// The new key files, and the nodes that will receive them.
 #[derive(Default)]
 pub(crate) struct Renewal {
     directory: String,
     files: Vec<(&'static str, Vec<u8>)>,
     nodes: Vec<Reached>,
-    /// When the nodes were chosen.
+    /// The master candidates at the time when the nodes were selected.
     candidates: Vec<NodeName>,
     left_out: Vec<String>,
 }
@@ -64,7 +64,7 @@ enum NodeError {
     Timeout,
     #[error("{}", why_not(.0))]
     Request(Box<ClientError>),
-    /// The command ended with an exit code other than 0, and printed this.
+    /// The command exited with a non-zero status.
     #[error("{output}")]
     Command { output: String },
 }
@@ -106,7 +106,8 @@ impl KeyArgs {
         !self.new_rapi_certificate && self.rapi_certificate.is_none() && !self.new_confd_hmac_key
     }
 
-    /// The keys let a node pose as any gateway, so its having the directory is not enough.
+    /// Selects the master candidates and `--gateway-node` nodes that have the gateway directory.
+    /// The directory alone does not qualify a node, because the keys let it pose as any gateway.
     async fn nodes(
         &self,
         ctx: &mut Context<'_>,
@@ -133,19 +134,20 @@ impl KeyArgs {
         Ok(found)
     }
 
-    /// Changes nothing. It fails if a node does not answer, whose gateway would keep the old keys.
+    /// Selects the nodes and creates the keys, without changing anything. Fails if a node does not
+    /// answer, because its gateway would keep the old keys.
     pub(crate) async fn prepare(self, ctx: &mut Context<'_>) -> Result<Renewal, CommandError> {
         if self.is_empty() {
             return Ok(Renewal::default());
         }
-        // Any node may answer a query there, and could name itself as a master candidate.
+        // Any node could answer at that endpoint and claim to be a master candidate.
         if ctx.globals.endpoint.is_some() {
             let text = "renew the keys of the gateways on a master candidate, without --endpoint";
             return Err(CommandError::argument(text));
         }
         let directory = std::path::absolute(&self.gateway_directory)
             .map_err(|why| CommandError::argument(format!("--gateway-directory: {why}")))?;
-        // Without a slash at its end.
+        // Remove any trailing slash.
         let directory = PathBuf::from_iter(directory.components()).display().to_string();
         let candidates = candidates(&ctx.client().await?).await?;
         let nodes = self.nodes(ctx, &directory, &candidates).await?;
@@ -170,8 +172,8 @@ impl KeyArgs {
 }
 
 impl Renewal {
-    /// The files get their content and owner beside the directory, because the gateway's account
-    /// could put links into it.
+    /// Installs the files on `node`. They are written and chowned in a staging directory, because
+    /// the gateway's account could plant symlinks in its own directory.
     async fn install(&self, client: &Client, node: &Reached) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
         let stage = output(shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?)?;
@@ -196,7 +198,7 @@ impl Renewal {
         let mut done = Vec::new();
         let names = Vec::from_iter(self.files.iter().map(|(name, _)| *name));
         for node in &self.nodes {
-            // The question and the job before this can take any time.
+            // The prompt and the preceding job may have taken a long time, so check again.
             if self.candidates.contains(&node.name)
                 && !candidates(&client).await?.contains(&node.name)
             {
@@ -218,7 +220,7 @@ impl Renewal {
                 }
             }
         }
-        // That of a job which has run before.
+        // Extend the JSON output of the preceding job, if there was one.
         let mut document = ctx.take_document().filter(Value::is_object).unwrap_or_default();
         let left_out = &self.left_out;
         document["gateways"] =

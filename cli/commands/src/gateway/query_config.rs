@@ -1,4 +1,4 @@
-//! `gantry gateway query-config`, `query-config` (C261)
+//! `gantry gateway query-config`, also available as `query-config`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

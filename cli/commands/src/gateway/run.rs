@@ -1,4 +1,4 @@
-//! `gantry gateway run` (X1, X171, X183)
+//! `gantry gateway run`
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -129,7 +129,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ssconf,
         debug: ctx.globals.debug,
     };
-    // Each request would print that it waits for a master.
+    // Otherwise every request would print that it is waiting for a master.
     let client = ctx.client().await?.telling(std::sync::Arc::new(|_, _| ()));
     Ok(ctx.machine.clone().run_gateway(client, args).await?)
 }

@@ -1,4 +1,4 @@
-//! `gantry group add` (C47)
+//! `gantry group add`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry group assign-nodes` (C48)
+//! `gantry group assign-nodes`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry group evacuate` (C54)
+//! `gantry group evacuate`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry group info` (C58)
+//! `gantry group info`
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(crate) struct Args {
     at: AtArgs,
 }
 
-/// The cluster, and the groups with these names or ids; all if there are none.
+/// Returns the cluster and the groups with the given names or ids. No names select all groups.
 pub(super) async fn groups(
     ctx: &mut Context<'_>,
     names: &[String],
@@ -93,7 +93,7 @@ fn policy(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
     for (part, label, mut value) in policy_rows(&defaults.policy()) {
         let is_own = match part {
             PolicyPart::Bounds => own.minmax.is_some(),
-            // A group has no standard instance.
+            // Groups have no standard instance spec.
             PolicyPart::Std => continue,
             PolicyPart::DiskTemplates => own.disk_templates.is_some(),
             PolicyPart::VcpuRatio => own.vcpu_ratio.is_some(),

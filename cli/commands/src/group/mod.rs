@@ -1,4 +1,4 @@
-//! `gantry group`, `gnt-group`
+//! The `gantry group` commands, also available as `gnt-group`.
 
 mod add;
 mod assign_nodes;

@@ -1,4 +1,4 @@
-//! `gantry group modify` (C51)
+//! `gantry group modify`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

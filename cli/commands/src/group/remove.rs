@@ -1,4 +1,4 @@
-//! `gantry group remove` (C52)
+//! `gantry group remove`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

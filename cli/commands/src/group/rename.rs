@@ -1,4 +1,4 @@
-//! `gantry group rename` (C53)
+//! `gantry group rename`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry group show-ispecs-cmd` (C59)
+//! `gantry group show-ispecs-cmd`
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -55,7 +55,8 @@ fn default_name(source: &str) -> Result<ImageName, CommandError> {
     ImageName::new(name).map_err(|it| CommandError::argument(it.to_string()).hint("give --name"))
 }
 
-/// Relative paths only mean something on this machine, which usually is the master.
+/// Makes a relative path absolute, because it only has meaning on this machine, which is usually
+/// the master. URLs are left unchanged.
 fn absolute(place: String) -> String {
     let path = std::path::absolute(&place).ok().filter(|_| !place.contains("://"));
     path.map_or(place, |path| path.display().to_string())

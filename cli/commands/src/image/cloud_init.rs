@@ -17,7 +17,8 @@ pub(crate) struct CloudInitArgs {
     user_data: Option<PathBuf>,
 }
 
-/// Checked here too, so that a private key never gets into a job.
+/// Reads and validates the file for parameter `name`. The client validates it too, so that a
+/// private key never ends up in a job.
 fn read(name: &str, path: &Path) -> Result<String, CommandError> {
     let refuse = |why: String| CommandError::argument(format!("{}: {why}", path.display()));
     let mut text = String::new();
@@ -32,7 +33,7 @@ fn read(name: &str, path: &Path) -> Result<String, CommandError> {
 }
 
 impl CloudInitArgs {
-    /// They replace what the parameters have under their names.
+    /// Adds the parameters from the files, replacing any that have the same names.
     pub(crate) fn add_to(
         &self,
         parameters: &mut BTreeMap<String, String>,

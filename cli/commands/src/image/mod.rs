@@ -1,4 +1,4 @@
-//! `gantry image`, `gnt-image`.
+//! The `gantry image` commands, also available as `gnt-image`.
 
 mod add;
 mod capture;

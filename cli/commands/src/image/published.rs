@@ -44,7 +44,8 @@ impl PublishedArgs {
         })
     }
 
-    /// What adds the image of this OS, if it is a published one that the cluster lacks.
+    /// Returns the opcode that downloads the image for `os`, if that is a published image which
+    /// the cluster does not have yet.
     pub(crate) async fn missing(
         &self,
         ctx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! `gantry image remove`
+//! The `gantry image remove` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -10,14 +10,13 @@ use crate::installation::layout::{Directory, Layout};
 use crate::installation::shells::{Shell, script};
 use crate::installation::{manual, unit};
 
-/// What is in a file.
+/// The content of an installed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// The program that is running.
+    /// A copy of the running executable.
     Program,
-    /// A text.
     Text(Vec<u8>),
-    /// Nothing: it is a link to this path.
+    /// A symbolic link to this path.
     Link(PathBuf),
 }
 
@@ -28,11 +27,11 @@ pub(crate) struct File {
     pub(crate) content: Content,
 }
 
-/// Everything that is installed. The service uses `state_dir`, and the manual pages describe the
+/// Lists all files to install. The services use `state_dir`, and the manual pages describe the
 /// command lines that `command_of` defines.
 ///
 /// # Errors
-/// When a path cannot be written into the unit.
+/// Returns an argument error if a path cannot be written into a systemd unit.
 pub(crate) fn files(
     layout: &Layout,
     state_dir: &Path,
@@ -67,7 +66,7 @@ pub(crate) fn files(
     }
     let zsh = script(Shell::Zsh, &Program::ALL.map(Program::name));
     add(Directory::Zsh, &format!("_{GANTRY}"), Content::Text(zsh.into()));
-    // Last: links and completions call it only when it is complete.
+    // The executable comes last, so it is only replaced once all other files are in place.
     add(Directory::Programs, GANTRY, Content::Program);
     Ok(files)
 }

@@ -1,5 +1,6 @@
-//! Writing the files of an installation: each is complete or absent, even while it is replaced, and
-//! everyone may read it, whatever the umask.
+//! Writes and removes the files of an installation.
+//!
+//! Files are replaced atomically, and are world-readable regardless of the umask.
 
 use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Write as _};
@@ -11,13 +12,13 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::installation::contents::Content;
 
-/// Programs and directories.
+/// The mode of programs and directories.
 const EXECUTABLE: u32 = 0o755;
 
-/// Everything else.
+/// The mode of all other files.
 const READABLE: u32 = 0o644;
 
-/// The error of an action on a file.
+/// Returns a closure for `map_err` that turns an I/O error into a `Failure::File`.
 pub(crate) fn failed<'a>(
     action: &'static str,
     path: &'a Path,
@@ -39,7 +40,7 @@ pub(crate) fn failed<'a>(
 /// Checks that files can be created in a directory, or that the directory can be created.
 ///
 /// # Errors
-/// When they cannot.
+/// Returns `Failure::File` if the nearest existing ancestor is not a writable directory.
 pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
     let existing = dir.ancestors().find(|dir| dir.symlink_metadata().is_ok()).unwrap_or(dir);
     let writable = if existing.is_dir() {
@@ -50,27 +51,27 @@ pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
     writable.map_err(failed("write to the directory", existing))
 }
 
-/// Creates a directory.
+/// Creates a directory and its parents.
 ///
 /// # Errors
-/// When it cannot be created.
+/// Returns `Failure::File` if the directory cannot be created or its mode cannot be set.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), CommandError> {
     std::fs::create_dir_all(dir)
         .and_then(|()| std::fs::set_permissions(dir, Permissions::from_mode(EXECUTABLE)))
         .map_err(failed("create the directory", dir))
 }
 
-/// Writes a file, in place of whatever has its name. `program` is the source of
+/// Writes a file atomically, replacing any existing file. `program` is the source of
 /// [`Content::Program`].
 ///
 /// # Errors
-/// When it cannot be written.
+/// Returns `Failure::File` if `program` cannot be read or the file cannot be written.
 pub(crate) fn put(path: &Path, content: &Content, program: &Path) -> Result<(), CommandError> {
     let mut name = std::ffi::OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(".new");
     let new = path.with_file_name(name);
-    // Left by an attempt that was interrupted.
+    // An interrupted attempt may have left this file behind.
     remove(&new)?;
     let written = match content {
         Content::Link(target) => symlink(target, &new),
@@ -99,10 +100,10 @@ fn write(
     file.sync_all()
 }
 
-/// Removes a file; it may be gone already.
+/// Removes a file if it exists.
 ///
 /// # Errors
-/// When it cannot be removed.
+/// Returns `Failure::File` if the file exists and cannot be removed.
 pub(crate) fn remove(path: &Path) -> Result<(), CommandError> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -110,10 +111,10 @@ pub(crate) fn remove(path: &Path) -> Result<(), CommandError> {
     }
 }
 
-/// Removes a directory, unless something is in it.
+/// Removes a directory if it exists and is empty.
 ///
 /// # Errors
-/// When it cannot be removed although it is empty.
+/// Returns `Failure::File` if an empty directory cannot be removed.
 pub(crate) fn remove_empty_dir(dir: &Path) -> Result<(), CommandError> {
     match std::fs::remove_dir(dir) {
         Err(error)

@@ -1,8 +1,8 @@
-//! The account and the directory of the gateway's service.
+//! The user account and the state directory of the gateway service.
 
 use std::path::PathBuf;
 
-/// The account of the service, and its directory below /var/lib.
+/// The service's user account. Its directory below /var/lib has the same name.
 pub(crate) const USER: &str = "gantry-gateway";
 
 pub(crate) const DIRECTORY: &str = "/var/lib/gantry-gateway";

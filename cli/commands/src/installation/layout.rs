@@ -1,4 +1,4 @@
-//! Where each kind of file belongs.
+//! The directory layout of an installation.
 
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
@@ -9,7 +9,7 @@ use gantry_framework::parse::ParseError;
 use crate::installation::disk::failed;
 use crate::installation::unit;
 
-/// The prefix of what an administrator installs by hand (FHS 4.9).
+/// The prefix for software that an administrator installs by hand (FHS 4.9).
 const LOCAL: &str = "/usr/local";
 
 /// Where to install.
@@ -28,24 +28,23 @@ pub(crate) struct LayoutArgs {
 pub(crate) enum Directory {
     /// Programs for everyone.
     Programs,
-    /// Ganeti's commands for administrators: scripts call them by this path.
+    /// Ganeti's administration commands. Existing scripts expect them in `sbin`.
     AdminPrograms,
-    /// Units of systemd.
+    /// systemd units.
     Units,
     /// Manual pages.
     Manual,
-    /// Completions that bash loads when they are needed.
+    /// Bash completions, which are loaded on demand.
     Bash,
-    /// The same for fish.
+    /// Fish completions.
     Fish,
-    /// The same for zsh.
+    /// Zsh completions.
     Zsh,
-    /// The record of what was installed.
+    /// The list of installed files.
     Record,
 }
 
 impl Directory {
-    /// All of them.
     pub(crate) const ALL: [Self; 8] = [
         Self::Programs,
         Self::AdminPrograms,
@@ -58,8 +57,8 @@ impl Directory {
     ];
 }
 
-/// The directories of one installation. Paths are those that the installed system has; only
-/// [`on_disk`](Self::on_disk) leads to files.
+/// The directories of one installation. Paths are as the installed system sees them, so pass them
+/// through [`on_disk`](Self::on_disk) before accessing a file.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     prefix: PathBuf,
@@ -67,8 +66,10 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Builds the layout from `--prefix` and `--root`. The root does not have to exist yet.
+    ///
     /// # Errors
-    /// When there can be no such root.
+    /// Returns `Failure::File` if the root is invalid or inaccessible.
     pub(crate) fn new(args: &LayoutArgs) -> Result<Self, CommandError> {
         let unusable = || failed("use the root", &args.root);
         let root = std::path::absolute(&args.root).map_err(unusable())?;
@@ -78,22 +79,21 @@ impl Layout {
         }
     }
 
-    /// The prefix.
     pub(crate) fn prefix(&self) -> &Path {
         &self.prefix
     }
 
-    /// Whether files are only prepared for another system.
+    /// Whether the files are staged below another root, for example to build a package.
     pub(crate) fn is_staged(&self) -> bool {
         self.root != Path::new("/")
     }
 
-    /// Where a path of the installed system is now.
+    /// Maps a path of the installed system to its actual location below the root.
     pub(crate) fn on_disk(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// A directory of the installed system.
+    /// Returns the path of a directory on the installed system.
     pub(crate) fn path(&self, directory: Directory) -> PathBuf {
         let below = match directory {
             Directory::Programs => "bin",
@@ -112,37 +112,37 @@ impl Layout {
         self.prefix.join(below)
     }
 
-    /// The unit of the daemon.
+    /// Returns the path of the daemon's systemd unit.
     pub(crate) fn unit(&self) -> PathBuf {
         self.path(Directory::Units).join(unit::NAME)
     }
 
-    /// Whether a file may belong to this installation.
+    /// Whether `file` lies directly in one of this installation's directories.
     pub(crate) fn may_hold(&self, file: &Path) -> bool {
         let is_in = |&directory: &Directory| file.parent() == Some(&self.path(directory));
-        // There is no name at the end of `bin/..`.
+        // `file_name` rejects paths such as `bin/..`.
         file.file_name().is_some() && Directory::ALL.iter().any(is_in)
     }
 
-    /// Whether a directory is one of this installation, or above one.
+    /// Whether `dir` is one of this installation's directories, or an ancestor of one.
     pub(crate) fn leads_through(&self, dir: &Path) -> bool {
         Directory::ALL.iter().any(|&directory| self.path(directory).starts_with(dir))
     }
 
-    /// Whether systemd finds the units without being told where they are.
+    /// Whether the unit directory is in systemd's search path.
     pub(crate) fn has_known_units(&self) -> bool {
         [LOCAL, "/usr"].iter().any(|known| self.prefix == Path::new(known))
     }
 }
 
-/// Links and the unit contain the prefix, so it must mean the same everywhere.
+/// Parses `--prefix`. The path must be absolute, because links and units contain it.
 fn prefix_argument(text: &str) -> Result<PathBuf, ParseError> {
     let path = Path::new(text);
     let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
     if !path.is_absolute() || !path.components().all(is_plain) || text.contains(char::is_control) {
         return Err(ParseError::new("directory", text, "an absolute path without .."));
     }
-    // Without a slash at the end or twice.
+    // This removes trailing and doubled slashes.
     Ok(path.components().collect())
 }
 

@@ -1,15 +1,15 @@
-//! Manual pages, made from the definitions of the commands.
+//! Generates manual pages from the clap definitions of the commands.
 
 use clap::Command;
 use clap_mangen::Man;
 
-/// The section of the manual: commands of administrators, as with Ganeti's pages.
+/// Section 8 is for administration commands, and Ganeti's pages are there too.
 const SECTION: &str = "8";
 
-/// The pages of a program and of each of its commands, with the names of their files.
+/// Renders the pages of a program and of all its subcommands, as pairs of file name and content.
 ///
 /// # Errors
-/// Writing to memory does not fail.
+/// Never fails in practice, because it only writes to memory.
 pub(super) fn pages_of(program: Command) -> std::io::Result<Vec<(String, Vec<u8>)>> {
     let mut command = program.disable_help_subcommand(true);
     command.build();

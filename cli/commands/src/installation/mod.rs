@@ -1,10 +1,10 @@
-//! What `gantry install` puts on a machine, where, and how it is removed again.
+//! The files that `gantry install` creates and `gantry uninstall` removes.
 //!
-//! [`layout`] knows the directories, [`contents`] the files, [`record`] what an earlier install has
-//! created, and [`disk`] writes. The commands are `top/install.rs` and `top/uninstall.rs`.
+//! [`layout`] defines the directories and [`contents`] the files. [`record`] lists what an earlier
+//! installation created, and [`disk`] does the writing. The commands themselves are in
+//! `top/install.rs` and `top/uninstall.rs`.
 //!
-//! Deliberately absent: starting, stopping or enabling the service, which is up to the operator or
-//! to the scripts of a package.
+//! Starting, stopping and enabling the service is left to the operator or to package scripts.
 
 pub(crate) mod contents;
 pub(crate) mod disk;

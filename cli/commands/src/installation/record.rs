@@ -1,5 +1,6 @@
-//! The record of an installation: what `gantry install` has created, so that the next version
-//! replaces exactly that and `gantry uninstall` removes it.
+//! The list of files and directories that `gantry install` has created.
+//!
+//! An upgrade replaces exactly these files, and `gantry uninstall` removes them.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -11,13 +12,12 @@ use crate::installation::contents::Content;
 use crate::installation::disk::{failed, put};
 use crate::installation::layout::{Directory, Layout};
 
-/// Its file.
 const NAME: &str = "installed-files";
 
-/// The first line of that file.
+/// The first line of the record file.
 const HEADER: &str = "# Created by `gantry install`. `gantry uninstall` removes these files.\n";
 
-/// Paths of the installed system.
+/// The paths that an installation created, as the installed system sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     /// Files and links.
@@ -27,15 +27,16 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Where it is on the installed system.
+    /// Returns the path of the record file on the installed system.
     pub(crate) fn path(layout: &Layout) -> PathBuf {
         layout.path(Directory::Record).join(NAME)
     }
 
-    /// The record of what is installed; `None` if nothing is.
+    /// Reads the record, or returns `None` if nothing is installed.
     ///
     /// # Errors
-    /// When it cannot be read, or names files that are not Gantry's.
+    /// Returns `Failure::File` if the record cannot be read, and an argument error if it lists a
+    /// path outside the installation.
     pub(crate) fn read(layout: &Layout) -> Result<Option<Self>, CommandError> {
         let file = layout.on_disk(&Self::path(layout));
         let text = match std::fs::read_to_string(&file) {
@@ -48,7 +49,7 @@ impl Record {
         };
         let mut record = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            // Somebody else may own the prefix, and root removes whatever is named here.
+            // Check each path: another user may own the prefix, and root deletes what is listed.
             let (path, is_ours) = match line.strip_suffix('/') {
                 Some(directory) => {
                     let path = Path::new(if directory.is_empty() { "/" } else { directory });
@@ -71,10 +72,10 @@ impl Record {
         Ok(Some(record))
     }
 
-    /// Writes it.
+    /// Writes the record file atomically.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Returns `Failure::File` if the file cannot be written.
     pub(crate) fn write(&self, layout: &Layout) -> Result<(), CommandError> {
         let directories = self.directories.iter().map(|path| match path.parent() {
             Some(_) => format!("{}/\n", path.display()),

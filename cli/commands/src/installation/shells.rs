@@ -14,7 +14,8 @@ pub(crate) enum Shell {
     Zsh,
 }
 
-/// Each shell hands over the words up to the cursor, and sorts out what fits by itself.
+/// Returns the completion script for the programs in `names`. The script passes the words up to the
+/// cursor to `gantry complete`, and the shell filters the candidates.
 pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
     let all = names.join(" ");
     match shell {
@@ -45,7 +46,7 @@ _gantry() {{
 if [[ $funcstack[1] == _gantry ]]; then _gantry "$@"; else compdef _gantry {all}; fi
 "#
         ),
-        // Files only where nothing else can stand, as the other two do by themselves.
+        // Fall back to file names only if there are no candidates, like the other two scripts.
         Shell::Fish => {
             let function = format!(
                 r#"function __gantry_complete

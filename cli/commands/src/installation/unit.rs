@@ -1,4 +1,4 @@
-//! The units by which systemd runs the daemon and the gateway.
+//! The systemd units of the daemon and the gateway.
 //!
 //! Guests keep running when the daemon restarts.
 
@@ -8,26 +8,25 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::exit_code::ExitCode;
 
-/// Its name.
 pub(crate) const NAME: &str = "gantry.service";
 
-/// The name of the gateway's.
 pub(super) const GATEWAY: &str = "gantry-gateway.service";
 
-/// How long the daemon may be silent before systemd takes it for dead. It speaks every half of
-/// this, from the thread on which its control actors run: lower kills a daemon on a machine that is
-/// only busy, higher leaves a node without its daemon longer.
+/// The systemd watchdog timeout, in seconds. The daemon sends a heartbeat twice per period, from
+/// the thread that runs its control actors. A lower value kills the daemon on a machine that is
+/// merely busy; a higher one leaves the node without a daemon for longer.
 const WATCHDOG_S: u32 = 60;
 
-/// How long the daemon may take to stop: actors and a reign have 15 s, and the log is closed. Lower
-/// kills it in the middle, which costs a recovery; higher delays a shutdown that hangs.
+/// How long the daemon may take to stop, in seconds. The actors and the master term get 15 s, and
+/// then the log is closed. A lower value kills the daemon halfway, which forces a recovery; a
+/// higher one prolongs a shutdown that hangs.
 const STOP_S: u32 = 45;
 
-/// Files and sockets of the daemon: three for each guest, and two for each command at work. Lower
-/// refuses guests, higher is of no use to it.
+/// The limit on open files and sockets. The daemon needs three per guest and two per running
+/// command. A lower value limits the number of guests; a higher one gains nothing.
 const FILES_MAX: u32 = 65_536;
 
-/// A path as a word of a unit.
+/// Quotes and escapes a path so that systemd reads it as a single word.
 fn word(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().filter(|text| !text.chars().any(char::is_control));
     let text = text.ok_or_else(|| {
@@ -43,7 +42,8 @@ fn word(path: &Path) -> Result<String, CommandError> {
     }
 }
 
-/// Says how to start the daemon of a state directory: with the unit, if that is the one it serves.
+/// Prints how to start the daemon: with systemd if the installed unit uses `state_dir`, otherwise
+/// by hand.
 pub(crate) fn print_start_hint(
     ctx: &mut Context<'_>,
     state_dir: &Path,
@@ -58,10 +58,10 @@ pub(crate) fn print_start_hint(
     ctx.say(&format!("Start its daemon with: {command}"))
 }
 
-/// The unit for this program and state directory.
+/// Returns the text of the daemon's unit.
 ///
 /// # Errors
-/// When a path cannot be written into a unit.
+/// Returns an argument error if a path is not UTF-8 or contains control characters.
 pub(super) fn text(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
     let program = word(program)?;
     let state_dir = word(state_dir)?;
@@ -116,10 +116,10 @@ WantedBy=multi-user.target
     ))
 }
 
-/// The unit of the gateway.
+/// Returns the text of the gateway's unit.
 ///
 /// # Errors
-/// When a path cannot be written into a unit.
+/// Returns an argument error if a path is not UTF-8 or contains control characters.
 pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
     let program = word(program)?;
     let state_dir = word(state_dir)?;
@@ -189,7 +189,7 @@ mod tests {
         for line in ["Type=notify", "KillMode=process", "Delegate=yes"] {
             assert!(lines.contains(&line), "{line}");
         }
-        // Each of these would be the guests', too, and take something from them.
+        // Guests would inherit each of these restrictions.
         for key in ["PrivateTmp", "ProtectSystem", "DevicePolicy", "NoNewPrivileges", "MemoryMax"] {
             assert!(!lines.iter().any(|line| line.starts_with(key)), "{key}");
         }

@@ -1,4 +1,4 @@
-//! `gantry instance activate-disks` (C77)
+//! The `gantry instance activate-disks` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry instance add` (C60)
+//! The `gantry instance add` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -177,7 +177,7 @@ pub(crate) struct NewInstanceArgs {
     job: JobArgs,
 }
 
-/// Checks of a new name (C219).
+/// Checks of a new name.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct NameCheckArgs {
     /// Refuse a name that does not resolve on the master
@@ -214,7 +214,7 @@ struct LaterArgs {
 }
 
 impl LaterArgs {
-    /// Refuses what was given.
+    /// Fails with an explanation if one of the unsupported options was given.
     fn refuse(&self) -> Result<(), CommandError> {
         let given = [
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
@@ -230,11 +230,11 @@ impl LaterArgs {
     }
 }
 
-/// Size of the disk for `--image`: common cloud images fit, with room to work.
+/// The default disk size for `--image`. Common cloud images fit, with free space to spare.
 const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 
 impl Args {
-    /// Takes from another instance what the options leave open.
+    /// Implements `--like`: fills in everything the options leave open from another instance.
     fn copy(&mut self, mut other: Definition) {
         let new = &mut self.new;
         let is_same_template = new.disk_template.is_none_or(|it| it == other.template);
@@ -249,7 +249,7 @@ impl Args {
             new.disks = other.disks;
         }
         if new.net.is_empty() && !new.no_nics {
-            // Its own gets its name.
+            // Skip the communication NIC: the new instance gets its own, named after it.
             let n_nics = other.nics.len();
             other.nics.retain(|nic| !nic.request.is_for_communication());
             new.communication =
@@ -272,15 +272,15 @@ impl Args {
         let os = self.os_type.as_deref().unwrap_or_default();
         let takes_image =
             !names_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
-        // Another OS has other parameters.
+        // A different OS has different parameters.
         let is_same_os = whole(os) == whole(&other.os);
-        // Without an OS they are for cloud-init, and need an image.
+        // Without an OS, the parameters are for cloud-init, which needs an image.
         let takes_parameters = is_same_os && (!os.is_empty() || names_file || takes_image);
         other
             .osparams
             .retain(|(key, _)| if key == "os-image" { takes_image } else { takes_parameters });
         like::fill(osparams, other.osparams);
-        // Like the other one, it has nothing to install.
+        // Like the original instance, the copy may have nothing to install.
         self.no_install |= self.image.is_none()
             && self.os_type.is_none()
             && osparams.iter().all(|(key, _)| key != "os-image");
@@ -395,14 +395,14 @@ impl NewInstanceArgs {
         image: Option<ImageAdd>,
         op: InstanceCreate,
     ) -> Result<(), CommandError> {
-        // The instance is new; a name that does not exist can only be a node's.
+        // The instance is new, so a "not found" error can only be about a node.
         let nodes = op.pnode.iter().chain(&op.src_node);
         ctx.typed(Resource::Node, &nodes.map(ToString::to_string).collect::<Vec<_>>());
         let names_secondary = self.node.as_ref().is_some_and(|pair| pair.secondary.is_some());
         if names_secondary && !op.disk_template.is_mirrored() {
             let time = format_log_time((ctx.io.now)(), &(ctx.io.time_zone)());
             let text = "Secondary node will be ignored on non-mirrored disk template";
-            // Ganeti's job says it, so it stands with what the job says.
+            // Ganeti prints this from the job, so it is formatted as a line of the job's log.
             ctx.say(&format!("{time}  - WARNING: {text}"))?;
         }
         let first = image.map(|image| ctx.request(image, &self.job.op()));

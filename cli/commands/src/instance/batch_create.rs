@@ -1,4 +1,4 @@
-//! `gantry instance batch-create` (C61)
+//! The `gantry instance batch-create` command.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
 use serde_json::{Value, json};
 
-/// Longest file: several times the largest batch.
+/// The maximum size of the input file: several times the size of the largest batch.
 const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Create the instances that a file describes
@@ -53,7 +53,8 @@ fn read(path: &Path) -> Result<Value, CommandError> {
         .map_err(|error| CommandError::argument(format!("{name} is not valid JSON: {error}")))
 }
 
-/// Turns sizes with units into numbers. What is no size stays, and is refused with its field.
+/// Converts sizes with units into numbers. An invalid size is left as it is, so that parsing the
+/// opcode later reports it with its field name.
 fn read_sizes(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(read_sizes),

@@ -1,4 +1,4 @@
-//! `gantry instance change-group` (C81)
+//! The `gantry instance change-group` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,5 +1,7 @@
-//! Which instances a command is about (§T): by their names, their nodes, or tags of either; the
-//! last option wins.
+//! Selects the instances that a command acts on.
+//!
+//! Instances can be selected by name, by node, by their tags or their nodes' tags, or by a filter.
+//! If several selection options are given, the last one wins.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +17,7 @@ use gantry_model::query::Resource;
 use gantry_model::tags::check_tag;
 use serde::Deserialize;
 
-/// Every option of the group, each of which takes back all others.
+/// All selection options. Each one overrides the others.
 const MODES: [&str; 10] = [
     "filter",
     "instance",
@@ -70,7 +72,7 @@ pub(crate) struct ChosenArgs {
     filter: bool,
 }
 
-/// What the names are.
+/// How the positional arguments are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Names,
@@ -81,7 +83,7 @@ enum Mode {
     NodeTags(Place),
 }
 
-/// As what a node has an instance.
+/// The role that a node must have for an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Either,
@@ -89,12 +91,11 @@ enum Place {
     Secondary,
 }
 
-/// An instance that is meant.
+/// A selected instance.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Target {
-    /// Its whole name.
+    /// The full name, even if the user abbreviated it.
     pub(super) name: InstanceName,
-    /// What runs it.
     pub(super) hypervisor: HypervisorKind,
 }
 
@@ -102,7 +103,7 @@ impl View for Target {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// An instance with everything that it can be selected by.
+/// An instance with all the fields by which it can be selected.
 #[derive(Deserialize)]
 struct Candidate {
     name: InstanceName,
@@ -128,19 +129,19 @@ impl View for TaggedNode {
     const RESOURCE: Resource = Resource::Node;
 }
 
-/// The instances that are meant.
+/// The result of a selection.
 #[derive(Clone, Debug)]
 pub(super) struct Chosen {
-    /// In the order in which they are done.
+    /// The instances, in the order in which they are processed.
     pub(super) targets: Vec<Target>,
-    /// Whether they are to be asked about as several, however many they are.
+    /// Whether to confirm this as a multi-instance operation, even if only one instance matched.
     pub(super) several: bool,
-    /// Whether all of the cluster are meant, so that none is no mistake.
+    /// Whether `--all` was given. An empty selection is then not an error.
     pub(super) all: bool,
 }
 
 impl ChosenArgs {
-    /// For a command that has only some of the options.
+    /// Builds a selection for a command that offers only some of the options.
     pub(super) fn of(
         names: Vec<String>,
         (tags, filter): (bool, bool),
@@ -164,7 +165,7 @@ impl ChosenArgs {
         }
     }
 
-    /// What can be no name or tag is said with the reason, before anybody is asked.
+    /// Rejects malformed names and tags before the cluster is queried.
     fn check_names(&self, mode: Mode) -> Result<(), CommandError> {
         let argument = |text: String| CommandError::argument(text);
         for name in &self.names {
@@ -184,10 +185,11 @@ impl ChosenArgs {
         Ok(())
     }
 
-    /// Asks the cluster for them.
+    /// Queries the cluster for the selected instances.
     ///
     /// # Errors
-    /// When a name does not exist, none is meant, or there is no answer.
+    /// Fails if the arguments are missing or malformed, a name does not exist, nothing matches
+    /// (except with `--all`), or the query fails.
     pub(super) async fn choose(&self, ctx: &mut Context<'_>) -> Result<Chosen, CommandError> {
         let mode = self.mode();
         let missing = match mode {
@@ -232,7 +234,7 @@ impl ChosenArgs {
     }
 }
 
-/// Each once, in the order in which they were typed.
+/// Looks up instances by name, in the order given and without duplicates.
 async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>, CommandError> {
     ctx.typed(Resource::Instance, names);
     let answer = ctx.client().await?.list::<Target>(names).await;
@@ -251,9 +253,9 @@ async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target
     })
 }
 
-/// The error of a query for these names. If the only one does not exist, nothing is selected, in
-/// Ganeti's words. Of several names each must exist: Ganeti silently leaves out the others, and a
-/// misspelt name is then taken for done.
+/// Converts the error of a query for `names`. A single unknown name gets Ganeti's message that
+/// nothing was selected. With several names, all must exist: Ganeti silently skips unknown names,
+/// so a misspelt name looks like a success there.
 fn selection_error(error: ClientError, names: &[String]) -> CommandError {
     match error.fault() {
         Some(fault) if names.len() == 1 && fault.code == FaultCode::UnknownEntity => {
@@ -264,7 +266,7 @@ fn selection_error(error: ClientError, names: &[String]) -> CommandError {
     }
 }
 
-/// Of all instances those that are wanted, by name.
+/// Returns all instances that match the predicate, sorted by name.
 async fn matching(
     ctx: &mut Context<'_>,
     wanted: impl Fn(&Candidate) -> bool,

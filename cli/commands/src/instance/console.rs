@@ -1,4 +1,4 @@
-//! `gantry instance console` (C62)
+//! The `gantry instance console` command.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     graphical: bool,
 }
 
-/// What decides which console an instance has, and whether it can be reached.
+/// The fields that determine which console an instance has and whether it is reachable.
 #[derive(Deserialize)]
 struct Guest {
     name: InstanceName,
@@ -111,8 +111,8 @@ fn no_display(name: &InstanceName) -> CommandError {
     error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
 }
 
-/// Prints what a viewer needs. The node is asked, because a running guest keeps the display that it
-/// was started with.
+/// Prints the connection details for a viewer. They come from the node, not from the configuration,
+/// because a running guest keeps the display settings that it was started with.
 async fn show(
     ctx: &mut Context<'_>,
     instance: InstanceUuid,
@@ -144,8 +144,8 @@ async fn show(
     }
 }
 
-/// Connects the terminal, or standard input and output, until one end has enough; `start` is the
-/// command that starts a guest which does not run.
+/// Connects the terminal, or standard input and output, to the console until either end closes.
+/// `start_command` is suggested in the hint if the guest is not running.
 pub(crate) async fn connect(
     ctx: &mut Context<'_>,
     line: &Line,
@@ -163,7 +163,7 @@ pub(crate) async fn connect(
         None
     };
     let end = attach(ctx, line, raw.is_some()).await;
-    // The terminal is put back before anything else is said.
+    // Restore the terminal before printing anything else.
     drop(raw);
     match end? {
         End::Escaped => ctx.warn(&format!("\nDisconnected from the console of {name}.")),
@@ -177,7 +177,7 @@ async fn find(ctx: &mut Context<'_>, name: &InstanceName) -> Result<InstanceUuid
     found.map_err(|error| in_words(error, &[name.to_string()], "does not exist"))
 }
 
-/// The command for the same console, each word as a shell needs it.
+/// Returns the shell-quoted words of the command that connects to this console.
 fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
     let mut words = vec!["gantry".to_owned(), "instance".to_owned(), "console".to_owned()];
     words.push("--state-dir".to_owned());

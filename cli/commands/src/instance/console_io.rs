@@ -1,4 +1,4 @@
-//! The two directions of a console: output as it comes, keys as they are typed.
+//! Console I/O: prints the guest's output and forwards keyboard input.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tokio::io::AsyncReadExt as _;
 /// The key that ends a connection: Ctrl-], as in telnet and `virsh console`.
 pub(super) const ESCAPE: u8 = 0x1d;
 
-/// How long one question for output waits. Lower asks a quiet console too often, higher is longer
-/// than links stay open without an answer.
+/// How long one read request waits for output. A lower value polls a quiet console too often; a
+/// higher one exceeds the time that a connection stays open without a reply.
 const READ_WAIT: Duration = Duration::from_secs(20);
 
-/// Keys sent in one message. A paste comes in pieces of it; more would delay the echo.
+/// The most input that one message carries. Longer pastes are split so that the echo is prompt.
 const INPUT_BYTES_MAX: usize = 4096;
 
 /// How a connection ended.
@@ -27,30 +27,30 @@ const INPUT_BYTES_MAX: usize = 4096;
 pub(super) enum End {
     /// The user pressed the escape key.
     Escaped,
-    /// The guest is gone.
+    /// The guest has stopped.
     Closed,
-    /// There was none from the beginning; what it said when there was has been printed.
+    /// The guest was not running to begin with. Its last output has been printed.
     NotRunning,
 }
 
 type Reading = BoxFuture<'static, Result<ConsoleChunk, ClientError>>;
 
-/// The console of a guest, and the way to it.
+/// A handle for reading from and writing to a guest's console.
 #[derive(Clone)]
 pub(crate) struct Line {
     client: Client,
     instance: InstanceUuid,
-    /// It is asked of the node of this machine, past the master.
+    /// Whether requests go directly to this machine's node, without the master.
     is_here: bool,
 }
 
 impl Line {
-    /// Wherever the cluster has the instance.
+    /// Reaches the console on whichever node runs the instance.
     pub(super) fn anywhere(client: Client, instance: InstanceUuid) -> Self {
         Self { client, instance, is_here: false }
     }
 
-    /// On this machine.
+    /// Reaches the console of a guest on this machine.
     pub(crate) fn here(client: Client, instance: InstanceUuid) -> Self {
         Self { client, instance, is_here: true }
     }
@@ -76,7 +76,8 @@ impl Line {
     }
 }
 
-/// Passes both directions on until one ends it. `escapes`: the escape key is looked for.
+/// Relays input and output until the guest or the user ends the session. If `is_terminal` is set,
+/// the escape key or the end of the input ends it.
 pub(super) async fn attach(
     ctx: &mut Context<'_>,
     line: &Line,
@@ -120,7 +121,7 @@ pub(super) async fn attach(
     }
 }
 
-/// The keys before the escape key, and whether it was there.
+/// Returns the input before the escape key, and whether the escape key was found.
 fn until_escape(typed: &[u8], escapes: bool) -> (&[u8], bool) {
     match typed.iter().position(|key| escapes && *key == ESCAPE) {
         Some(at) => (&typed[..at], true),
@@ -128,7 +129,7 @@ fn until_escape(typed: &[u8], escapes: bool) -> (&[u8], bool) {
     }
 }
 
-/// Prints new output; returns where to read on.
+/// Prints a chunk of output and returns the offset for the next read.
 fn print_chunk(
     ctx: &mut Context<'_>,
     chunk: &ConsoleChunk,
@@ -140,7 +141,7 @@ fn print_chunk(
     }
     ctx.io.stdout.write_all(&chunk.bytes)?;
     ctx.io.stdout.flush()?;
-    // A guest that was started anew counts from 0 again; so its offset, not ours, is taken.
+    // Use the chunk's offset rather than ours, because a restarted guest counts from 0 again.
     Ok(chunk.offset + chunk.bytes.len() as u64)
 }
 

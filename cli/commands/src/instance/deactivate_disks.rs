@@ -1,4 +1,4 @@
-//! `gantry instance deactivate-disks` (C78)
+//! The `gantry instance deactivate-disks` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -78,20 +78,20 @@ impl View for Configuration {
     const OPTIONAL_FIELDS: &'static [&'static str] = &["nic.networks.names"];
 }
 
-/// What the guest does now.
+/// The current state of the guest.
 #[derive(Default, Deserialize)]
 pub(super) struct LiveState {
     pub(super) status: Option<InstanceStatus>,
-    /// What is wrong with the guest beyond its status.
+    /// A problem with the guest that its status does not express.
     #[serde(rename = "status.fault")]
     pub(super) fault: Option<String>,
-    /// `None` if its node does not say.
+    /// `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     pub(super) runs: Option<bool>,
     pub(super) local_act: Option<ListedAct>,
     /// Newest first.
     pub(super) events: Option<Vec<GuestEvent>>,
-    /// One item for each disk; `None` if its node does not say.
+    /// One item for each disk; `None` if the node has not reported them.
     #[serde(rename = "disk.problems")]
     pub(super) disk_problems: Option<Vec<Option<String>>>,
 }
@@ -101,7 +101,7 @@ impl View for LiveState {
     const OPTIONAL_FIELDS: &'static [&'static str] = &["local_act", "events", "disk.problems"];
 }
 
-/// What was last done to the guest with `gantry local`.
+/// The last action performed on the guest with `gantry local`.
 #[derive(Deserialize)]
 pub(super) struct ListedAct {
     /// The node's name, or its id if it has been removed.
@@ -109,7 +109,7 @@ pub(super) struct ListedAct {
     #[serde(rename = "act")]
     pub(super) kind: LocalActKind,
     pub(super) at: Timestamp,
-    /// The epoch of the guest that it was done to.
+    /// The epoch of the guest that the action applied to.
     pub(super) epoch: RunEpoch,
     /// The instance's current epoch.
     pub(super) run_epoch: RunEpoch,
@@ -120,7 +120,7 @@ pub(super) struct ListedAct {
 #[derive(Deserialize)]
 pub(super) struct GuestEvent {
     pub(super) at: Timestamp,
-    /// A `TransitionCause`, unless a newer master has more of them.
+    /// A `TransitionCause`, kept as raw JSON because a newer master may send unknown variants.
     #[serde(rename = "event")]
     pub(super) cause: Value,
     /// `None` if the node has been removed.

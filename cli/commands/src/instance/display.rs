@@ -1,4 +1,4 @@
-//! Where the graphical console of an instance is (row H166).
+//! The address of an instance's graphical console.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -22,12 +22,12 @@ pub(super) struct Display {
     port: u16,
     uses_tls: bool,
 
-    /// The file on the node that has its password, if any.
+    /// The path of the password file on the node, if there is one.
     pub(super) password_file: Option<String>,
 }
 
 impl Display {
-    /// According to the configuration of an instance on this node.
+    /// Returns the display that the instance's configuration describes.
     pub(super) fn of(
         instance: &InstanceName,
         node: &NodeName,
@@ -38,7 +38,7 @@ impl Display {
         Self::new(instance, node, port?, uses_tls, |name| hvparams.get(name)?.as_str())
     }
 
-    /// The display that the running guest was started with.
+    /// Returns the display that the running guest was started with.
     pub(super) fn opened(
         instance: &InstanceName,
         node: &NodeName,
@@ -78,13 +78,13 @@ impl Display {
         self.bind.parse().ok().filter(|address: &IpAddr| !address.is_unspecified())
     }
 
-    /// The node, if only programs on it can connect.
+    /// Returns the node's name if the display is only reachable from that node.
     pub(super) fn only_from(&self) -> Option<&str> {
         let is_local = self.bind.starts_with('/') || self.bind == "lo";
         (is_local || self.address().is_some_and(|it| it.is_loopback())).then_some(&self.node)
     }
 
-    /// As `remote-viewer` takes it.
+    /// Returns the URL for `remote-viewer`.
     pub(super) fn url(&self) -> String {
         let Self { protocol, bind, port, .. } = self;
         let host = match self.address() {
@@ -98,7 +98,7 @@ impl Display {
         format!("{protocol}://{host}{before_port}{port}")
     }
 
-    /// As Ganeti's `info` prints it.
+    /// Describes the display in the format of Ganeti's `gnt-instance info`.
     pub(super) fn describe(&self) -> String {
         let Self { protocol, node, bind, port, .. } = self;
         let place = match self.address() {

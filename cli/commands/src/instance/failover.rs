@@ -1,4 +1,4 @@
-//! `gantry instance failover` (C63)
+//! The `gantry instance failover` command.
 
 use std::slice::from_ref;
 
@@ -90,7 +90,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     Ok(())
 }
 
-/// Refuses what would name a node and have it chosen.
+/// Rejects `--iallocator` together with `--target-node`.
 pub(super) fn one_of_both(allocator: bool, target: bool) -> Result<(), CommandError> {
     if allocator && target {
         let text = "Specify either an iallocator (-I), or a target node (-n) but not both";

@@ -1,4 +1,4 @@
-//! `gantry instance grow-disk` (C80)
+//! The `gantry instance grow-disk` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, Failure};

@@ -1,4 +1,4 @@
-//! `gantry instance info` (C66)
+//! The `gantry instance info` command.
 
 use futures_util::StreamExt;
 use gantry_client::{Client, ClientError, View as _};
@@ -81,10 +81,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.print(&args.roman.of(Info::List(trees)).to_text())
 }
 
-/// How many guest agents are asked at once. One that is missing takes two seconds.
+/// How many guest agents are queried concurrently. A missing agent takes two seconds to time out.
 const AGENTS_AT_ONCE: usize = 64;
 
-/// The instance, if it runs and has a channel for an agent.
+/// Returns the instance's UUID if it is running and has a guest agent channel.
 fn agent_of(instance: &Configuration, live: Option<&LiveState>) -> Option<InstanceUuid> {
     let has_agent = is_enabled(instance, "use_guest_agent");
     (has_agent && is_running(live)).then_some(instance.uuid)
@@ -98,7 +98,7 @@ fn is_running(live: Option<&LiveState>) -> bool {
     live.is_some_and(|live| live.runs == Some(true))
 }
 
-/// What the guest agent says; `None` if there is none to ask.
+/// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
 async fn addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
     Some(match client.guest_addresses(instance?).await {
         Ok(all) if all.is_empty() => "none".to_owned(),
@@ -110,7 +110,7 @@ async fn addresses(client: Client, instance: Option<InstanceUuid>) -> Option<Str
     })
 }
 
-/// Ganeti's words for what it cannot take, and its exit code.
+/// Requires either names or `--all`, with Ganeti's messages and exit code.
 fn check(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let lines: &[&str] = match (args.names.is_empty(), args.all) {
         (true, false) => &[
@@ -126,12 +126,12 @@ fn check(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     Err(refused())
 }
 
-/// Everything has been said.
+/// Returns an error that prints nothing, because the message has already been printed.
 fn refused() -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Declined)
 }
 
-/// `live` is `None` with `--static`.
+/// Builds the output for one instance. `live` is `None` with `--static`.
 fn tree(
     instance: &Configuration,
     live: Option<&LiveState>,
@@ -191,14 +191,14 @@ fn state(admin_state: AdminState, live: Option<&LiveState>) -> String {
     };
     let why = match (&live.fault, live.status) {
         (Some(fault), _) => format!(" ({fault})"),
-        // The node has not said: its status says why.
+        // The node has not reported, and the status explains why.
         (None, Some(status)) if live.runs.is_none() => format!(" ({status})"),
         (None, _) => String::new(),
     };
     format!("{configured}, actual state is {actual}{why}")
 }
 
-/// What somebody did at its node with `gantry local`.
+/// Describes an action that was performed on the node with `gantry local`.
 fn local_act(act: &ListedAct, zone: &TimeZone) -> String {
     let ListedAct { node, epoch, run_epoch, .. } = act;
     let at = format_time(act.at, zone);
@@ -227,7 +227,7 @@ fn event_line(event: &GuestEvent, zone: &TimeZone) -> Info {
     Info::text(format!("{} {what}", format_time(event.at, zone)))
 }
 
-/// How its console is reached, if it has one.
+/// Describes how to reach the instance's console, if it has one.
 fn console(instance: &Configuration) -> Option<String> {
     let Configuration { name, primary, hvparams, network_port, .. } = instance;
     if let Some(display) = Display::of(name, primary, hvparams, *network_port) {
@@ -252,17 +252,17 @@ fn nodes(instance: &Configuration) -> Info {
     ])
 }
 
-/// Those that an instance can have of its own.
+/// Returns the hypervisor parameters that can be set per instance.
 fn hypervisor_parameters(instance: &Configuration) -> Info {
     let mut all = instance.hvparams.clone();
     all.retain(|name, _| !OF_THE_CLUSTER.contains(&name.as_str()));
     filled(&all, &instance.custom_hvparams)
 }
 
-/// Hypervisor parameters that are the cluster's alone; Ganeti shows them only there.
+/// Hypervisor parameters that only exist at cluster level. As in Ganeti, instances omit them.
 const OF_THE_CLUSTER: [&str; 3] = ["migration_bandwidth", "migration_mode", "migration_port"];
 
-/// All backend parameters; and `memory` as Ganeti has it since it was split in two.
+/// Returns all backend parameters, plus `memory`, which Ganeti shows as an alias of `maxmem`.
 fn backend_parameters(instance: &Configuration) -> Info {
     let mut all = instance.beparams.clone();
     if let Some(memory) = instance.beparams.get("maxmem") {
@@ -271,7 +271,7 @@ fn backend_parameters(instance: &Configuration) -> Info {
     filled(&all, &instance.custom_beparams)
 }
 
-/// The item of a list of optional values, if it has one.
+/// Returns the item at `index` if it exists and is set.
 fn item<T>(list: &[Option<T>], index: usize) -> Option<&T> {
     list.get(index)?.as_ref()
 }
@@ -293,7 +293,7 @@ fn nic(instance: &Configuration, index: usize) -> Info {
     Info::Map(rows.into_iter().map(|(key, text)| (key.to_owned(), Info::Text(text))).collect())
 }
 
-/// The places of the port and the minor in the logical id of a DRBD disk.
+/// The positions of the port and the minor in the logical id of a DRBD disk.
 const DRBD_PORT_AT: usize = 4;
 const DRBD_MINOR_AT: usize = 5;
 
@@ -327,14 +327,14 @@ fn disk(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Inf
     Info::Map(rows.into_iter().map(|(key, text)| (key.to_owned(), Info::Text(text))).collect())
 }
 
-/// Where a guest's disk is on its node, by its logical id: a volume group and a volume, or a driver
-/// and a file.
+/// Derives the path of a disk on its node from the logical id, which is typically a volume group
+/// and a volume, or a driver and a file.
 fn path(template: DiskTemplate, logical_id: &[String]) -> Option<String> {
     let part = |index: usize| logical_id.get(index);
     match template {
         DiskTemplate::Plain | DiskTemplate::Thin => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
         DiskTemplate::Drbd => Some(format!("/dev/drbd{}", part(DRBD_MINOR_AT)?)),
-        // Only the node knows where it has attached them.
+        // Only the node knows where it has attached these disks.
         DiskTemplate::Rbd | DiskTemplate::Ext => None,
         _ => part(1).cloned(),
     }

@@ -1,7 +1,6 @@
-//! The definition of an existing instance, as defaults for the options of `instance add`.
+//! Implements `instance add --like`, which takes its defaults from an existing instance.
 //!
-//! Deliberately absent: the data on its disks, its addresses, its nodes, and its private
-//! parameters.
+//! Disk contents, addresses, nodes and private parameters are not copied.
 
 use std::net::IpAddr;
 
@@ -23,7 +22,7 @@ use serde_json::Value;
 
 use crate::node::HOME_TAG;
 
-/// What is copied.
+/// The settings that are copied from the existing instance.
 pub(super) struct Definition {
     pub(super) template: DiskTemplate,
     pub(super) disks: Vec<DiskOption>,
@@ -69,7 +68,7 @@ impl View for Original {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// Asks the cluster for it.
+/// Queries the cluster for the definition of an instance.
 pub(super) async fn of(
     ctx: &mut Context<'_>,
     name: &InstanceName,
@@ -83,7 +82,7 @@ pub(super) async fn of(
 
 impl Original {
     fn definition(&self) -> Option<Definition> {
-        // The column shows the file of an instance that has no OS like a stored image.
+        // For an instance with an image file and no OS, the `os` column looks like a stored image.
         let has_file = self.custom_osparams.contains_key("os-image");
         let os = self.os.clone().filter(|os| !has_file || image_of(os).is_none());
         let disks = (0..self.disk_sizes.len()).map(|index| self.disk(index));
@@ -101,7 +100,7 @@ impl Original {
         })
     }
 
-    /// The option `--disk` for a disk like this one.
+    /// Builds the `--disk` option that copies the disk at `index`.
     fn disk(&self, index: usize) -> Option<DiskOption> {
         let mut pairs = vec![
             format!("size={}", self.disk_sizes.get(index)?.0),
@@ -120,7 +119,7 @@ impl Original {
         parse_disk(&format!("{index}:{}", pairs.join(","))).ok()
     }
 
-    /// The option `--net` for an interface like this one.
+    /// Builds the `--net` option that copies the interface at `index`.
     fn nic(&self, index: usize) -> Option<NicOption> {
         let mut pairs = vec!["mac=auto".to_owned()];
         if let Some(name) = self.nic_names.get(index)? {
@@ -155,7 +154,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Adds the copied values that were not given.
+/// Adds the copied values to `given`, except for keys that the user has set.
 pub(super) fn fill(given: &mut KeyValues, mut copied: KeyValues) {
     let is_given = |key: &str| given.iter().any(|(given, _)| given == key);
     copied.retain(|(key, _)| {

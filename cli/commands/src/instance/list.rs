@@ -1,4 +1,4 @@
-//! `gantry instance list` (C67)
+//! The `gantry instance list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry instance list-fields` (C68)
+//! The `gantry instance list-fields` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry instance list-snapshots`
+//! The `gantry instance list-snapshots` command.
 
 use gantry_client::View;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! Commands on several instances: one job each, after a question (C214, C216).
+//! Runs a command on several instances: asks for confirmation, then submits one job per instance.
 
 use gantry_framework::confirm::confirm_listed;
 use gantry_framework::context::Context;
@@ -9,7 +9,7 @@ use gantry_model::opcodes::OpCode;
 
 use super::chosen::{Chosen, ChosenArgs, Target};
 
-/// Submits one job per instance; `verb` is for the question.
+/// Submits one job per selected instance. `verb` appears in the confirmation prompt.
 pub(crate) async fn on_each(
     ctx: &mut Context<'_>,
     verb: &str,
@@ -21,7 +21,7 @@ pub(crate) async fn on_each(
     if chosen.targets.is_empty() && chosen.all {
         return ctx.say(&format!("Cluster is empty, no instances to {verb}"));
     }
-    // What cannot be done is said before anybody is asked.
+    // Build the opcodes first, so that invalid options are reported before the prompt.
     let ops = chosen.targets.iter().map(op).collect::<Result<Vec<_>, _>>()?;
     if chosen.several && !instances.force_multiple && job.takes_effect() {
         confirm_all(ctx, verb, &chosen, "").await?;
@@ -29,7 +29,7 @@ pub(crate) async fn on_each(
     submit_all(ctx, &chosen, ops, job).await
 }
 
-/// Asks whether all of them are meant; `extra` is said with the question.
+/// Lists the instances and asks for confirmation. `extra` is printed with the prompt.
 pub(super) async fn confirm_all(
     ctx: &mut Context<'_>,
     verb: &str,

@@ -1,4 +1,4 @@
-//! `gantry instance migrate` (C64, C222)
+//! The `gantry instance migrate` command.
 
 use std::slice::from_ref;
 

@@ -1,4 +1,4 @@
-//! `gantry instance`, `gnt-instance`
+//! The `gantry instance` commands, also available as `gnt-instance`.
 
 mod activate_disks;
 mod add;
@@ -44,7 +44,7 @@ use gantry_framework::error::CommandError;
 /// Commands on instances.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum InstanceCommand {
-    // In a box because it is much larger than the others.
+    // Boxed because it is much larger than the other variants.
     Add(Box<add::Args>),
     BatchCreate(batch_create::Args),
     Modify(Box<modify::Args>),
@@ -58,7 +58,7 @@ pub(crate) enum InstanceCommand {
     #[command(visible_alias = "stop")]
     Shutdown(shutdown::Args),
     Reboot(reboot::Args),
-    // In a box for the same reason.
+    // Boxed for the same reason.
     Reinstall(Box<reinstall::Args>),
     GrowDisk(grow_disk::Args),
     Move(r#move::Args),

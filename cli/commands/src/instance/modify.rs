@@ -1,4 +1,4 @@
-//! `gantry instance modify` (C73)
+//! The `gantry instance modify` command.
 
 use std::collections::BTreeMap;
 
@@ -179,7 +179,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let op = opcode(valid?)?;
     ctx.typed(Resource::Instance, std::slice::from_ref(&name));
     let removes = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
-    // Ganeti does not ask, so its scripts have no --force here.
+    // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
     if removes && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
         let question =
             format!("This deletes a disk of instance {name} with all its data. Continue?");

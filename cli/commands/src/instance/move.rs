@@ -1,4 +1,4 @@
-//! `gantry instance move` (C65)
+//! The `gantry instance move` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

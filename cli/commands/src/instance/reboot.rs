@@ -1,4 +1,4 @@
-//! `gantry instance reboot` (C76)
+//! The `gantry instance reboot` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

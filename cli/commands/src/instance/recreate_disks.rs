@@ -1,4 +1,4 @@
-//! `gantry instance recreate-disks` (C79)
+//! The `gantry instance recreate-disks` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry instance reinstall` (C69)
+//! The `gantry instance reinstall` command.
 
 use gantry_framework::confirm::{confirm, select};
 use gantry_framework::context::Context;

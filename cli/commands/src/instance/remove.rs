@@ -1,4 +1,4 @@
-//! `gantry instance remove` (C70)
+//! The `gantry instance remove` command.
 
 use std::slice::from_ref;
 

@@ -1,4 +1,4 @@
-//! `gantry instance remove-snapshot`
+//! The `gantry instance remove-snapshot` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

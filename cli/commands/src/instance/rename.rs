@@ -1,4 +1,4 @@
-//! `gantry instance rename` (C71)
+//! The `gantry instance rename` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

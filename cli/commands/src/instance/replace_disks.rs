@@ -1,4 +1,4 @@
-//! `gantry instance replace-disks` (C72)
+//! The `gantry instance replace-disks` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

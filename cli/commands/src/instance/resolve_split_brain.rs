@@ -1,4 +1,4 @@
-//! `gantry instance resolve-split-brain`
+//! The `gantry instance resolve-split-brain` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry instance revert-snapshot`
+//! The `gantry instance revert-snapshot` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry instance shutdown` (C74)
+//! The `gantry instance shutdown` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

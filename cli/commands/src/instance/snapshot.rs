@@ -1,4 +1,4 @@
-//! `gantry instance snapshot`
+//! The `gantry instance snapshot` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

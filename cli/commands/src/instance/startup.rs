@@ -1,4 +1,4 @@
-//! `gantry instance startup` (C75)
+//! The `gantry instance startup` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry instance add-tags`, `remove-tags`, `list-tags` (C82, C83, C84)
+//! The `gantry instance add-tags`, `remove-tags` and `list-tags` commands.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry job archive` (C87)
+//! The `gantry job archive` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -29,7 +29,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             Ok(()) => archived.push(*job),
             Err(fault) => {
                 n_failed += 1;
-                // Ganeti's line, which scripts may match, and why beside it.
+                // Print Ganeti's message, which scripts may match, and the reason on its own line.
                 ctx.warn(&format!("Failed to archive job with ID '{job}'"))?;
                 ctx.warn(&format!("Hint: {}", fault.one_line()))?;
             }

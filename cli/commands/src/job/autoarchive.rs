@@ -1,4 +1,4 @@
-//! `gantry job autoarchive` (C88)
+//! The `gantry job autoarchive` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

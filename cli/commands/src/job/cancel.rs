@@ -1,4 +1,4 @@
-//! `gantry job cancel` (C89)
+//! The `gantry job cancel` command.
 
 use futures_util::FutureExt as _;
 use gantry_framework::context::Context;

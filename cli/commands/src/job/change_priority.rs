@@ -1,4 +1,4 @@
-//! `gantry job change-priority` (C93)
+//! The `gantry job change-priority` command.
 
 use futures_util::FutureExt as _;
 use gantry_framework::context::Context;

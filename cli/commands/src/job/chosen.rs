@@ -1,5 +1,4 @@
-//! Commands on several jobs, named or chosen by their state (C89, C93): which they are, and what is
-//! said of each.
+//! Runs a command on several jobs, selected by number or by status, and reports each outcome.
 
 use futures_util::future::BoxFuture;
 use gantry_client::views::JobView;
@@ -39,7 +38,7 @@ pub(super) struct ChosenArgs {
     force: bool,
 }
 
-/// What was said of one job: whether it is as was wished, and in words.
+/// The outcome for one job: whether the action succeeded, and the message to print.
 pub(super) type Said = (bool, String);
 
 impl ChosenArgs {
@@ -55,7 +54,7 @@ impl ChosenArgs {
         }
     }
 
-    /// The jobs; those chosen by state after a question.
+    /// Returns the selected jobs. A selection by status needs confirmation, unless it is forced.
     async fn jobs(
         &self,
         ctx: &mut Context<'_>,
@@ -106,11 +105,12 @@ impl ChosenArgs {
     }
 }
 
-/// Does it to each of the jobs and says what came of it. One that does not exist is said to be
-/// none of the queue, as in Ganeti; the others still have their turn.
+/// Applies `action` to each selected job and prints the outcome. As in Ganeti, an unknown job is
+/// reported as not being in the queue, and the remaining jobs are still processed.
 ///
 /// # Errors
-/// When no jobs are meant, nobody answers, or one of them is not as was wished.
+/// Fails if the selection is invalid, empty or not confirmed, or if a request fails. Returns
+/// `Failure::SomeJobs` if the action did not succeed for every job.
 pub(super) async fn on_chosen(
     ctx: &mut Context<'_>,
     chosen: &ChosenArgs,

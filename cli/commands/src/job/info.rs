@@ -1,4 +1,4 @@
-//! `gantry job info` (C90)
+//! The `gantry job info` command.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     let zone = (ctx.io.time_zone)();
-    // The holder of a lock is only a detail: without it the jobs are shown all the same.
+    // Lock holders are only a detail, so show the jobs even if this query fails.
     let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
     let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
     let trees = jobs.iter().map(|found| match found {
@@ -49,13 +49,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.print(&Info::List(trees.collect()).to_text())
 }
 
-/// All of them at once; one by one when there is one that does not exist, which is no failure
-/// (Ganeti's scripts look at the text).
+/// Fetches the jobs in one request, or one by one if some job does not exist. An unknown job is
+/// returned as `Err(id)` and does not fail the command, because Ganeti scripts check the output.
 async fn find(
     client: &Client,
     mut ids: Vec<JobId>,
 ) -> Result<Vec<Result<JobRecord, JobId>>, ClientError> {
-    // Each once, as in Ganeti.
+    // Remove duplicates, as in Ganeti.
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(*id));
     match client.jobs(ids.clone()).await {
@@ -74,7 +74,7 @@ async fn find(
     Ok(found)
 }
 
-/// The title column of the three moments of a job, and of an opcode: Ganeti aligns the times.
+/// Builds the entry for a timestamp of a job or opcode, padded so that times align as in Ganeti.
 fn moment(title: &str, value: &str) -> (String, Info) {
     const WIDTH: usize = "Processing start".len();
     let padding = " ".repeat(WIDTH.saturating_sub(title.len()));

@@ -1,4 +1,4 @@
-//! `gantry job list` (C85)
+//! The `gantry job list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -49,7 +49,7 @@ struct StatusArgs {
 }
 
 impl StatusArgs {
-    /// Those that are wanted, if any option was given.
+    /// Returns a filter for the selected statuses, or `None` if no option was given.
     fn filter(self) -> Option<Filter> {
         let given = self.pending || self.running || self.error || self.finished;
         let wanted = JobStatus::ALL.into_iter().filter(|status| self.wants(*status));

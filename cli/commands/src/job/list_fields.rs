@@ -1,4 +1,4 @@
-//! `gantry job list-fields` (C86)
+//! The `gantry job list-fields` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry job`, `gnt-job`
+//! The `gantry job` commands, also available as `gnt-job`.
 
 mod archive;
 mod autoarchive;
@@ -50,24 +50,24 @@ impl JobCommand {
     }
 }
 
-/// Reads the number of a job for clap.
+/// Parses a job number for clap.
 fn job_argument(text: &str) -> Result<JobId, ParseError> {
     text.parse().map_err(|_| ParseError::new("job", text, "the number of a job"))
 }
 
-/// Whether what failed did so because there is no such job.
+/// Whether the request failed because the job does not exist.
 fn is_unknown(error: &ClientError) -> bool {
     error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity)
 }
 
-/// Follows a job that somebody else submitted, and says how it failed if it did.
+/// Follows an existing job until it ends, and prints the error if it fails.
 async fn follow_to_end(ctx: &mut Context<'_>, job: JobId, quiet: bool) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let is_unknown = |fault: &Fault| fault.code == FaultCode::UnknownEntity;
     match follow(ctx, &client, (job, Place::ALONE), quiet).await {
         Ok(end) => tell_end(ctx, end),
         Err(error) if error.fault().is_some_and(is_unknown) => {
-            // In Ganeti's words; there a job is a file.
+            // This is Ganeti's message. Ganeti stores each job in a file.
             let text = "Error checking job status: Can't load job file";
             ctx.warn(&format!("Job {job} failed: {text}"))?;
             Err(failed())

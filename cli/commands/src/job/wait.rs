@@ -1,4 +1,4 @@
-//! `gantry job wait` (C91)
+//! The `gantry job wait` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry job watch` (C92)
+//! The `gantry job watch` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

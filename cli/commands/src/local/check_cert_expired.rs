@@ -1,4 +1,4 @@
-//! `gantry local check-cert-expired`, `check-cert-expired` (C262)
+//! The `gantry local check-cert-expired` command, also available as `check-cert-expired`.
 
 use std::path::PathBuf;
 

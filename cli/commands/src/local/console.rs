@@ -1,4 +1,4 @@
-//! `gantry local console`
+//! The `gantry local console` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,7 +1,7 @@
-//! `gantry local daemon-util`, `daemon-util` (C231 to C233, C242)
+//! The `gantry local daemon-util` command, also available as `daemon-util`.
 //!
-//! Deliberately absent: `start-master`, `stop-master` and `reload-ssh-keys`. The master is no
-//! process of its own, and Gantry does not use ssh.
+//! Ganeti's `start-master`, `stop-master` and `reload-ssh-keys` are not supported: the master is
+//! not a separate process, and Gantry does not use ssh.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use serde_json::json;
 
-/// The systemd unit, which stands for Ganeti's daemons other than [`OF_GATEWAY`].
+/// The daemon's systemd unit. It replaces all Ganeti daemons except those in [`GATEWAY_NAMES`].
 const UNIT: &str = "gantry";
 const GATEWAY: &str = "gantry-gateway";
 const OF_GATEWAY: [&str; 4] = [GATEWAY, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
 const OF_DAEMON: [&str; 6] =
     [UNIT, "ganeti-noded", "ganeti-wconfd", "ganeti-luxid", "ganeti-kvmd", "ganeti-metad"];
 
-/// Longer than systemd waits for the unit.
+/// The timeout for `systemctl`. It is longer than systemd's own timeouts for the unit.
 const SYSTEMCTL: Duration = Duration::from_secs(600);
 
 /// Start, stop or check the daemon through systemd, for scripts from Ganeti

@@ -1,14 +1,15 @@
-//! What the node of this machine says of its guests, and finding one of them by name.
+//! Lists the guests of the local node and finds one by name.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{LocalGuest, LocalGuests, MasterSeen};
 
-/// Asks the node, and with `look_for_master` whether it has one.
+/// Asks the local node for its guests. With `look_for_master`, the node also checks whether it can
+/// reach a master.
 ///
 /// # Errors
-/// When there is no daemon, or it does not take that from this user.
+/// Fails if the daemon is not running or this user lacks permission.
 pub(super) async fn guests(
     ctx: &mut Context<'_>,
     look_for_master: bool,
@@ -16,10 +17,11 @@ pub(super) async fn guests(
     Ok(ctx.client().await?.local_guests(look_for_master).await?)
 }
 
-/// The guest of a UUID or a name, which may lack its domain as everywhere else.
+/// Finds a guest by UUID or name. As elsewhere, the domain may be left out of the name.
 ///
 /// # Errors
-/// When the node knows none, or several.
+/// Returns `FaultCode::UnknownEntity` if no guest matches, and `FaultCode::WrongInput` if several
+/// do.
 pub(super) fn named(all: &LocalGuests, name: &str) -> Result<LocalGuest, CommandError> {
     let is_short = |full: &str| full.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
     let that = |is_it: &dyn Fn(&LocalGuest) -> bool| -> Vec<&LocalGuest> {
@@ -37,7 +39,7 @@ pub(super) fn named(all: &LocalGuests, name: &str) -> Result<LocalGuest, Command
             let error = refusal(FaultCode::UnknownEntity, text);
             Err(error.hint("`gantry local list` shows the guests of this node"))
         }
-        // One of them may be left of an instance that was removed.
+        // One of the guests may be left over from a removed instance.
         [one, other, ..] if one.name == other.name => {
             let uuids: Vec<String> = found.iter().map(|it| it.instance.to_string()).collect();
             let text = format!("several guests here are named {}: {}", one.name, uuids.join(", "));
@@ -51,10 +53,10 @@ pub(super) fn named(all: &LocalGuests, name: &str) -> Result<LocalGuest, Command
     }
 }
 
-/// Refuses what a master could do, unless it is forced.
+/// Refuses a local override if the master could run the action as a job, unless `force` is set.
 ///
 /// # Errors
-/// When one is reachable.
+/// Returns `FaultCode::WrongState` if a master is reachable. The hint suggests `job_command`.
 pub(super) fn without_master(
     all: &LocalGuests,
     force: bool,
@@ -76,7 +78,7 @@ pub(super) fn refusal(code: FaultCode, text: String) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Refused(Fault::new(code, text)))
 }
 
-/// What is said when something was done here and not there.
+/// The note that is printed after an action without the master.
 pub(super) const TOLD_LATER: &str =
     "The master will be informed as soon as the node reaches it; see `gantry instance info`.";
 

@@ -1,4 +1,4 @@
-//! `gantry local list`
+//! The `gantry local list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -23,7 +23,7 @@ const COLUMNS: &[Column<LocalGuest>] = &[
     column!("uuid", "UUID", Text, |guest| Cell::Value(json!(guest.instance))),
 ];
 
-/// Shown where no columns are asked for.
+/// The columns that are shown by default.
 const USUAL: [&str; 5] = ["name", "state", "epoch", "since", "hypervisor"];
 
 /// List the guests that run on this machine or were last started here

@@ -1,4 +1,4 @@
-//! `gantry local`: one machine, past the master.
+//! The `gantry local` commands, which act on this machine without the master.
 
 mod check_cert_expired;
 mod console;

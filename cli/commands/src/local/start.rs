@@ -1,4 +1,4 @@
-//! `gantry local start`
+//! The `gantry local start` command.
 
 use gantry_framework::confirm::confirm_typed;
 use gantry_framework::context::Context;

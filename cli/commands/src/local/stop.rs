@@ -1,4 +1,4 @@
-//! `gantry local stop`
+//! The `gantry local stop` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

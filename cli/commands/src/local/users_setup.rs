@@ -1,4 +1,4 @@
-//! `gantry local users-setup`, `users-setup` (C256, S248)
+//! The `gantry local users-setup` command, also available as `users-setup`.
 
 use gantry_framework::confirm::confirm;
 use gantry_framework::context::Context;

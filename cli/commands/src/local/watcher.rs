@@ -1,4 +1,4 @@
-//! `gantry local watcher`, `ganeti-watcher` (C239, V60 to V69, X211)
+//! The `gantry local watcher` command, also available as `ganeti-watcher`.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::json;
 
-/// The source in the reason trail, by which the master counts attempts to start an instance.
+/// The source in the reason trail. The master uses it to count attempts to start an instance.
 const WATCHER: &str = "gnt:watcher";
 
 /// Run one round of the watcher, for cron
@@ -93,7 +93,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     submit_and_wait(ctx, ops).await.map(drop)
 }
 
-/// One line for each instance, as in Ganeti (S179).
+/// Writes the status file with one line per instance, as in Ganeti.
 async fn write_status(ctx: &mut Context<'_>, file: Option<PathBuf>) -> Result<(), CommandError> {
     let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
     let lines = instances.iter().map(|instance| {
@@ -143,7 +143,7 @@ async fn activations(
     groups: Vec<GroupName>,
     is_strict: bool,
 ) -> Result<Vec<OpRequest>, CommandError> {
-    // While long jobs hold the locks, each run would add another one that waits.
+    // Skip this if a check is pending. Otherwise checks would pile up behind long jobs' locks.
     let jobs: Vec<JobView> = ctx.client().await?.list(&[]).await?;
     let is_pending = jobs.iter().any(|job| {
         matches!(job.status, JobStatus::Queued | JobStatus::Waiting | JobStatus::Running)

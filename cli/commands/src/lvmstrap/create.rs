@@ -1,4 +1,4 @@
-//! `gantry lvmstrap create` (S239)
+//! The `gantry lvmstrap create` command.
 
 use gantry_framework::confirm::confirm;
 use gantry_framework::context::Context;
@@ -8,7 +8,7 @@ use gantry_model::config::disks::check_group_name;
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::MiB;
 
-/// Smallest disk that is used unless it is named: what is smaller is a boot medium.
+/// The minimum size of a disk for `--alldisks`. Smaller disks are assumed to be boot media.
 const SIZE_MIN: MiB = MiB(1024);
 
 /// Create an LVM volume group from free disks
@@ -64,7 +64,7 @@ enum SelectionError {
     Removable { path: String },
 }
 
-/// The disks that are meant, or why one cannot be used.
+/// Returns the disks that the options select, or the reason why one of them cannot be used.
 fn chosen(args: &Args, all: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
     let fits = |disk: &MachineDisk| args.allow_removable || !disk.removable;
     if args.alldisks {

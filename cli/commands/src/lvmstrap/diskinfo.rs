@@ -1,4 +1,4 @@
-//! `gantry lvmstrap diskinfo` (S238)
+//! The `gantry lvmstrap diskinfo` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -19,7 +19,7 @@ pub(crate) struct Args {
     units: UnitsArgs,
 }
 
-/// What is on a disk, for people.
+/// Describes what is on a disk.
 fn status(disk: &MachineDisk) -> String {
     match &disk.used {
         DiskUse::Empty => "empty".to_owned(),

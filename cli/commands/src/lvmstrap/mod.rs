@@ -1,4 +1,4 @@
-//! `gantry lvmstrap`, `lvmstrap` (C254)
+//! The `gantry lvmstrap` commands, also available as `lvmstrap`.
 
 mod create;
 mod diskinfo;

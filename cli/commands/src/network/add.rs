@@ -1,4 +1,4 @@
-//! `gantry network add` (S125)
+//! The `gantry network add` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry network connect` (S127)
+//! The `gantry network connect` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -36,7 +36,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     let mut given = nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
     if given.mode == Some(NicMode::Routed) {
-        // The link is then a routing table, and the cluster's bridge would be a wrong one.
+        // In routed mode the link is a routing table, so do not inherit the cluster's bridge.
         given.link.get_or_insert_default();
     }
     let info = ctx.client().await?.cluster().await?;

@@ -1,4 +1,4 @@
-//! `gantry network disconnect`
+//! The `gantry network disconnect` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

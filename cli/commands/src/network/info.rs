@@ -1,4 +1,4 @@
-//! `gantry network info` (S122), in Ganeti's layout.
+//! The `gantry network info` command, with Ganeti's output layout.
 
 use std::net::IpAddr;
 
@@ -50,7 +50,7 @@ struct Connection {
     vlan: String,
 }
 
-/// Each list has one item for each interface.
+/// The interfaces of an instance. Each list has one item per interface.
 #[derive(Deserialize)]
 struct InstanceNics {
     name: InstanceName,
@@ -64,7 +64,7 @@ impl View for InstanceNics {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// Addresses in one line of the map.
+/// The number of addresses per line of the usage map.
 const MAP_COLUMNS: usize = 64;
 
 /// Show networks, their free addresses, and who uses them
@@ -90,7 +90,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(table_document(&table));
         return Ok(());
     }
-    // Not by their names: one may have been removed meanwhile.
+    // List all instances instead of querying by name, because one may have been removed meanwhile.
     let instances: Vec<InstanceNics> = client.list(&[]).await?;
     for network in NetworkDetails::from_table(&table)? {
         let lines = [addresses(&network), groups(&network), users(&network, &instances)].concat();

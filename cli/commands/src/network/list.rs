@@ -1,4 +1,4 @@
-//! `gantry network list`
+//! The `gantry network list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

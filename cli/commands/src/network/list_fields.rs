@@ -1,4 +1,4 @@
-//! `gantry network list-fields`
+//! The `gantry network list-fields` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry network`, `gnt-network`
+//! The `gantry network` commands, also available as `gnt-network`.
 
 mod add;
 mod connect;

@@ -1,4 +1,4 @@
-//! `gantry network modify`
+//! The `gantry network modify` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry network remove`
+//! The `gantry network remove` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

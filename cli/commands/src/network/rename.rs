@@ -1,4 +1,4 @@
-//! `gantry network rename`
+//! The `gantry network rename` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry network add-tags`, `remove-tags`, `list-tags`
+//! The `gantry network add-tags`, `remove-tags` and `list-tags` commands.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,6 @@
-//! `gantry node add` (C106): makes the token; the node itself does the rest with `gantry join`.
+//! The `gantry node add` command.
+//!
+//! It only issues a token. The new node then uses the token with `gantry join`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -87,7 +89,7 @@ pub(crate) struct Args {
     readd: bool,
 }
 
-/// A token that has expired when it is printed helps nobody.
+/// Parses `--valid`. Zero is rejected, because the token would already have expired when printed.
 fn valid_argument(text: &str) -> Result<Millis, ParseError> {
     let refuse = || ParseError::time(text, "more than 0");
     parse_duration(text).and_then(|time| if time.0 > 0 { Ok(time) } else { Err(refuse()) })
@@ -113,7 +115,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         _ => error.into(),
     })?;
-    // Without an address the node finds its own. Its name often resolves to 127.0.1.1 there.
+    // Without an address, the node detects its own. Its name often resolves to 127.0.1.1 locally.
     let address = issued.address.map(|it| format!("--address {it} ")).unwrap_or_default();
     let join = format!("gantry join {address}{}", issued.token);
     if ctx.json() {
@@ -149,12 +151,13 @@ fn failed(text: String) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
 }
 
-/// In Ganeti's words.
+/// Returns Ganeti's error for a node that is already in the cluster.
 fn already(name: &NodeName) -> CommandError {
     failed(format!("Node {name} already in the cluster (as {name}) - please retry with '--readd'"))
 }
 
-/// What is said of a node that comes again; what is not said stays. Its addresses do, too.
+/// Builds the join options and changes for a node that rejoins the cluster. The node keeps its
+/// addresses and all settings that are not given.
 async fn readd_terms(
     ctx: &mut Context<'_>,
     args: &Args,

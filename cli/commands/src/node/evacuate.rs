@@ -1,4 +1,4 @@
-//! `gantry node evacuate` (C107)
+//! The `gantry node evacuate` command.
 
 use gantry_client::View;
 use gantry_framework::confirm::ask;

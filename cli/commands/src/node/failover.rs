@@ -1,4 +1,4 @@
-//! `gantry node failover` (C108)
+//! The `gantry node failover` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry node health` (C124)
+//! The `gantry node health` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

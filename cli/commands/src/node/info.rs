@@ -1,4 +1,4 @@
-//! `gantry node info` (C110)
+//! The `gantry node info` command.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -75,7 +75,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.print(&args.roman.of(Info::List(nodes)).to_text())
 }
 
-/// A value that the group sets says so; other defaults are the cluster's.
+/// Returns the node parameters. Values inherited from the group are marked as such; all other
+/// defaults come from the cluster.
 fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
     let mut all = filled(&node.ndparams, &node.custom_ndparams);
     if let (Info::Map(entries), Some(group)) = (&mut all, group) {
@@ -106,7 +107,7 @@ fn tree(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
     }
     entries.push(("master_capable", Info::flag(node.master_capable)));
     entries.push(("vm_capable", Info::flag(node.vm_capable)));
-    // Ganeti has no witnesses, so other nodes look as they do there.
+    // Ganeti has no witnesses, so omit this line for other nodes to match its output.
     if node.witness {
         entries.push(("witness", Info::flag(true)));
     }

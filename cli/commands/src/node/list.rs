@@ -1,4 +1,4 @@
-//! `gantry node list` (C111)
+//! The `gantry node list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

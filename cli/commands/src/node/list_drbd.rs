@@ -1,4 +1,4 @@
-//! `gantry node list-drbd` (C125)
+//! The `gantry node list-drbd` command.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const KEYS: [&str; 6] = ["node", "minor", "instance", "disk", "role", "peer"];
 
-/// The place of the minor in the logical id of a DRBD disk.
+/// The position of the minor in the logical id of a DRBD disk.
 const MINOR_AT: usize = 5;
 
 /// List the DRBD devices of a node, as the configuration has them

@@ -1,4 +1,4 @@
-//! `gantry node list-fields` (C112)
+//! The `gantry node list-fields` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

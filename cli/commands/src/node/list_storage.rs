@@ -1,4 +1,4 @@
-//! `gantry node list-storage` (C118)
+//! The `gantry node list-storage` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     on_nodes: OnNodesArgs,
 }
 
-/// Reads a type of storage for clap.
+/// Parses a storage type for clap.
 pub(super) fn storage_kind_argument(text: &str) -> Result<StorageKind, ParseError> {
     let refuse = || ParseError::new("storage type", text, "file, sharedfile, lvm-vg or lvm-pv");
     StorageKind::from_word(text).ok_or_else(refuse)
@@ -35,7 +35,7 @@ fn cell(row: &[Value], idx: usize) -> Cell {
     row.get(idx).cloned().map_or(Cell::Unavailable, Cell::Value)
 }
 
-/// Ganeti shows letters instead of yes and no.
+/// Formats a flag as Y or N, as in Ganeti.
 fn letter(row: &[Value], idx: usize) -> Cell {
     let flag = row.get(idx).and_then(Value::as_bool);
     flag.map_or(Cell::Unavailable, |flag| Cell::Value(json!(if flag { "Y" } else { "N" })))

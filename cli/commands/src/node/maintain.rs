@@ -1,7 +1,7 @@
-//! `gantry node maintain`
+//! The `gantry node maintain` command.
 //!
-//! The master plans an evacuation, and exactly the moves that were shown are submitted. A tag on
-//! each instance remembers where it came from, so the way back needs nothing but the configuration.
+//! The master plans an evacuation, and the command submits exactly the moves that it has shown. A
+//! tag on each instance records its original node, so `--revert` only needs the configuration.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde_json::json;
 
-/// Begins the tag that names the node to which an instance returns.
+/// The prefix of the tag that names the node to which an instance returns.
 pub(crate) const HOME_TAG: &str = "gantry:home:";
 
 /// Prepare a node for maintenance, or bring its instances back afterwards
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     force: bool,
 }
 
-/// What happens to one instance.
+/// The planned move of one instance.
 struct Move {
     instance: InstanceName,
     target: NodeName,
@@ -59,7 +59,7 @@ struct Move {
     op: Option<OpCode>,
 }
 
-/// MiB/s of a migration without a limit, for the estimate: about that of a gigabit link.
+/// The estimated speed of a migration without a bandwidth limit, in MiB/s: about a gigabit link.
 const ASSUMED_BANDWIDTH: u64 = 100;
 
 #[derive(Deserialize)]
@@ -102,7 +102,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     } else {
         ways_out(ctx, &client, &node).await?
     };
-    // The allocator knows where there is room, but not whether a guest can migrate as it runs.
+    // The allocator only checks capacity, so also check that each guest can actually be migrated.
     for op in moves.iter().filter(|_| !args.revert).filter_map(|it| it.op.clone()) {
         let planned =
             client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await;
@@ -189,8 +189,8 @@ fn way_back(guest: &Guest, node: &NodeName) -> Option<Move> {
     Some(Move { instance, target: node.clone(), op })
 }
 
-/// The tag is set before the instance leaves, and removed after it is back. An instance that is
-/// already away from its home keeps that home.
+/// Builds the job for one move. The home tag is set before the instance leaves and removed after it
+/// returns. An instance that already has a home tag keeps it.
 fn job(
     ctx: &Context<'_>,
     Move { instance, op, .. }: Move,
@@ -213,7 +213,8 @@ fn job(
     }
 }
 
-/// Migrations from or to one node run one after the other, each at its bandwidth limit.
+/// Prints the moves with time estimates. Migrations from or to the same node run one after the
+/// other, each at its bandwidth limit.
 fn show(
     ctx: &mut Context<'_>,
     moves: &[Move],

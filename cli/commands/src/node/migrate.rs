@@ -1,4 +1,4 @@
-//! `gantry node migrate` (C109)
+//! The `gantry node migrate` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry node`, `gnt-node`
+//! The `gantry node` commands, also available as `gnt-node`.
 
 mod add;
 mod evacuate;
@@ -37,7 +37,7 @@ pub(crate) enum NodeCommand {
     ListFields(list_fields::Args),
     #[command(visible_alias = "show")]
     Info(info::Args),
-    // In a box because it is much larger than the others.
+    // Boxed because it is much larger than the other variants.
     Modify(Box<modify::Args>),
     Evacuate(evacuate::Args),
     Migrate(migrate::Args),

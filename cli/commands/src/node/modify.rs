@@ -1,4 +1,4 @@
-//! `gantry node modify` (C113)
+//! The `gantry node modify` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};

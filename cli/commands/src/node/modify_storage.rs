@@ -1,4 +1,4 @@
-//! `gantry node modify-storage` (C119)
+//! The `gantry node modify-storage` command.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the lists share that a job makes by asking nodes.
+//! Shared code for the lists that are produced by a job that queries the nodes.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -10,7 +10,7 @@ use gantry_model::opcodes::{Operation, Rows};
 use gantry_model::query::Resource;
 use serde_json::Value;
 
-/// A line of the answer, with its cells in the order of the columns.
+/// A row of the result, with its cells in column order.
 pub(super) type Row = Vec<Value>;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -26,7 +26,7 @@ pub(super) struct OnNodesArgs {
     priority: PriorityArgs,
 }
 
-/// Runs the opcode that is made of the names of the columns and the nodes, and shows its answer.
+/// Builds an opcode from the column names and the nodes, runs it, and prints the rows.
 pub(super) async fn list_on_nodes<O: Operation<Output = Rows>>(
     ctx: &mut Context<'_>,
     columns: &[Column<Row>],

@@ -1,5 +1,4 @@
-//! What out-of-band helpers have answered, as `power` and `health` show it: one table, and a
-//! failure where a machine did not answer.
+//! Prints the results of out-of-band helpers for `node power` and `node health`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -8,10 +7,10 @@ use gantry_framework::output::table::{Column, format_table};
 use gantry_model::oob::OobAnswer;
 use gantry_model::opcodes::{OobOutcome, OobReport};
 
-/// Prints a table of the reports. `texts` returns the lines for the answer of one machine.
+/// Prints a table of the reports. `format_answer` returns the lines for one machine's answer.
 ///
 /// # Errors
-/// When one could not be asked, or has said nothing that counts.
+/// Returns `Failure::NothingFound` if a helper was unavailable or failed for any node.
 pub(crate) fn show(
     ctx: &mut Context<'_>,
     headers: &HeaderArgs,
@@ -21,7 +20,7 @@ pub(crate) fn show(
     let mut rows = Vec::new();
     for report in reports {
         let name = report.node.as_str();
-        // The markers are those of lists with --verbose.
+        // Lists use the same markers with --verbose.
         let lines = match &report.outcome {
             OobOutcome::Done(answer) => texts(answer.as_ref()),
             OobOutcome::Unavailable => vec!["(unavail)".to_owned()],

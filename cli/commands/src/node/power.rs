@@ -1,4 +1,4 @@
-//! `gantry node power` (C115)
+//! The `gantry node power` command.
 
 use gantry_framework::confirm::confirm_listed;
 use gantry_framework::context::Context;
@@ -66,7 +66,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-/// Seconds with a fraction, also none.
+/// Parses a delay in seconds, which may be fractional or zero.
 pub(crate) fn pause(text: &str) -> Result<Millis, ParseError> {
     if text.parse() == Ok(0.0) { Ok(Millis(0)) } else { parse_seconds(text) }
 }
@@ -105,7 +105,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     })
 }
 
-/// One job: nodes that are switched off go out of use first.
+/// Returns the opcodes of the job. Nodes are marked offline before they are powered off.
 fn opcodes(ctx: &Context<'_>, args: &Args, command: OobAction) -> Vec<OpRequest> {
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let mut ops = Vec::new();

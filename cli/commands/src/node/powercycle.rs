@@ -1,4 +1,4 @@
-//! `gantry node powercycle` (C114)
+//! The `gantry node powercycle` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

@@ -1,4 +1,4 @@
-//! `gantry node remove` (C116)
+//! The `gantry node remove` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry node repair-storage` (C120)
+//! The `gantry node repair-storage` command.
 
 use gantry_framework::confirm::confirm;
 use gantry_framework::context::Context;

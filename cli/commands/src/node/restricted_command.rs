@@ -1,4 +1,4 @@
-//! `gantry node restricted-command` (C126)
+//! The `gantry node restricted-command` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

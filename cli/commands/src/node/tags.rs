@@ -1,4 +1,4 @@
-//! `gantry node add-tags`, `remove-tags`, `list-tags` (C121, C122, C123)
+//! The `gantry node add-tags`, `remove-tags` and `list-tags` commands.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

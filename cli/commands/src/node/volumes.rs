@@ -1,4 +1,4 @@
-//! `gantry node volumes` (C117)
+//! The `gantry node volumes` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -25,7 +25,7 @@ fn text(row: &Row, idx: usize) -> Cell {
     row.get(idx).cloned().map_or(Cell::Unavailable, Cell::Value)
 }
 
-/// The master sends all columns of volumes as texts.
+/// Parses a size cell. The master sends all volume columns as strings.
 fn size(row: &Row, idx: usize) -> Cell {
     let size = row.get(idx).and_then(Value::as_str).and_then(|size| size.parse::<u64>().ok());
     size.map_or(Cell::Unavailable, |size| Cell::Value(size.into()))

@@ -1,4 +1,4 @@
-//! `gantry os diagnose` (C128, S120)
+//! The `gantry os diagnose` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -20,8 +20,8 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-/// `found` is a directory: its path, whether it works, why not, its variants, parameters and
-/// versions, and whether it is trusted.
+/// Describes whether an OS directory is valid. `directory` is a list of: path, validity, error
+/// message, variants, parameters, API versions, and whether the OS is trusted.
 fn validity(found: &Value) -> String {
     if found[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&found[2])) }
 }

@@ -1,5 +1,6 @@
-//! Hidden parameters of an OS. They can be read from a file, because other users of a machine can
-//! see the arguments of a command.
+//! Options for private and secret OS parameters.
+//!
+//! They can be read from a file, because other users of a machine can see a command's arguments.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::parameters::{os_changes, os_parameters};
 
-/// Longest file of parameters: more than a job may carry.
+/// The most that is read from a parameter file. It is more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -34,7 +35,7 @@ pub(crate) struct HiddenParameters {
 }
 
 impl HiddenParameters {
-    /// The private ones and the secret ones.
+    /// Returns the private and the secret parameters, in that order.
     pub(crate) async fn read(
         &self,
         ctx: &mut Context<'_>,
@@ -62,7 +63,7 @@ impl HiddenParameters {
 
 type Reader = fn(Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError>;
 
-/// Not a parser for clap, whose errors repeat the value.
+/// Parses an option's value. This is not a clap parser, because clap's errors would echo secrets.
 fn parse(
     kind: &str,
     given: Option<&str>,
@@ -75,7 +76,7 @@ fn parse(
     })
 }
 
-/// The value of `--os-parameters-private` where it changes the present ones.
+/// Parses `--os-parameters-private` as changes to the existing parameters.
 pub(crate) fn private_changes(given: Option<&str>) -> Result<PrivateParams, CommandError> {
     Ok(parse("private", given, os_changes)?.into_iter().collect())
 }
@@ -101,7 +102,7 @@ async fn read_file(
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        // The line may be a secret: it is not repeated.
+        // Do not echo the line, because it may contain a secret.
         _ => {
             let text = format!("line {} of {} is not KEY=VALUE", number + 1, path.display());
             Err(CommandError::argument(text))

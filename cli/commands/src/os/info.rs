@@ -1,4 +1,4 @@
-//! `gantry os info` (C129)
+//! The `gantry os info` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -60,7 +60,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut systems = ask(ctx, &FIELDS, args.priority).await?;
     let is = |os: &Value, name: &String| os["name"] == split_variant(name).0;
     for name in args.names.iter().filter(|name| !systems.iter().any(|os| is(os, name))) {
-        // As in Ganeti this is no error.
+        // As in Ganeti, this is not an error.
         ctx.warn(&format!("No node has OS {name}; `gantry os diagnose` lists all definitions."))?;
     }
     systems.retain(|os| args.names.is_empty() || args.names.iter().any(|name| is(os, name)));

@@ -1,4 +1,4 @@
-//! `gantry os list` (C127)
+//! The `gantry os list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -22,7 +22,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-/// What `-o` accepts of them.
+/// Returns the OS and image names that `-o` accepts.
 pub(crate) async fn names(
     ctx: &mut Context<'_>,
     priority: PriorityArgs,

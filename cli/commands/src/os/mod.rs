@@ -1,4 +1,4 @@
-//! `gantry os`, `gnt-os`.
+//! The `gantry os` commands, also available as `gnt-os`.
 
 mod diagnose;
 pub(crate) mod hidden_parameters;
@@ -40,7 +40,7 @@ fn words(value: &Value) -> Vec<String> {
     items(value).iter().map(leaf).collect()
 }
 
-/// An object with these fields for each definition.
+/// Queries the OS definitions, and returns a JSON object with `fields` for each one.
 async fn ask(
     ctx: &mut Context<'_>,
     fields: &[&str],
@@ -53,7 +53,7 @@ async fn ask(
     Ok(rows.into_iter().map(|row| output_fields.iter().cloned().zip(row).collect()).collect())
 }
 
-/// Prints the lines of each, or all of them as JSON.
+/// Prints the lines for each OS definition, or all definitions as JSON.
 fn show(
     ctx: &mut Context<'_>,
     systems: &[Value],

@@ -1,4 +1,4 @@
-//! `gantry os modify` (C130)
+//! The `gantry os modify` command.
 
 use std::collections::BTreeMap;
 

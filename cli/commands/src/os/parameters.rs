@@ -21,7 +21,7 @@ pub(crate) fn os_parameters(
     Ok(parameters)
 }
 
-/// OS parameters, with the word for those that are removed.
+/// Parses changes to OS parameters. A removed parameter gets the value [`PARAMETER_DEFAULT`].
 pub(crate) fn os_changes(
     given: Option<&KeyValuesArgument>,
 ) -> Result<BTreeMap<String, String>, CommandError> {

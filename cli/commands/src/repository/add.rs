@@ -1,4 +1,4 @@
-//! `gantry repository add`
+//! The `gantry repository add` command.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -52,7 +52,8 @@ fn new_key(path: Option<&Path>) -> io::Result<String> {
     Ok(key)
 }
 
-/// Gives the opcode the key in a file. If there is no such file, a new key is written to it.
+/// Adds the key in `path` to the opcode's secrets. If the file does not exist, generates a key, and
+/// writes it to the file if `takes_effect` is set.
 pub(super) fn add_key(
     op: &mut RepositorySet,
     option: &str,
@@ -81,7 +82,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     op.place = Some(args.place);
     let request = ctx.request(op, &args.job.op());
     match run_one(ctx, request, args.job.submit).await {
-        // The cluster has not taken the key, so nothing will be encrypted with it.
+        // The cluster has not accepted the key, so nothing will be encrypted with it.
         Err(error) if is_new && args.job.takes_effect() && error.fault().is_some() => {
             let _unused = std::fs::remove_file(path);
             let detail = error.fault().and_then(|fault| fault.detail.as_deref());
@@ -91,7 +92,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         ended => ended?,
     };
-    // Also for a file that exists: an attempt that failed may have written it.
+    // Print this for an existing file too, because a failed attempt may have created it.
     if args.job.takes_effect() {
         let what = if is_new { "The new key" } else { "The key" };
         let path = path.display();

@@ -1,4 +1,4 @@
-//! `gantry repository list`
+//! The `gantry repository list` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

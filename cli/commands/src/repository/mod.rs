@@ -1,4 +1,4 @@
-//! `gantry repository`.
+//! The `gantry repository` commands.
 
 mod add;
 mod list;

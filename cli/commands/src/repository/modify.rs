@@ -1,4 +1,4 @@
-//! `gantry repository modify`
+//! The `gantry repository modify` command.
 
 use std::path::PathBuf;
 

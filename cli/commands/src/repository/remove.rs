@@ -1,4 +1,4 @@
-//! `gantry repository remove`
+//! The `gantry repository remove` command.
 
 use gantry_framework::confirm::ask;
 use gantry_framework::context::Context;

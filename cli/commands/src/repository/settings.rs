@@ -37,7 +37,7 @@ pub(super) struct Settings {
     keep_monthly: Option<u32>,
 }
 
-/// The text of a small file, without blanks around it.
+/// Reads a small file and trims the surrounding whitespace.
 pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandError> {
     let mut text = String::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(4096).read_to_string(&mut text));
@@ -46,7 +46,7 @@ pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandEr
     })
 }
 
-/// What `--s3-credentials` gives.
+/// Reads the access key and the secret key from the `--s3-credentials` file.
 pub(crate) fn s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandError> {
     let Some(path) = path else { return Ok(PrivateParams::default()) };
     let text = read_secret("--s3-credentials", path)?;

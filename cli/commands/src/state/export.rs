@@ -1,4 +1,4 @@
-//! `gantry state export`
+//! The `gantry state export` command.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use serde_json::json;
 
-/// Who owns the file may read it, nobody else.
+/// Only the owner may read the exported files.
 const FILE_MODE: u32 = 0o600;
 
 /// Save the state of the cluster to a file
@@ -34,8 +34,8 @@ pub(crate) struct Args {
     file: PathBuf,
 }
 
-/// Attempts to save a state and the key that it was sealed with. The key is replaced at most once
-/// for each node that goes; more would hide that something else is wrong.
+/// How often to try to read a state together with the key that sealed it. The key changes at most
+/// once per departing node, so more attempts would only hide another problem.
 const ATTEMPTS: usize = 5;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -62,7 +62,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-/// The state, after the key of its secrets was saved.
+/// Returns the state, and saves the key that decrypts its secrets to `key_file`.
 async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, CommandError> {
     let file = ctx.state_dir().join("cluster.key");
     let read = || {
@@ -75,7 +75,7 @@ async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, Command
     for _ in 0..ATTEMPTS {
         let key = read()?;
         let document = state(ctx).await?;
-        // Otherwise it was replaced meanwhile.
+        // Try again if the key was replaced while the state was being read.
         if read()? == key {
             save(copy, &key)?;
             return Ok(document);
@@ -85,7 +85,7 @@ async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, Command
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text.to_owned())))
 }
 
-/// The configuration without its secrets, from a saved state or from the cluster.
+/// Returns the configuration without its secrets, from an exported file or from the cluster.
 pub(super) async fn configuration(
     ctx: &mut Context<'_>,
     file: Option<&Path>,
@@ -106,7 +106,7 @@ async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
                         this command there: it then reads the local log";
             CommandError::from(error).hint(hint)
         })?,
-        // Nobody answers, but the log may be here.
+        // No daemon answers, but this node may have a copy of the log.
         Err(error) if ctx.globals.endpoint.is_none() => {
             let machine = ctx.machine.clone();
             match machine.read_state(ctx.state_dir()).await {
@@ -129,7 +129,7 @@ pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     })
 }
 
-/// Whole or not at all: an older copy is not lost for a disk that is full.
+/// Writes a file atomically, so that a full disk does not destroy an older copy.
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");

@@ -1,4 +1,4 @@
-//! `gantry state import`
+//! The `gantry state import` command.
 
 use std::path::PathBuf;
 

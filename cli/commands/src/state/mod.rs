@@ -1,4 +1,4 @@
-//! `gantry state`: the state of the whole cluster, as a file and after a disaster.
+//! The `gantry state` commands, which export, inspect and recover the cluster's state.
 
 mod export;
 mod import;
@@ -10,7 +10,7 @@ pub(crate) use export::save;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-/// What is to be done before anything is started on a cluster that has begun anew.
+/// What the operator must check before instances are started on a recovered cluster.
 const LOOK_FIRST: &str = "Instances are not started automatically until you run `gantry cluster \
                           watcher continue`. First start the daemons of all nodes and look at \
                           `gantry instance list`: a recently moved instance may be running on a \
@@ -20,7 +20,7 @@ const LOOK_FIRST: &str = "Instances are not started automatically until you run 
 const MORE_CANDIDATES: &str =
     "Then make other nodes master candidates: gantry node modify --master-candidate yes NAME";
 
-/// What becomes of copies of the cluster key.
+/// Tells the operator that old copies of the cluster key become outdated.
 const NEW_KEY: &str = "The first start creates a new cluster key. Back it up again: the old copy \
                        cannot decrypt later exports";
 

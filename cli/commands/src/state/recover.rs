@@ -1,4 +1,4 @@
-//! `gantry state recover`
+//! The `gantry state recover` command.
 
 use gantry_framework::confirm::typed_name;
 use gantry_framework::context::Context;

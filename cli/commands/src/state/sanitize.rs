@@ -1,4 +1,4 @@
-//! `gantry state sanitize`, `sanitize-config` (C255, S245, S246)
+//! The `gantry state sanitize` command, also available as `sanitize-config`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,7 +19,7 @@ const BY_NAME: [&str; 6] =
 const OS_PARAMETERS: &str = "/cluster/settings/os/parameters";
 const OS_HVPARAMS: &str = "/cluster/settings/os/hvparams";
 
-/// Of a host name.
+/// The maximum length of a host name.
 const NAME_BYTES_MAX: usize = 255;
 
 /// Write the configuration as JSON that can be attached to a bug report
@@ -80,7 +80,7 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
         let kinds = [("node", &*domain), ("instance", &domain), ("group", ""), ("network", "")];
         for (kind, suffix) in kinds {
             let names = entries(&config[format!("{kind}s")]).map(|(name, _)| name.as_str());
-            // Everyone has a group of this name, and parameters have it as their value.
+            // Keep "default": every cluster has such a group, and it is also a parameter value.
             new.number(kind, suffix, names.filter(|name| *name != "default"));
         }
         let owners = entries(&config["disks"]).filter_map(|(_, disk)| disk["owner"].as_str());
@@ -107,7 +107,7 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
         let names = volumes.flat_map(|it| [&it["name"], &it["meta_name"]]);
         new.number("volume", "", names.filter_map(Value::as_str));
     }
-    // It has the name of the cluster inside.
+    // The certificate contains the cluster's name.
     config["cluster"]["ca_certificate"] = json!("");
     new.apply(&mut config);
     for path in BY_NAME {
@@ -119,12 +119,13 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
     config
 }
 
+/// Maps the original names and addresses to anonymous ones.
 #[derive(Default)]
 struct Replacements {
     words: BTreeMap<String, String>,
     short: BTreeMap<String, String>,
     replaces_ips: bool,
-    /// The number of each /24 or /112. The rest of an address stays, so neighbours remain that.
+    /// A number for each /24 or /112 subnet. The host part is kept, so neighbours stay neighbours.
     subnets: BTreeMap<IpAddr, u16>,
 }
 
@@ -137,7 +138,7 @@ impl Replacements {
             }
             number += 1;
             self.words.insert(name.to_owned(), format!("{kind}{number}{suffix}"));
-            // People shorten host names.
+            // Also replace the host name without its domain.
             if let Some((short, _)) = name.split_once('.').filter(|_| !suffix.is_empty()) {
                 self.short.entry(short.to_owned()).or_insert(format!("{kind}{number}"));
             }
@@ -153,7 +154,8 @@ impl Replacements {
         }
     }
 
-    /// Wherever a word begins, the longest name or address that ends with a word is replaced.
+    /// Replaces names and addresses in a text. At each word start, the longest match that ends at a
+    /// word boundary wins.
     fn text(&mut self, mut rest: &str) -> String {
         let mut new = String::new();
         while let Some(first) = rest.chars().next() {

@@ -1,4 +1,4 @@
-//! `gantry state shell`, `cfgshell` (C253, S242)
+//! The `gantry state shell` command, also available as `cfgshell`.
 
 use std::path::{Path, PathBuf};
 
@@ -42,7 +42,7 @@ pub(crate) struct Args {
 struct Shell {
     config: Value,
     is_file: bool,
-    /// The directory.
+    /// The components of the current directory.
     here: Vec<String>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             error_lines(&error, false).iter().try_for_each(|line| ctx.warn(line))?;
         }
     }
-    // A person has seen the errors, and a script has not.
+    // An interactive user has seen the errors, but a script needs the exit code.
     if has_failed && !ctx.io.stdin_is_terminal {
         Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
     } else {

@@ -1,4 +1,4 @@
-//! `gantry storage diagnose` (C131)
+//! The `gantry storage diagnose` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -17,7 +17,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-/// Of one directory: its path, whether it works, why not, and its parameters.
+/// Describes a provider directory, which is a list of: path, validity, error message, parameters.
 fn status(found: &Value) -> String {
     let names: Vec<_> = items(&found[3]).iter().map(|it| leaf(&it[0])).collect();
     let parameters = if names.is_empty() {

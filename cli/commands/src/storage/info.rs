@@ -1,4 +1,4 @@
-//! `gantry storage info` (C132)
+//! The `gantry storage info` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry storage`, `gnt-storage`. Both commands show the same answer.
+//! The `gantry storage` commands, also available as `gnt-storage`. Both run the same query.
 
 mod diagnose;
 mod info;

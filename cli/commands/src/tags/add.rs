@@ -1,4 +1,4 @@
-//! Adding tags: one job for all of them.
+//! Adds tags to an object in a single job.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -11,7 +11,7 @@ use super::{TagsArgs, typed};
 /// Adds the tags to the object.
 ///
 /// # Errors
-/// When there are none, one cannot be taken, or the job fails.
+/// Fails if no tags are given, the `--from` file cannot be read, or the job fails.
 pub(crate) async fn add(
     ctx: &mut Context<'_>,
     object: TagObject,

@@ -1,4 +1,4 @@
-//! Listing the tags of one object, sorted (S202).
+//! Lists the tags of an object in sorted order.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::typed;
 
-/// Prints the tags of the object, one in a line.
+/// Prints the object's tags, one per line.
 ///
 /// # Errors
-/// When it does not exist, or there is no answer.
+/// Fails if the object does not exist or the query fails.
 pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<(), CommandError> {
     typed(ctx, object);
     let client = ctx.client().await?;

@@ -1,7 +1,6 @@
-//! Tags, as the commands of all nouns use them: `add-tags`, `remove-tags`, `list-tags` (C20–C22,
-//! C82–C84, C121–C123, S197).
+//! The shared implementation of `add-tags`, `remove-tags` and `list-tags`.
 //!
-//! The nouns have the options (`cluster/tags.rs` and its like); what is done is here.
+//! Each kind of object defines its own arguments, for example in `cluster/tags.rs`.
 
 mod add;
 mod list;
@@ -20,8 +19,7 @@ pub(crate) use list::list;
 pub(crate) use remove::remove;
 use tokio::io::AsyncReadExt as _;
 
-/// Longest list of tags in a file: all that an object may have, with their line feeds. More cannot
-/// be taken by any object.
+/// The maximum size of a `--from` file: the most tags that an object can have, with line endings.
 const LIST_BYTES_MAX: usize = TAGS_MAX * (TAG_BYTES_MAX + 2);
 
 /// Which tags, and how the job is submitted.
@@ -38,7 +36,7 @@ pub(crate) struct TagsArgs {
 }
 
 impl TagsArgs {
-    /// Those given, and those in the file.
+    /// Returns the tags from the command line and from the `--from` file.
     async fn all(&mut self, ctx: &mut Context<'_>) -> Result<Vec<String>, CommandError> {
         let mut tags = std::mem::take(&mut self.tags);
         if let Some(path) = &self.from {
@@ -48,7 +46,7 @@ impl TagsArgs {
     }
 }
 
-/// The lines of a file, without blanks around them.
+/// Reads the lines of a file and trims each one.
 async fn read_list(ctx: &mut Context<'_>, path: &Path) -> Result<Vec<String>, CommandError> {
     let failed = |source| {
         let failure =
@@ -76,7 +74,7 @@ async fn read_list(ctx: &mut Context<'_>, path: &Path) -> Result<Vec<String>, Co
     lines.collect::<Result<_, _>>().map_err(failed)
 }
 
-/// Remembers the name of the object, for suggestions when it does not exist.
+/// Records the object's name, so that an error can suggest similar names if it does not exist.
 fn typed(ctx: &mut Context<'_>, object: &TagObject) {
     match object {
         TagObject::Node(name) => ctx.typed(Resource::Node, &[name.to_string()]),

@@ -1,4 +1,4 @@
-//! Removing tags: one job for all of them.
+//! Removes tags from an object in a single job.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -8,10 +8,10 @@ use gantry_model::tags::TagObject;
 
 use super::{TagsArgs, typed};
 
-/// Removes the tags of the object.
+/// Removes the tags from the object.
 ///
 /// # Errors
-/// When there are none, one cannot be taken, or the job fails.
+/// Fails if no tags are given, the `--from` file cannot be read, or the job fails.
 pub(crate) async fn remove(
     ctx: &mut Context<'_>,
     object: TagObject,

@@ -1,8 +1,8 @@
-//! `gantry complete`: what may come next on a command line, for the shells' own completion.
+//! The `gantry complete` command, which computes candidates for shell completion.
 //!
-//! The words of a shell are walked along the definitions of the commands; `values` adds what these
-//! cannot say. Names of objects are asked of the daemon; without one, or when it does not
-//! answer at once, there are none, and nothing is said.
+//! It matches the typed words against the clap definitions; `values` adds the candidates that clap
+//! cannot list. Object names come from the daemon. If no daemon answers quickly, they are silently
+//! left out.
 
 mod values;
 
@@ -20,11 +20,11 @@ use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// How long a person who presses Tab is kept waiting for names. A daemon on this machine needs some
-/// milliseconds; higher makes the shell seem to hang, lower loses names on a busy machine.
+/// How long completion waits for object names. A local daemon needs a few milliseconds. A higher
+/// value makes the shell seem to hang; a lower one loses names on a busy machine.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// Stands for the value name where only jobs that have not ended make sense.
+/// A pseudo value name for arguments that only accept unfinished jobs.
 const UNFINISHED: &str = "UNFINISHED_JOB";
 
 /// Print the possible completions of a command line
@@ -40,16 +40,16 @@ pub(crate) struct Args {
     words: Vec<String>,
 }
 
-/// What may stand at the cursor.
+/// The possible completions at the cursor.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Expected {
-    /// Words that the definitions know.
+    /// Candidates that are known without asking the daemon.
     words: Vec<String>,
-    /// Objects by their value name, such as `INSTANCE`.
+    /// The value name of the objects to query, such as `INSTANCE`.
     objects: Option<String>,
-    /// The noun that the command is about.
+    /// The command's noun, such as `instance`.
     noun: String,
-    /// What is before the value in the same word, as `--node=`.
+    /// The part of the current word that precedes the value, such as `--node=`.
     before: String,
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let Some((program, words)) = args.words.split_first() else { return Ok(()) };
     let (given, current) = match words.split_last() {
-        // Bash has the sign as a word of its own; behind it a value begins.
+        // Bash passes `=` as a separate word, and the value begins after it.
         Some((current, given)) if current == "=" => (given, ""),
         Some((current, given)) => (given, current.as_str()),
         None => (words, ""),
@@ -73,7 +73,7 @@ pub(crate) async fn run(
             let client = ctx.client().await.ok()?;
             names_of(&client, objects, &expected.noun).await
         };
-        // Nobody at a prompt wants to read that there is no daemon.
+        // Ignore errors, which would only disturb the user's prompt.
         let names = tokio::time::timeout(PATIENCE, names).await;
         let names = names.ok().flatten().unwrap_or_default();
         let value = current.strip_prefix(&expected.before).unwrap_or(current);
@@ -90,8 +90,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// What of a value is a list already, so that the next of it is wanted: `name,` in `name,st`, and
-/// the sign by which a list adds to the default one.
+/// Returns the completed part of a field list: `name,` in `name,st`, including the leading `+` that
+/// extends the default fields.
 fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
     let begun = usize::from(value.starts_with('+'));
     match objects {
@@ -100,7 +100,7 @@ fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
     }
 }
 
-/// What the definitions say may stand at the cursor.
+/// Works out from the clap definitions what can follow the `previous` words.
 fn expected(program: Program, definition: Command, given: &[String], current: &str) -> Expected {
     let mut root = definition.disable_help_subcommand(true);
     root.build();
@@ -111,7 +111,7 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
     let mut only_positionals = false;
     for word in given {
         if word == "=" {
-            // Bash cuts there.
+            // Bash splits words at `=`.
             continue;
         }
         if wants_value.take().is_some() {
@@ -166,7 +166,7 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
     expected
 }
 
-/// The option of a word, if it takes a value.
+/// Returns the option that `word` names, if that option takes a value.
 fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let takes = |arg: &&Arg| matches!(arg.get_action(), ArgAction::Set | ArgAction::Append);
     let mut options = command.get_arguments().filter(takes);
@@ -175,7 +175,7 @@ fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
             let aliases = arg.get_all_aliases().unwrap_or_default();
             arg.get_long() == Some(name) || aliases.contains(&name)
         }),
-        // Of several short ones in a word only the last can have its value in the next.
+        // In a group of short options, only the last can take its value from the next word.
         None => {
             let last = word.chars().last();
             options.find(|arg| arg.get_short().is_some() && arg.get_short() == last)
@@ -207,7 +207,8 @@ impl View for JobProgress {
     const RESOURCE: Resource = Resource::Job;
 }
 
-/// The names of the objects that a value is one of; `None` when it is none of them, or nobody says.
+/// Queries the names of the objects that `value_name` stands for. Returns `None` if it does not
+/// stand for objects, or if the query fails.
 async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
     let column = |resource, field: &'static str| async move {
         client.column::<Value>(resource, field, &[]).await.ok()

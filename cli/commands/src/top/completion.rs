@@ -1,4 +1,4 @@
-//! `gantry completion`
+//! The `gantry completion` command.
 
 use clap::ValueEnum as _;
 use clap::builder::PossibleValuesParser;

@@ -1,4 +1,4 @@
-//! `gantry daemon`
+//! The `gantry daemon` command.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! `gantry demo`
+//! The `gantry demo` command.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let demo = DemoArgs { directory: args.directory, keep: args.keep };
     let machine = ctx.machine.clone();
     let out = if ctx.json() { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
-    // A demo whose output nobody reads goes on: its cluster may be in use.
+    // Ignore write errors and keep going, because the demo's cluster may be in use.
     let mut say = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
     Ok(machine.demo(demo, &mut say).await?)
 }

@@ -1,4 +1,4 @@
-//! `gantry doctor`
+//! The `gantry doctor` command.
 
 use std::io::Write as _;
 
@@ -29,11 +29,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let coloured = ctx.io.stdout_is_terminal && ctx.io.var("NO_COLOR").is_none();
     let mut findings = Vec::new();
     let out = if json { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
-    // Said as it is found: some checks take a while.
+    // Print each finding at once, because some checks take a while.
     let mut say = |finding: Finding| {
         let is_hidden = json || (args.quiet && finding.verdict == Verdict::Ok);
         if !is_hidden {
-            // Whoever has closed the output is told by the exit code.
+            // If the output is closed, the exit code still reports the result.
             drop(write_finding(out, &finding, coloured).and_then(|()| out.flush()));
         }
         findings.push(finding);

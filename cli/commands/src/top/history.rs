@@ -1,4 +1,4 @@
-//! `gantry history`
+//! The `gantry history` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry install`
+//! The `gantry install` command.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -69,8 +69,8 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Refuses to replace files that `gantry install` has not created. A copy of the program that
-/// installs itself where it is belongs to it.
+/// Refuses to replace files that `gantry install` did not create. The running executable is exempt
+/// if it is already at its destination.
 fn check_free(
     layout: &Layout,
     files: &[File],
@@ -98,7 +98,7 @@ fn check_free(
         .hint("uninstall the program that owns them, or choose another directory with --prefix"))
 }
 
-/// The directories that must be created, after checking that all can be written to.
+/// Checks that all directories are writable, and returns those that must be created.
 fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandError> {
     let mut missing = BTreeSet::new();
     for directory in Directory::ALL {
@@ -110,7 +110,7 @@ fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandErro
     Ok(missing)
 }
 
-/// What was done and what comes next.
+/// Returns the closing message: what was installed, and the next steps.
 fn report(layout: &Layout, is_upgrade: bool) -> Vec<String> {
     let version = env!("CARGO_PKG_VERSION");
     let prefix = layout.on_disk(layout.prefix());

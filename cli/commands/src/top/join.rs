@@ -1,4 +1,4 @@
-//! `gantry join`
+//! The `gantry join` command.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     token: String,
 }
 
-/// Longest token that is read: several times what one has.
+/// The most that is read as a token: several times the length of a real one.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
 async fn read_token(ctx: &mut Context<'_>) -> Result<String, CommandError> {

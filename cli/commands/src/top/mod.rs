@@ -1,4 +1,4 @@
-//! Commands without a noun: about this machine, or about everything in the cluster.
+//! Top-level commands without a noun, which concern this machine or the whole cluster.
 
 pub(crate) mod complete;
 pub(crate) mod completion;

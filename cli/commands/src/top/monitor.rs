@@ -1,4 +1,4 @@
-//! `gantry monitor`
+//! `gantry monitor`: prints cluster events as they happen.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use gantry_model::units::Millis;
 use serde_json::json;
 use tokio::time::Instant;
 
-/// Pause between two questions. The master answers from memory if nothing has happened. Higher
-/// makes the display feel slow.
+/// Interval between polls. Polling is cheap, because the master answers from memory if nothing has
+/// happened. A longer interval makes the display feel slow.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// A kind of event, as it is typed.
@@ -53,7 +53,7 @@ fn kind_of(event: &Event) -> Kind {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let mut cursor = client.news(None).await?.cursor;
-    // The events take the place of the one document at the end.
+    // With --json, each event is printed as its own line, so no document is printed at the end.
     let as_json = std::mem::take(&mut ctx.globals.json);
     let begun = Instant::now();
     let zone = (ctx.io.time_zone)();

@@ -1,4 +1,4 @@
-//! `gantry simulate`
+//! `gantry simulate`: predicts what would happen if some nodes failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! `gantry uninstall`
+//! `gantry uninstall`: removes the files that `gantry install` created.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::installation::disk::{check_writable, remove, remove_empty_dir};
 use crate::installation::layout::{Layout, LayoutArgs};
 use crate::installation::record::Record;
 
-/// The link by which systemd starts the daemon at boot.
+/// The symlink that makes systemd start the daemon at boot.
 const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants/gantry.service";
 
 /// Remove the files that `gantry install` created

@@ -1,4 +1,4 @@
-//! `gantry cluster`
+//! Tests of `gantry cluster`.
 
 use gantry_framework::machine::MachineErrorKind;
 use gantry_model::config::MasterIpChoice;
@@ -82,7 +82,7 @@ async fn init() {
     compare("cluster-init-args", &unusual(&session.machine.last()).await);
 }
 
-/// What was asked for and would not be without options: the values that differ.
+/// Returns the values in the debug-printed `InitArgs` that differ from the defaults, one per line.
 async fn unusual(asked: &str) -> String {
     let session = Session::new();
     let ran = session.run("gnt-cluster init cluster.example").await;
@@ -98,7 +98,7 @@ async fn unusual(asked: &str) -> String {
     text
 }
 
-/// The values of a structure that was printed, each behind the names of what it is in.
+/// Flattens pretty-printed `Debug` output into `outer.inner.field: value` entries.
 fn values(printed: &str) -> Vec<String> {
     let mut names: Vec<&str> = Vec::new();
     let mut values = Vec::new();
@@ -140,7 +140,7 @@ spindle-use=8 --ipolicy-std-specs cpu-count=2,memory-size=512 c1";
     assert_eq!(ran.code.0, 0, "{}", ran.stderr);
     let asked = unusual(&session.machine.last()).await;
     compare("cluster-init-settings", &format!("{}{asked}", ran.stderr));
-    // The same said one by one.
+    // The instance policy can also be set with one --specs-* option per limit.
     let line = "gnt-cluster init --node-name n1 --specs-cpu-count min=1,max=4,std=2 \
                 --specs-mem-size min=256,max=8G,std=512 --specs-disk-size max=2T \
                 --specs-disk-count min=0 --specs-nic-count min=0,std=0 c1";

@@ -1,4 +1,4 @@
-//! `gantry instance console`
+//! Tests of `gantry instance console`.
 
 use crate::harness::Session;
 

@@ -1,4 +1,4 @@
-//! The commands in the README and in docs/: each must exist, with these options.
+//! Checks that every command in the README and in docs/ exists and accepts the options shown.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -8,7 +8,7 @@ use gantry_commands::{Program, command_of};
 
 use crate::harness::words;
 
-/// The lines of commands in a page: those that are indented, with what continues them.
+/// Extracts the command lines from the indented code blocks of a page and joins continuation lines.
 fn commands(page: &str) -> Vec<String> {
     let joined = page.replace("\\\n", " ");
     let code = joined.lines().filter_map(|line| line.strip_prefix("    "));

@@ -1,4 +1,4 @@
-//! A cluster that answers every message from a script, through the in-process transport.
+//! A fake cluster that gives scripted replies to every message over the in-process transport.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -38,20 +38,20 @@ use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without};
 use crate::harness::NOW;
 use crate::power::machines;
 
-/// The cluster.
+/// A handle to the fake cluster. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct FakeCluster(Arc<Mutex<State>>);
 
-/// What is wrong with a cluster: every message meets it.
+/// An injected failure that affects every message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Trouble {
-    /// Its daemon knows other messages.
+    /// The daemon runs another version and does not understand the message.
     OtherVersion,
-    /// Nobody leads.
+    /// The cluster has no master.
     NoMaster,
-    /// We may look, and not even that.
+    /// The client has the reader role, and even queries are denied.
     Forbidden,
-    /// The message arrived, and then the connection was gone.
+    /// The connection is lost after the message was delivered.
     Lost,
 }
 
@@ -81,24 +81,25 @@ impl Trouble {
 #[derive(Default)]
 struct State {
     trouble: Option<Trouble>,
-    /// What was submitted, by job.
+    /// The opcode that selected each job's script, by job ID.
     submitted: BTreeMap<u64, OpRequest>,
     /// All opcodes of all jobs.
     opcodes: Vec<OpRequest>,
-    /// What is still to be told of each job.
+    /// The updates that `WaitJob` has yet to return, by job ID.
     changes: BTreeMap<u64, VecDeque<JobChange>>,
-    /// What the console has to say: output, and after it the end or silence.
+    /// Pending console output. If the last chunk does not close the console, further reads block.
     console: VecDeque<ConsoleChunk>,
     typed: Vec<u8>,
     queue_is_full: bool,
-    /// Whether the node of this machine reaches a master.
+    /// Whether the local node can reach a master.
     has_master: bool,
-    /// How a token was asked for.
+    /// The last request for a join token.
     token: Option<TokenIssue>,
-    /// Whether anybody wanted to talk to it.
+    /// Whether a command tried to connect.
     is_wanted: bool,
     jobs_succeed: bool,
-    /// How often the cluster was asked for itself, if it is [`crate::fake_uneven`].
+    /// `Some` if the cluster is the unbalanced one in [`crate::fake_uneven`]. Counts the
+    /// `QueryCluster` requests.
     uneven: Option<usize>,
     unknown_fields: &'static [&'static str],
 }
@@ -130,7 +131,7 @@ fn change(status: JobStatus, log: &[(LogKind, &str)], first: u64) -> JobChange {
     JobChange { status, log: lines.collect(), fault: None, results: Vec::new(), waits_for: None }
 }
 
-/// A job that failed while it was checked.
+/// A job that failed its prerequisite check.
 fn refused(fault: Fault) -> JobChange {
     failed(Fault { prerequisite: true, ..fault })
 }
@@ -147,7 +148,7 @@ fn answers(result: Value) -> JobChange {
     JobChange { results: vec![result], ..success() }
 }
 
-/// What becomes of an opcode.
+/// The scripted updates of a job that runs `op`.
 fn script(op: &OpRequest) -> VecDeque<JobChange> {
     let unknown = |what: &str, name: &str| {
         refused(Fault::new(FaultCode::UnknownEntity, format!("{what} '{name}' not known")))
@@ -198,7 +199,7 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             [vec![queued; 3], vec![waiting; 3], vec![success()]].concat()
         }
         OpCode::TestDelay(op) if op.duration.0.0 == 9_000_000 => {
-            // One that never ends.
+            // This job never finishes.
             return VecDeque::new();
         }
         OpCode::NodeRemove(_) => {
@@ -238,12 +239,12 @@ impl FakeCluster {
         Client::over(Arc::new(transport))
     }
 
-    /// What was submitted, in order.
+    /// One opcode per submitted job, in submission order.
     pub(crate) fn submitted(&self) -> Vec<OpRequest> {
         self.0.lock().expect("not poisoned").submitted.values().cloned().collect()
     }
 
-    /// The same with all opcodes of each job.
+    /// All opcodes of all submitted jobs, in submission order.
     pub(crate) fn opcodes(&self) -> Vec<OpRequest> {
         self.0.lock().expect("not poisoned").opcodes.clone()
     }
@@ -252,12 +253,12 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").token.clone()
     }
 
-    /// From now on.
+    /// Makes all further messages fail with `failure`.
     pub(crate) fn trouble(&self, trouble: Trouble) {
         self.0.lock().expect("not poisoned").trouble = Some(trouble);
     }
 
-    /// Whether a command wanted to talk to it.
+    /// Whether a command tried to connect.
     pub(crate) fn is_wanted(&self) -> bool {
         self.0.lock().expect("not poisoned").is_wanted
     }
@@ -266,17 +267,17 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").is_wanted = true;
     }
 
-    /// Even jobs that the script lets fail, from now on.
+    /// Makes all further jobs succeed, even if their script fails them.
     pub(crate) fn jobs_succeed(&self) {
         self.0.lock().expect("not poisoned").jobs_succeed = true;
     }
 
-    /// Another one, from now on.
+    /// Switches to the unbalanced cluster in [`crate::fake_uneven`].
     pub(crate) fn is_uneven(&self) {
         self.0.lock().expect("not poisoned").uneven = Some(0);
     }
 
-    /// As an older master, it does not know these fields of nodes and instances from now on.
+    /// Hides these node and instance fields, like an older master that does not know them.
     pub(crate) fn lacks_fields(&self, fields: &'static [&'static str]) {
         self.0.lock().expect("not poisoned").unknown_fields = fields;
     }
@@ -285,23 +286,24 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").queue_is_full = true;
     }
 
-    /// The node of this machine reaches one, from now on.
+    /// Makes the master reachable from the local node.
     pub(crate) fn has_master(&self) {
         self.0.lock().expect("not poisoned").has_master = true;
     }
 
-    /// Lets the console of web1 say something; `closed` after the last ends it.
+    /// Queues output on the console of web1. `closed` closes the console after this chunk.
     pub(crate) fn console_says(&self, offset: u64, text: &str, closed: bool) {
         let chunk = ConsoleChunk { offset, bytes: text.as_bytes().to_vec(), closed };
         self.0.lock().expect("not poisoned").console.push_back(chunk);
     }
 
-    /// What was typed on the console.
+    /// The input that the console has received.
     pub(crate) fn typed(&self) -> String {
         String::from_utf8(self.0.lock().expect("not poisoned").typed.clone()).expect("UTF-8")
     }
 
-    /// How long a waiting question lasts; a delay of 2.5 seconds is the job that takes its time.
+    /// How long to delay the reply. Only `WaitJob` is delayed, and only once a `TestDelay` of 2.5
+    /// seconds has been submitted, which stands in for a slow job.
     fn pause_before(&self, envelope: &Envelope) -> Duration {
         let state = self.0.lock().expect("not poisoned");
         let is_slow = |request: &OpRequest| match &request.op {
@@ -321,7 +323,7 @@ impl FakeCluster {
         crate::fake_uneven::answer(envelope, state.uneven.as_mut()?)
     }
 
-    /// `None` is no answer for ever.
+    /// Returns `None` if the request is never answered.
     fn answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
         let mut state = self.0.lock().expect("not poisoned");
         let body = &envelope.body;
@@ -407,7 +409,7 @@ fn pause_watcher(asked: &PauseWatcher) -> Result<Bytes, AskError> {
     reply::<PauseWatcher>(&Ok(asked.pause.map(|pause| Timestamp(NOW.0 + pause.0 * 1000))))
 }
 
-/// Every job would start a guest.
+/// Returns the same plan for every opcode: start a guest.
 fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
     let lock = |name: &str, mode| PlannedLock { name: name.to_owned(), mode };
     let step = |name: &str, act: &str, node: Option<&str>, undo: Option<&str>| PlannedStep {
@@ -444,7 +446,7 @@ fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
     reply::<PlanJob>(&Ok(JobPlan { revision: Revision(42), ops: ops.collect() }))
 }
 
-/// Job 10 runs, all others have ended.
+/// Job 10 is still running; all other jobs have finished.
 fn archive(asked: &ArchiveJobs) -> Result<Bytes, AskError> {
     let running = Fault::new(FaultCode::WrongState, "job 10 has not ended, it is running");
     let one = |job: &JobId| if job.0 == 10 { Err(running.clone()) } else { Ok(()) };
@@ -470,7 +472,7 @@ impl State {
             check_tags(&op.tags)
                 .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
         }
-        // Not from 1, so that numbers of jobs and of lines differ.
+        // IDs start at 101 so that they cannot be confused with log serial numbers.
         let id = 101 + self.submitted.len() as u64;
         let is_power = |request: &&OpRequest| matches!(request.op, OpCode::OobCommand(_));
         let op = job.ops.iter().find(is_power).unwrap_or(&job.ops[0]).clone();
@@ -565,7 +567,8 @@ fn table_of(asked: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
     }
 }
 
-/// For any node but the first, which is in the cluster.
+/// Issues a join token. Adding node1 fails because it is already a member, and re-adding node7
+/// fails because it is unknown.
 fn issue(state: &mut State, asked: &TokenIssue) -> Result<TokenIssued, Fault> {
     match (asked.node_name.as_str(), &asked.readd) {
         ("node7.example", Some(_)) => return Err(Fault::new(FaultCode::UnknownEntity, "no node")),

@@ -1,4 +1,4 @@
-//! What the fake cluster says of its inside.
+//! The fake cluster's replies to diagnostic, node-local and other administrative requests.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ use gantry_wire::{AskError, Envelope, Message, decode};
 use crate::fake_cluster::reply;
 use crate::harness::NOW;
 
-/// One, of a reader.
+/// One certificate with the reader role.
 pub(crate) fn certificates() -> Result<Bytes, AskError> {
     let role = "reader".to_owned();
     let holder = "monitoring".to_owned();
@@ -32,7 +32,7 @@ pub(crate) fn certificates() -> Result<Bytes, AskError> {
     reply::<QueryCertificates>(&Ok(vec![CertificateRow { id, record, revoked: false }]))
 }
 
-/// Two turns of an actor, which is the only one.
+/// Two flight recorder entries of `/cluster`, the only actor.
 pub(crate) fn flight(asked: &QueryFlight) -> Result<Bytes, AskError> {
     if let Some(path) = asked.path.as_ref().filter(|path| *path != "/cluster") {
         let text = format!("no actor exists at {path} on this node");
@@ -48,7 +48,7 @@ pub(crate) fn flight(asked: &QueryFlight) -> Result<Bytes, AskError> {
     reply::<QueryFlight>(&Ok(rows.into_iter().take(asked.limit as usize).collect()))
 }
 
-/// A node and a command, and one of which nothing is counted.
+/// Two links: one to a node, with counters, and one to a reader, without.
 pub(crate) fn links() -> LinkTable {
     let row = |peer: &str, role: &str, counts| LinkRow {
         peer: peer.to_owned(),
@@ -74,7 +74,7 @@ pub(crate) fn links() -> LinkTable {
     }
 }
 
-/// One that runs, one that was stopped, and one of which the node has only the process.
+/// Four guests: two running, one stopped, and one running that the node could not start again.
 fn local_guests(has_master: bool) -> LocalGuests {
     let guest = |number: u128, name: &str, epoch| LocalGuest {
         instance: InstanceUuid(uuid::Uuid::from_u128(number)),
@@ -104,7 +104,7 @@ fn local_guests(has_master: bool) -> LocalGuests {
     }
 }
 
-/// The node is asked for the guests of [`local_guests`] only; one of them does not obey.
+/// The reply to a local start or stop. A stop without `force` times out and kills the guest.
 fn acted(body: &[u8]) -> Result<Vec<String>, Fault> {
     if let Ok(StopLocally { force: false, .. }) = decode(body) {
         return Ok(vec!["it did not shut down in time and was killed".to_owned()]);
@@ -112,7 +112,7 @@ fn acted(body: &[u8]) -> Result<Vec<String>, Fault> {
     Ok(Vec::new())
 }
 
-/// What the desk of the node of this machine answers; `None` is no answer for ever.
+/// Answers requests to the local node. Returns `None` if the request is never answered.
 pub(crate) fn at_the_desk(
     envelope: &Envelope,
     has_master: bool,
@@ -133,7 +133,7 @@ pub(crate) fn at_the_desk(
     })
 }
 
-/// The whole state in two pieces.
+/// Serves the exported state in two chunks.
 pub(crate) fn piece_of_state(asked: &ExportState) -> Result<Bytes, AskError> {
     let document = b"gantry state 1: cluster cluster.example, entry 4711\n...";
     let begin = usize::try_from(asked.offset).expect("a small number");
@@ -147,7 +147,8 @@ pub(crate) fn piece_of_state(asked: &ExportState) -> Result<Bytes, AskError> {
     }))
 }
 
-/// Job 7 has ended, 8 acts, 9 is unknown, 12 waits, 13 takes its time, the others are queued.
+/// Job 7 has finished, 8 is executing, 9 does not exist, 12 is waiting, and 13 is slow to cancel.
+/// All other jobs are queued.
 pub(crate) fn cancel(asked: &CancelJob) -> Result<Canceled, Fault> {
     match asked.job.0 {
         7 => Ok(Canceled::Over),
@@ -160,7 +161,7 @@ pub(crate) fn cancel(asked: &CancelJob) -> Result<Canceled, Fault> {
     }
 }
 
-/// One that is held and waited for, and one that is free.
+/// Two locks: one that is held and has waiters, and one that is free.
 pub(crate) fn locks() -> Vec<LockRow> {
     vec![
         LockRow {
@@ -178,7 +179,7 @@ pub(crate) fn locks() -> Vec<LockRow> {
     ]
 }
 
-/// One that was never stuck, one that was, one that is.
+/// Three actors: one that never stalled, one that recovered from a stall, and one that is stalled.
 pub(crate) fn actors(path: &str) -> Vec<ActorRow> {
     let row = |path: String, last_stall: Option<StallRow>| ActorRow {
         node: "node1.example".to_owned(),

@@ -1,4 +1,4 @@
-//! A machine on which nothing happens: it keeps what it was asked to do.
+//! A fake [`Machine`] that records calls instead of executing them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use gantry_model::units::{MiB, Timestamp};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// Keeps what it was asked to do.
+/// Records every call. If `fail` is set, the next recorded call fails with that kind of error.
 #[derive(Default)]
 pub(crate) struct FakeMachine {
     pub(crate) asked: Mutex<Vec<String>>,

@@ -1,4 +1,4 @@
-//! The tables that the engine fills for the fake cluster: locks, and one group, network and filter.
+//! The fake cluster's lock, group, network and filter tables, built by the real query engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

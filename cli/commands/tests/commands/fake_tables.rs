@@ -1,4 +1,4 @@
-//! What the fake cluster has: two nodes, three instances.
+//! The fake cluster's configuration and query tables: two nodes and three instances.
 
 use gantry_engine::query::{Asked, CompareAs, FilterCheck, FilterField};
 use gantry_model::config::{
@@ -27,7 +27,7 @@ fn values<const N: usize>(values: [Value; N]) -> Vec<Cell> {
     values.into_iter().map(Cell::Value).collect()
 }
 
-/// Of the only interface of the first of three instances.
+/// A per-NIC column. Only the first of the three instances has a NIC.
 fn one(value: Value) -> Vec<Cell> {
     values([json!([value]), json!([]), json!([])])
 }
@@ -36,7 +36,7 @@ fn uuids(first: u128, n_rows: u128) -> Vec<Cell> {
     (first..first + n_rows).map(|id| Cell::Value(json!(Uuid::from_u128(id)))).collect()
 }
 
-/// A table of which any fields and rows can be asked for, with filters as the engine means them.
+/// Runs a query against a table. Filters are evaluated by the real query engine.
 pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result<Table, Fault> {
     let QueryTable { resource, fields: shown, names, filter, .. } = asked;
     let filter_of = filter.as_ref();
@@ -88,7 +88,8 @@ pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result
     Ok(table)
 }
 
-/// The rows that are asked for; of jobs also those that do not exist, with their numbers.
+/// Looks up rows by name; no names means all rows. `Ok` is a row index. A job that does not exist
+/// yields `Err` with its ID instead of failing the query.
 fn rows(fields: &[Field], names: &[String], what: &str) -> Result<Vec<Result<usize, Cell>>, Fault> {
     let is_name = |cell: &Cell, name: &String| match cell {
         Cell::Value(Value::String(text)) => text
@@ -118,7 +119,7 @@ fn rows(fields: &[Field], names: &[String], what: &str) -> Result<Vec<Result<usi
     names.iter().map(find).collect()
 }
 
-/// The same table without some fields.
+/// Removes the `unknown` fields from a table.
 pub(crate) fn without(mut fields: Vec<Field>, unknown: &[&str]) -> Vec<Field> {
     fields.retain(|field| !unknown.contains(&field.0));
     fields
@@ -312,7 +313,7 @@ fn instance_parameters() -> Vec<Field> {
     ]
 }
 
-/// What only a few commands ask for.
+/// Fields that only a few commands query.
 fn instance_extras() -> Vec<Field> {
     let none = || vec![Cell::Value(json!([])); 3];
     vec![

@@ -1,7 +1,7 @@
-//! A cluster whose instances are all on one of its two nodes: what `hbal` asks and does there.
+//! An unbalanced fake cluster for `hbal`, with all instances on one of its two nodes.
 //!
-//! The master is new: at first it has not heard from the second node. It would refuse to move
-//! `web1`, and the guest of `web4` cannot move while it runs.
+//! The master was just elected and at first has not heard from the second node. It rejects a
+//! migration of `web1`, and `web4` does not support live migration.
 
 use bytes::Bytes;
 use gantry_model::errors::{Fault, FaultCode};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::fake_cluster::reply;
 use crate::fake_tables::cluster;
 
-/// Which moves are refused.
+/// The instance whose migration is rejected.
 const REFUSED: &str = "web1";
 
 fn nodes() -> Vec<Value> {
@@ -57,7 +57,7 @@ fn table(asked: &QueryTable) -> Table {
     }
 }
 
-/// The answer, if it is another than that of other clusters.
+/// Returns the reply, or `None` to fall back to the default fake cluster.
 pub(crate) fn answer(envelope: &Envelope, n_asked: &mut usize) -> Option<Result<Bytes, AskError>> {
     match envelope.message.as_str() {
         QueryCluster::WIRE_NAME => {

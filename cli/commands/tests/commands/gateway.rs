@@ -1,4 +1,4 @@
-//! `gantry gateway`
+//! Tests of `gantry gateway` and the related Ganeti tools.
 
 use crate::harness::Session;
 

@@ -1,4 +1,4 @@
-//! Commands on node groups.
+//! Tests of `gantry group`.
 
 use gantry_model::opcodes::OpCode;
 

@@ -1,4 +1,4 @@
-//! Runs command lines and compares what they print with files.
+//! The test harness: runs command lines in process and compares their output with snapshots.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,10 +18,10 @@ use tokio::io::AsyncRead;
 use crate::fake_cluster::FakeCluster;
 use crate::fake_machine::FakeMachine;
 
-/// The time of all tests: 2026-11-22 07:00:00 UTC.
+/// The fixed current time in all tests: 2026-11-22 07:00:00 UTC.
 pub(crate) const NOW: Timestamp = Timestamp(1_795_330_800_000_000);
 
-/// What commands write to; shared with the test.
+/// An output buffer that a command writes to and the test reads.
 #[derive(Clone, Default)]
 pub(crate) struct Written(Arc<Mutex<Vec<u8>>>);
 
@@ -42,7 +42,7 @@ impl Written {
     }
 }
 
-/// What a command left behind.
+/// The output and exit code of a command.
 #[derive(Debug)]
 #[must_use = "compare it with a file or look at the exit code"]
 pub(crate) struct Ran {
@@ -52,8 +52,8 @@ pub(crate) struct Ran {
 }
 
 impl Ran {
-    /// As it stands in files: stdout as it is, behind it the lines of stderr with a mark and
-    /// without blank ones, and the exit code unless it is 0.
+    /// Formats the result for a snapshot: the command line, stdout, the non-empty lines of stderr
+    /// prefixed with `!`, and the exit code unless it is 0.
     pub(crate) fn shown(&self, line: &str) -> String {
         let mut text = format!("$ {line}\n{}", self.stdout);
         for said in self.stderr.lines().filter(|said| !said.is_empty()) {
@@ -66,7 +66,7 @@ impl Ran {
     }
 }
 
-/// A place where commands run.
+/// The environment in which commands run: a fake cluster, a fake machine and standard input.
 pub(crate) struct Session {
     pub(crate) cluster: FakeCluster,
     pub(crate) machine: Arc<FakeMachine>,
@@ -75,11 +75,11 @@ pub(crate) struct Session {
     pub(crate) stderr_is_terminal: bool,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) interrupted: bool,
-    /// How many times the terminal was made raw, and put back.
+    /// How many times the terminal entered raw mode, and how many times it was restored.
     pub(crate) raw: Arc<Mutex<(u32, u32)>>,
 }
 
-/// A terminal that counts.
+/// A terminal that counts how often it enters and leaves raw mode.
 struct CountingTerminal(Arc<Mutex<(u32, u32)>>);
 struct CountingGuard(Arc<Mutex<(u32, u32)>>);
 
@@ -96,8 +96,10 @@ impl Drop for CountingGuard {
     }
 }
 
-/// Gives every command a client of the fake cluster; the state directory `/nowhere` holds no
-/// cluster, the daemon of `/silent` has never run, and that of `/closed` talks to others only.
+/// Connects commands to the fake cluster.
+///
+/// Any `--endpoint` is unreachable, and three state directories fail: `/nowhere` has no cluster,
+/// the daemon of `/silent` has never run, and the daemon of `/closed` denies access.
 struct ToFake(FakeCluster);
 
 impl Connect for ToFake {
@@ -139,7 +141,7 @@ impl Session {
         }
     }
 
-    /// A session at whose terminal somebody types.
+    /// A session whose stdin is a terminal on which the user types `text`.
     pub(crate) fn typing(text: &str) -> Self {
         Self { stdin: text.as_bytes().to_vec(), stdin_is_terminal: true, ..Self::new() }
     }
@@ -148,12 +150,12 @@ impl Session {
         self.run_with(line, Box::new(io::sink())).await
     }
 
-    /// With a stdout of its own; what it takes is in the result as well.
+    /// Runs a command line with a custom stdout. The bytes that it accepts are also in the result.
     pub(crate) async fn run_with(&self, line: &str, stdout: Box<dyn io::Write + Send>) -> Ran {
         self.run_to(words(line).into_iter().map(Into::into).collect(), stdout).await
     }
 
-    /// With arguments that a line of text cannot say.
+    /// Runs arguments that a command line cannot express, such as invalid UTF-8.
     pub(crate) async fn run_args(&self, args: Vec<OsString>) -> Ran {
         self.run_to(args, Box::new(io::sink())).await
     }
@@ -162,7 +164,7 @@ impl Session {
         let shared = Written::default();
         let stderr = Written::default();
         let stdin: Box<dyn AsyncRead + Send + Unpin> = if self.stdin_is_terminal {
-            // A terminal stays open when nobody types.
+            // A terminal does not reach end of file when the user stops typing.
             Box::new(Typed { bytes: self.stdin.clone(), at: 0 })
         } else {
             Box::new(io::Cursor::new(self.stdin.clone()))
@@ -180,11 +182,11 @@ impl Session {
             stdout_is_terminal: false,
             stderr_is_terminal: self.stderr_is_terminal,
             env: self.env.iter().map(|(name, value)| (name.into(), value.into())).collect(),
-            // Small, because `gantry install` copies it.
+            // A small file, because `gantry install` copies it.
             program: Some("/bin/true".into()),
             pid: 4711,
             now: Arc::new(|| NOW),
-            // Not UTC, so that forgotten conversions show.
+            // Not UTC, so that a missing time zone conversion fails the tests.
             time_zone: || TimeZone::fixed(jiff::tz::offset(1)),
             terminal: Arc::new(CountingTerminal(self.raw.clone())),
             interrupt,
@@ -202,7 +204,7 @@ impl Session {
         Ran { stdout: shared.text(), stderr: stderr.text(), code }
     }
 
-    /// Runs command lines one after the other and compares all they print with one file.
+    /// Runs the command lines in order and compares their combined output with the snapshot `name`.
     pub(crate) async fn check(&self, name: &str, lines: &[&str]) {
         let mut text = String::new();
         for line in lines {
@@ -212,7 +214,7 @@ impl Session {
     }
 }
 
-/// Writes twice; only the second can fail.
+/// Writes to both writers. Only `second` can fail.
 struct Tee {
     first: Written,
     second: Box<dyn io::Write + Send>,
@@ -229,7 +231,7 @@ impl io::Write for Tee {
     }
 }
 
-/// What was typed, and then silence.
+/// Terminal input that yields the typed bytes and then blocks forever.
 struct Typed {
     bytes: Vec<u8>,
     at: usize,
@@ -252,15 +254,15 @@ impl AsyncRead for Typed {
     }
 }
 
-/// Compares with `snapshots/NAME.snap`.
+/// Compares `text` with `snapshots/NAME.snap`.
 pub(crate) fn compare(name: &str, text: &str) {
     insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
-        // insta ignores white space at the end, but scripts do not.
+        // insta ignores trailing whitespace, but scripts do not.
         insta::assert_snapshot!(name, format!("{text}[end]"));
     });
 }
 
-/// Splits at blanks; single quotes keep words together.
+/// Splits a command line at spaces, except inside single quotes.
 pub(crate) fn words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;

@@ -1,4 +1,4 @@
-//! Help: every command has it, in one form.
+//! Checks that every command has help in a consistent format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use gantry_model::opcodes::OpCode;
 use crate::harness::{Session, compare};
 use crate::samples::{all_commands, example_of};
 
-/// Columns of help where nobody looks at it.
+/// Width of the help text if stdout is not a terminal.
 const COLUMNS: usize = 100;
 
 fn gantry() -> Command {
     command_of(Program::Gantry)
 }
 
-/// The commands that do something.
+/// The commands that have no subcommands.
 fn leaves(gantry: &Command) -> Vec<(Vec<String>, &Command)> {
     let all = all_commands(gantry).into_iter();
     all.filter(|(_, command)| !command.has_subcommands()).collect()
@@ -90,7 +90,7 @@ fn every_tool_is_a_command_of_placement() {
     assert_eq!(tools, of_noun);
 }
 
-/// The command is in the file that is named like the logical unit, so it has that name too.
+/// A command is named after the file of its logical unit, apart from the exceptions listed here.
 #[test]
 fn every_opcode_has_a_command() {
     let gantry = gantry();
@@ -118,7 +118,8 @@ fn every_opcode_has_a_command() {
     }
 }
 
-/// Help without what all commands have, blank lines, and the texts of options that were in `seen`.
+/// Shortens a help text for the snapshot. Drops the options that all commands have, blank lines,
+/// and the descriptions of options that are already in `seen`.
 fn condensed(help: &str, seen: &mut BTreeSet<String>) -> String {
     let (own, _global) = help.split_once("\nGlobal options:\n").expect("every command has them");
     let mut blocks: Vec<String> = Vec::new();
@@ -159,7 +160,7 @@ async fn usage_errors() {
     Session::new().check("usage-errors", &lines).await;
 }
 
-/// One file for each noun, so that a new command changes one.
+/// There is one snapshot per noun, so that a new command changes only one file.
 // covers: S1 C224
 #[tokio::test(start_paused = true)]
 async fn help_of_every_command() {
@@ -184,7 +185,7 @@ async fn help_of_every_command() {
     assert_eq!(session.run("gantry --help").await.stdout, whole);
 }
 
-/// What a noun says of itself is in its help.
+/// The description of each noun is covered by the help snapshots.
 // covers: C224
 #[tokio::test(start_paused = true)]
 async fn without_a_command_there_is_a_list_of_them() {

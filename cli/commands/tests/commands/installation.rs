@@ -1,4 +1,4 @@
-//! `gantry install` and `gantry uninstall`, below a root of their own.
+//! Tests of `gantry install` and `gantry uninstall`, each under a temporary `--root`.
 
 use std::fs::{create_dir_all, read, read_link, read_to_string, write};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::{Ran, Session, compare};
 
-/// Where the record is.
+/// The list of installed files, relative to the root.
 const RECORD: &str = "usr/local/share/gantry/installed-files";
 
-/// The root of a file system. Nothing exists below it, and neither does it.
+/// A temporary file system root. The directory does not exist at first.
 struct Root {
     _place: tempfile::TempDir,
     path: PathBuf,
@@ -32,14 +32,14 @@ impl Root {
         root
     }
 
-    /// Makes a file of somebody else.
+    /// Creates a file that Gantry did not install.
     fn write(&self, path: &str, text: &str) {
         let path = self.path.join(path);
         create_dir_all(path.parent().expect("below the root")).expect("made");
         write(path, text).expect("written");
     }
 
-    /// Every file, as paths from the root.
+    /// Lists all files, relative to the root.
     fn files(&self) -> Vec<String> {
         let mut open = vec![self.path.clone()];
         let mut files = Vec::new();

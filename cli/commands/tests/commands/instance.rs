@@ -1,4 +1,4 @@
-//! `gantry instance`
+//! Tests of `gantry instance`.
 
 use gantry_model::config::{DiskMode, DiskTemplate};
 use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, OpCode};
@@ -327,7 +327,7 @@ async fn a_private_key_does_not_get_into_a_job() {
     assert_eq!(session.cluster.submitted(), []);
 }
 
-/// Arguments are seen by all users of a machine.
+/// Every user of a machine can see command-line arguments.
 #[tokio::test(start_paused = true)]
 async fn hidden_parameters_come_from_a_file_or_from_standard_input() {
     let dir = tempfile::tempdir().expect("tempdir");

@@ -1,4 +1,4 @@
-//! `gantry job`, and waiting for jobs.
+//! Tests of `gantry job`, `gantry debug`, and waiting for jobs.
 
 use crate::harness::Session;
 

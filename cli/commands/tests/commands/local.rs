@@ -1,4 +1,4 @@
-//! `gantry local`
+//! Tests of `gantry local`.
 
 use crate::harness::Session;
 

@@ -1,5 +1,6 @@
-//! The commands, in process, against a scripted cluster. What they print is kept in `snapshots/`;
-//! `cargo insta review` shows each change and accepts it.
+//! Runs the commands in process against a scripted cluster.
+//!
+//! The expected output is in `snapshots/`. Use `cargo insta review` to inspect and accept changes.
 
 mod cluster;
 mod console;

@@ -1,4 +1,4 @@
-//! `gantry node`
+//! Tests of `gantry node`.
 
 use gantry_model::config::NodeChange;
 use gantry_model::opcodes::{NodeSetParams, OpCode};

@@ -1,4 +1,4 @@
-//! Opcodes from files.
+//! Tests of `gnt-debug submit-job`, which reads opcodes from files.
 
 use crate::harness::Session;
 
@@ -42,7 +42,7 @@ async fn files_that_are_no_opcodes() {
         "priority",
         "depends",
     ];
-    // What could be read is not submitted either.
+    // The valid file on the same command line must not be submitted either.
     let line =
         |name| format!("gnt-debug submit-job tests/opcodes/good.json tests/opcodes/{name}.json");
     let mut lines: Vec<String> = files.into_iter().map(line).collect();

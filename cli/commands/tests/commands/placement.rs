@@ -1,7 +1,7 @@
-//! `gantry placement` and its links, on clusters that were made up.
+//! Tests of `gantry placement` and its aliases such as `hbal`, on synthetic clusters.
 //!
-//! What `placement-*-ganeti.out` holds is to the letter what Ganeti's tools 3.0.2 print for the
-//! same lines without `--rules 3.0`.
+//! The snapshots `placement-*-ganeti.snap` contain exactly what Ganeti 3.0.2's tools print for the
+//! same command lines without `--rules 3.0`.
 
 use gantry_model::opcodes::OpCode;
 use serde_json::Value;
@@ -96,7 +96,7 @@ async fn every_tool_has_a_document() {
     }
 }
 
-/// The document of `gantry placement hbal`.
+/// Runs `gantry placement hbal --json` and returns the parsed output.
 async fn balanced(options: &str) -> Value {
     let line = format!("gantry placement hbal -t {MIXED} --json {options}");
     let ran = Session::new().run(line.trim_end()).await;
@@ -128,7 +128,7 @@ async fn a_search_that_is_interrupted_ends_with_moves() {
     assert!(ran.stderr.contains("best moves so far"), "{}", ran.stderr);
 }
 
-/// What is said of a file that is not as it should be.
+/// Runs `hbal` on a copy of [`PLAIN`] that `corrupt` has modified, and returns the error output.
 async fn refused(change: impl Fn(&str) -> Vec<u8>) -> String {
     let text = std::fs::read_to_string(PLAIN).expect("a file");
     let file = tempfile::NamedTempFile::new().expect("a file");

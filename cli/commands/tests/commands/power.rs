@@ -1,4 +1,4 @@
-//! `gantry node power` and `gantry node health`
+//! Tests of `gantry node power` and `gantry node health`.
 
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{OobCommand, OpCode};
@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::harness::Session;
 
-/// What is answered for the machines that are named, or for two: node2 has no helper, that of node3
-/// fails.
+/// The result of an out-of-band command for the named nodes, or for node1 and node2 if none is
+/// named. node2 has no OOB helper, and the helper of node3 fails.
 pub(crate) fn machines(op: &OobCommand) -> Value {
     let written = match op.command {
         OobAction::PowerStatus => "{\"powered\": true}",

@@ -1,9 +1,11 @@
-//! What every refusal is like, whoever refuses: one sentence that says it, and the exit code of its
-//! class. Around the sentence there may be the lines that Ganeti has for the class, and help.
+//! Checks the format that all usage and input errors share.
+//!
+//! An error has exactly one message line and the exit code of its error class. Ganeti's header
+//! lines for that class and hints may surround the message.
 
 use crate::harness::Ran;
 
-/// Lines that are the same for every refusal of a class.
+/// Prefixes of the lines that are the same for every error of a class.
 const HEADERS: [&str; 6] = [
     "Failure: prerequisites not met for this operation:",
     "error type: ",
@@ -13,10 +15,10 @@ const HEADERS: [&str; 6] = [
     "For more information, try '--help'.",
 ];
 
-/// Lines that say what to do.
+/// Prefixes of hint lines.
 const HELP: [&str; 3] = ["Hint: ", "  tip: ", "  [possible values: "];
 
-/// First words and exit codes of the classes that have one of their own; all others end with 1.
+/// The prefix and exit code of each error class that does not exit with 1.
 const CODES: [(&str, u8); 5] = [
     ("error: ", 2),
     ("Corrupt configuration file: ", 2),
@@ -25,13 +27,14 @@ const CODES: [(&str, u8); 5] = [
     ("Warning: Queried for unknown fields ", 14),
 ];
 
-/// Longest sentence: five lines of a terminal.
+/// Maximum length of a message: five lines on a terminal.
 const SENTENCE_CHARS_MAX: usize = 400;
 
-/// Where filters are refused, Ganeti shows the place and says it again.
+/// Prefix of filter errors. As in Ganeti, three more lines show the position and repeat the error.
 const FILTER: &str = "Error while parsing query filter: ";
 
-/// The sentence; an error if there is not exactly one, or it is not as it should be.
+/// Returns the error message. Fails if there is not exactly one, if it is too long, or if the exit
+/// code does not match the error class.
 pub(crate) fn sentence(ran: &Ran) -> Result<&str, String> {
     let is_sentence = |line: &&str| {
         let around = HEADERS.iter().chain(&HELP).any(|start| line.starts_with(start));
@@ -55,7 +58,7 @@ pub(crate) fn sentence(ran: &Ran) -> Result<&str, String> {
     }
 }
 
-/// What was said, without the lines that all refusals of the class have.
+/// Returns stderr without blank lines and the header lines of the error class.
 pub(crate) fn without_headers(ran: &Ran) -> String {
     let is_own = |line: &&str| !HEADERS.iter().any(|start| line.starts_with(start));
     let lines = ran.stderr.lines().filter(|line| !line.is_empty()).filter(is_own);

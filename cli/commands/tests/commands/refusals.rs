@@ -1,5 +1,6 @@
-//! One sample of each sentence by which a command line is refused, all in `refused.out`. That every
-//! option is refused in such a way is tested in `values.rs`.
+//! One example of each error message for an invalid command line, collected in `refused.snap`.
+//!
+//! `values.rs` checks that every option reports invalid values in this format.
 
 use crate::harness::{Session, compare, words};
 use crate::refusal::{sentence, without_headers};

@@ -1,5 +1,6 @@
-//! One command line for every command: the example in its help. A command that is added meets
-//! whatever is tested of all commands, without a list that it must be in.
+//! A sample command line for every command, taken from the example in its help.
+//!
+//! Tests that run on all samples therefore cover a new command automatically.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,16 +12,16 @@ use gantry_commands::{LINKS, Program, command_of};
 
 use crate::harness::{Ran, Session, words};
 
-/// Options that answer the questions of a command.
+/// Options that skip confirmation prompts.
 const ANSWERS: [&str; 2] = ["force", "yes-do-it"];
 
-/// What the cluster of the tests cannot do: it has no certificates.
+/// Commands that always fail, because the fake cluster has no certificates.
 pub(crate) const FAILS: [&str; 2] =
     ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
-/// These fail too, with these words, but only after they have checked their options: there is no
-/// second cluster, no package, no export, no shared storage, no second node for replicas, no
-/// jobs with logs, and no input.
+/// Commands that fail with the given message after they have validated their options. The tests
+/// have no second cluster, OVF package, export, shared storage, second node for replicas, jobs with
+/// logs, or input.
 const FAILS_LATE: [(&str, &str); 9] = [
     ("gantry gateway add-user", "the password must have"),
     ("gnt-cluster merge", "no daemon answers at east.example"),
@@ -33,7 +34,7 @@ const FAILS_LATE: [(&str, &str); 9] = [
     ("gantry ovf import", "No such file or directory"),
 ];
 
-/// Whether the command has come as far as it can here.
+/// Whether the command got as far as it can against the fake cluster.
 pub(crate) fn got_through(sample: &Sample, ran: &Ran) -> bool {
     match FAILS_LATE.iter().find(|(name, _)| *name == sample.name()) {
         Some((_, words)) => ran.code.0 == 1 && ran.stderr.contains(words),
@@ -41,19 +42,19 @@ pub(crate) fn got_through(sample: &Sample, ran: &Ran) -> bool {
     }
 }
 
-/// How long a command may take, on the clock of the test: longer than it waits for anything.
+/// Timeout for a command on the paused test clock. Longer than any timeout within a command.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(3600);
 
-/// A command with a command line that nothing is wrong with.
+/// A command and a valid command line for it.
 pub(crate) struct Sample {
     pub(crate) command: Command,
-    /// The program, the command, and what the example gives it.
+    /// The program, the subcommands and the arguments from the example.
     pub(crate) words: Vec<String>,
-    /// How many words lead to the command.
+    /// How many of the leading `words` name the command.
     pub(crate) n_names: usize,
 }
 
-/// Every command below this one and itself, with the words that lead to it.
+/// Returns `command` and all its descendants, each with its path of subcommand names.
 pub(crate) fn all_commands(command: &Command) -> Vec<(Vec<String>, &Command)> {
     let below = command.get_subcommands().filter(|below| below.get_name() != "help");
     let below = below.flat_map(|below| {
@@ -65,15 +66,15 @@ pub(crate) fn all_commands(command: &Command) -> Vec<(Vec<String>, &Command)> {
     std::iter::once((Vec::new(), command)).chain(below).collect()
 }
 
-/// The words of the example in the help of a command.
+/// Returns the example from a command's help, split into words.
 pub(crate) fn example_of(command: &Command) -> Option<Vec<String>> {
     let long = command.get_long_about()?.to_string();
     let example = long.lines().rev().find_map(|line| line.strip_prefix("Example: "))?;
     Some(words(example))
 }
 
-/// All commands but those that shells call, of which nobody reads what they say, and the one that
-/// looks for other clusters in the network.
+/// Returns samples for all commands except the hidden ones, which only shells call, and `hscan`,
+/// which contacts other clusters over the network.
 pub(crate) fn samples() -> Vec<Sample> {
     let gantry = command_of(Program::Gantry);
     let commands = all_commands(&gantry).into_iter();
@@ -99,7 +100,8 @@ fn sample(path: &[String], command: &Command) -> Sample {
     Sample { command: command.clone(), words, n_names }
 }
 
-/// A path becomes one in the directory of the test, and a file one of the examples.
+/// Redirects an absolute path into the test's temporary directory, and a file name to the file in
+/// `tests/examples`.
 fn harmless(word: &str) -> String {
     let path = Path::new(word);
     let example = format!("tests/examples/{word}");
@@ -113,15 +115,15 @@ fn harmless(word: &str) -> String {
 }
 
 impl Sample {
-    /// Such as `gnt-instance add`.
+    /// The command's name, such as `gnt-instance add`.
     pub(crate) fn name(&self) -> String {
         self.words[..self.n_names].join(" ")
     }
 
-    /// The words with others behind them.
+    /// Returns the command line with `extra` arguments added.
     pub(crate) fn with(&self, more: &[&str]) -> Vec<OsString> {
         let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
-        // All that follows the shell command belongs to it.
+        // Everything after a shell command belongs to that command, so insert before it.
         let is_last = self.command.get_positionals().any(clap::Arg::is_trailing_var_arg_set);
         let at = if is_last { 2 } else { words.len() };
         words.splice(at..at, more.iter().copied());
@@ -129,7 +131,7 @@ impl Sample {
     }
 }
 
-/// A session in which every job succeeds and every console ends.
+/// A session in which every job succeeds and the console closes by itself.
 pub(crate) fn obliging() -> Session {
     let session = Session::new();
     session.cluster.jobs_succeed();
@@ -138,7 +140,7 @@ pub(crate) fn obliging() -> Session {
     session
 }
 
-/// Runs words of which `{dir}` is a directory that goes again.
+/// Runs a command line after replacing `{dir}` with a temporary directory.
 pub(crate) async fn run_in_dir(session: &Session, words: Vec<OsString>) -> Ran {
     let private = std::fs::Permissions::from_mode(0o700);
     let dir = tempfile::Builder::new().permissions(private).tempdir().expect("a directory");

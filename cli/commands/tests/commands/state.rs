@@ -1,4 +1,4 @@
-//! `gantry state`
+//! Tests of `gantry state`.
 
 use crate::harness::Session;
 

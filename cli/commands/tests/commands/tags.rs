@@ -1,4 +1,4 @@
-//! `add-tags`, `remove-tags`, `list-tags` of every noun.
+//! Tests of the tag commands: `add-tags`, `remove-tags`, `list-tags` and `search-tags`.
 
 use gantry_model::opcodes::{OpCode, TagsSet};
 use gantry_model::tags::TagObject;

@@ -1,4 +1,4 @@
-//! Commands without a noun, and what all commands have.
+//! Tests of the top-level commands and of behaviour that all commands share.
 
 use std::io;
 
@@ -83,7 +83,7 @@ async fn completion_knows_the_names_of_the_moment() {
     session.check("complete", &lines).await;
 }
 
-/// A reader that has gone away.
+/// A pipe whose reader has exited.
 struct ClosedPipe;
 
 impl io::Write for ClosedPipe {

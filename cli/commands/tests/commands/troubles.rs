@@ -1,5 +1,6 @@
-//! Every command in every trouble that can meet it. What is said is the same for all commands, so
-//! only one command has its texts in a file.
+//! Runs every command against every kind of connection or cluster failure.
+//!
+//! All commands print the same messages, so the snapshot covers only one command per case.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -9,8 +10,8 @@ use crate::harness::{Ran, Session, compare};
 use crate::refusal::sentence;
 use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
 
-/// What is wrong, or where the daemon is looked for, and how a command that needs the cluster ends:
-/// its exit code and first words.
+/// An injected failure (`Ok`) or an unusable state directory (`Err`), with the exit code and the
+/// start of stderr that a command that needs the cluster must produce.
 const TROUBLES: [(Result<Trouble, &str>, u8, &str); 7] = [
     (Err("/nowhere"), 5, "Failure: this host is not part of a cluster: "),
     (Err("/silent"), 1, "Cannot communicate with the master daemon."),
@@ -21,19 +22,19 @@ const TROUBLES: [(Result<Trouble, &str>, u8, &str); 7] = [
     (Ok(Trouble::Lost), 1, "Timeout while talking to the master daemon."),
 ];
 
-/// Most lines of an error with its hints.
+/// Maximum number of lines in an error, including its hints.
 const LINES_MAX: usize = 6;
 
-/// What does without a daemon: it reads the files of the state directory.
+/// Commands that can work without a daemon by reading the state directory.
 const ALONE: [&str; 3] = ["gantry state export", "gantry state sanitize", "gantry state shell"];
 
-/// What only connects, and leaves its questions to the machine.
+/// Commands that only connect and then pass the client to the `Machine`.
 const HANDED_OVER: [&str; 2] = ["gantry gateway run", "gantry gateway collect"];
 
-/// What cron runs on machines that are in no cluster too.
+/// The command that cron also runs on machines that belong to no cluster.
 const CRON: &str = "gantry local watcher";
 
-/// What says nothing, whatever is wrong: its exit code is 1, as Ganeti's.
+/// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
 const QUIET: &str = "gnt-cluster master-ping";
 
 async fn run_in(trouble: Result<Trouble, &str>, sample: &Sample) -> (Session, Ran) {
@@ -80,7 +81,7 @@ async fn whoever_needs_the_cluster_says_what_is_wrong_with_it() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Without it the other tests could hold because nothing works anyway.
+/// Without this test, the others could pass because the samples fail anyway.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_wrong_with_any_example() {
     let mut wrong = Vec::new();
@@ -100,7 +101,7 @@ async fn texts() {
     let mut text = String::new();
     let all = samples();
     let every = TROUBLES.map(|(trouble, ..)| ("gnt-instance list", trouble));
-    // Where a job was on its way it is not known whether it exists.
+    // If the connection is lost during a submission, it is unknown whether the job exists.
     let submitted = ("gnt-instance remove", Ok(Trouble::Lost));
     for (name, trouble) in every.into_iter().chain([submitted]) {
         let sample = all.iter().find(|sample| sample.name() == name).expect("a command");
@@ -136,7 +137,7 @@ async fn a_document_says_what_failed() {
     }
 }
 
-/// The sentence of a refusal, before which nothing was done.
+/// Runs an invalid command line, checks that it had no effect, and returns the error message.
 async fn refused(sample: &Sample, words: Vec<OsString>) -> String {
     let session = obliging();
     let ran = run_in_dir(&session, words).await;

@@ -1,9 +1,9 @@
-//! Every place for a value in a command line against wrong values. The places are found in the
-//! definitions of the commands, and parameters in their tables, so that none can be forgotten.
+//! Passes invalid values to every option and positional argument.
 //!
-//! What is said of each kind of value is in `refused.out`. Here is what holds for all of them: the
-//! command ends, with the right exit code and one sentence that names the option, the argument or
-//! the key; and nothing is submitted.
+//! The arguments come from the clap definitions and the parameters from their tables, so none can
+//! be forgotten. `refused.snap` has the message for each kind of value. These tests check what all
+//! of them share: the command terminates with the right exit code and one message that names the
+//! option, argument or key, and it submits no job.
 
 use std::any::TypeId;
 use std::collections::BTreeSet;
@@ -18,25 +18,25 @@ use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as
 use crate::refusal::sentence;
 use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
 
-/// No name, amount, address or word.
+/// Not a valid name, amount, address or keyword.
 const NONSENSE: &str = "no such!";
 
-/// What no amount is: negative, with a unit that does not exist, more than any number holds.
+/// Invalid amounts: negative, with an unknown unit, and too large for any integer type.
 const NO_AMOUNTS: [&str; 3] = ["-1", "7q", "1000000000000000000000000000000"];
 
-/// Longer than any name, path or number may be, and short enough to be read quickly.
+/// Longer than any valid name, path or number, but short enough to parse quickly.
 const LONG_BYTES: usize = 5000;
 
-/// A place for a value in a command line.
+/// An option or positional argument that takes a value.
 struct Place<'a> {
     sample: &'a Sample,
     arg: Arg,
-    /// What it may consist of, each with `{}` where a wrong value stands.
+    /// Templates for the value. `{}` marks where the invalid value goes.
     forms: Vec<String>,
 }
 
 impl Place<'_> {
-    /// What help calls the value.
+    /// The name of the value in the help text.
     fn value_name(&self) -> String {
         let names = self.arg.get_value_names().unwrap_or_default();
         names.first().map_or_else(|| self.arg.get_id().to_string(), ToString::to_string)
@@ -46,7 +46,7 @@ impl Place<'_> {
         self.value_name().contains('=') || self.value_name() == "BOUNDS"
     }
 
-    /// Whether the definition takes any text. What it means is seen by the command.
+    /// Whether clap accepts any text and leaves validation to the command.
     fn takes_any_text(&self) -> bool {
         let kind = self.arg.get_value_parser().type_id();
         [TypeId::of::<String>(), TypeId::of::<OsString>(), TypeId::of::<PathBuf>()]
@@ -54,20 +54,20 @@ impl Place<'_> {
             .any(|text| kind == *text)
     }
 
-    /// Whether the definition takes this value.
+    /// Whether the argument's clap parser accepts `value`.
     fn takes(&self, value: &str) -> bool {
         let arg = Arg::new("value").value_parser(self.arg.get_value_parser().clone());
         let command = Command::new("one").no_binary_name(true).arg(arg.allow_hyphen_values(true));
         command.try_get_matches_from([value]).is_ok()
     }
 
-    /// Where the value stands. Nothing can be made below the path, whatever it is.
+    /// The template for the whole value. Paths go under /proc, where nothing can be created.
     fn form(&self) -> String {
         let is_path = self.arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
         if is_path { "/proc/nowhere/{}".to_owned() } else { "{}".to_owned() }
     }
 
-    /// The words of the example with this value.
+    /// Returns the sample command line with `value` for this argument.
     fn with(&self, value: &str) -> Vec<OsString> {
         match self.arg.get_long() {
             Some(long) => self.sample.with(&[&format!("--{long}"), value]),
@@ -94,8 +94,9 @@ impl Place<'_> {
         }
     }
 
-    /// Whether a sentence says which value is meant: by the key, the name of the option, or a word
-    /// of it, because Ganeti has sentences such as `Secondary IP address (x) has to be …`.
+    /// Whether an error message identifies the value by its key, the option name, or one word of
+    /// that name. One word is enough because Ganeti has messages like `Secondary IP address (x) has
+    /// to be`.
     fn is_named_in(&self, form: &str, value: &str, sentence: &str) -> bool {
         // An argument is known by how it begins, and an option by its name.
         let begin = || value.chars().take(40).collect();
@@ -115,7 +116,7 @@ impl Place<'_> {
     }
 }
 
-/// The lists with each of their keys.
+/// Returns a value template for each key of a key-value option.
 fn keys_of(option: &str) -> Vec<String> {
     let keys = |before: &str, names: &mut dyn Iterator<Item = &'static str>| -> Vec<String> {
         names.map(|name| format!("{before}{name}={{}}")).collect()
@@ -162,8 +163,8 @@ fn keys_of(option: &str) -> Vec<String> {
     }
 }
 
-/// Every place for a value; what several commands have in common only once. The placement tools
-/// refuse in words of their own.
+/// Returns every argument that takes a value. Arguments that commands share appear only once. The
+/// placement tools are skipped because they have their own error messages.
 fn places(samples: &[Sample]) -> Vec<Place<'_>> {
     let gantry = command_of(Program::Gantry);
     let mut definitions = BTreeSet::new();
@@ -189,13 +190,14 @@ fn places(samples: &[Sample]) -> Vec<Place<'_>> {
     places
 }
 
-/// What is wrong with the answer to this value; nothing if it is taken, or refused as it should be.
+/// Runs the command with `value` and describes what is wrong with its response. Returns `None` if
+/// the value is accepted, or rejected in the expected way.
 async fn complaint(place: &Place<'_>, form: &str, value: &str) -> Option<String> {
     let session = obliging();
     let whole = form.replace("{}", value);
     let ran = run_in_dir(&session, place.with(&whole)).await;
     let command = place.sample.name();
-    // As with Ganeti it says nothing where it finds nothing.
+    // As in Ganeti, a search without matches prints nothing and exits with 1.
     if command == "gnt-cluster search-tags" && ran.code.0 == 1 && ran.stderr.is_empty() {
         return None;
     }
@@ -236,7 +238,7 @@ async fn nonsense_is_refused_with_a_name() {
         let is_checked = !place.takes_any_text() && !place.is_list();
         let id = place.arg.get_id();
         assert!(!is_checked || !place.takes(NONSENSE), "{id} takes everything");
-        // A name could be a number, but a number cannot be any name.
+        // Names may be numeric, so an amount is recognized by accepting "7" but not "x".
         let is_amount = place.takes("7") && !place.takes("x");
         let taken = NO_AMOUNTS.iter().find(|value| place.takes(value));
         assert!(!is_amount || taken.is_none(), "{id} takes {taken:?}");
@@ -245,15 +247,14 @@ async fn nonsense_is_refused_with_a_name() {
     .await;
 }
 
-/// What the definition of an option refuses is refused in the words that the test above has seen;
-/// the rest is for the commands.
+/// The test above covers the values that clap rejects. The commands must handle all other values.
 // covers: C200 C201 C202 C203 C204
 #[tokio::test(start_paused = true)]
 async fn commands_cope_with_whatever_definitions_take() {
     let long: &'static str = "7".repeat(LONG_BYTES).leak();
     every_place_with(|place| {
         let values = ["", long, "-1", "0"];
-        // Lists have many keys, and the parsers of their values have tests of their own.
+        // Key-value lists have many keys, and their value parsers have separate tests.
         let n_values = if place.is_list() { 2 } else { 4 };
         values.into_iter().take(n_values).filter(|value| place.takes(value)).collect()
     })

@@ -1,4 +1,4 @@
-//! What info commands print is YAML, as scripts read it (C218).
+//! Checks that the `info` commands print valid YAML, because scripts parse it.
 
 use yaml_rust2::{Yaml, YamlLoader};
 

@@ -1,4 +1,4 @@
-//! The options, which are Ganeti's.
+//! The options of `burnin`, which match Ganeti's.
 
 use gantry_framework::options::{Allocator, allocator_argument, size_argument};
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};

@@ -1,4 +1,4 @@
-//! Runs the phases, checks the instances after each, and removes them.
+//! Runs the burn-in phases, checks the instances after each phase, and removes them at the end.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use super::Args;
 use super::phases::{PHASES, Phase, Setup, SkipReason, Subject, op};
 use crate::os::parameters::os_parameters;
 
-/// How long the master may take to hear that a guest runs, after the job that started it.
+/// Time for the master to learn that a guest is running after its start job has finished.
 const REPORTED: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -115,8 +115,8 @@ fn takes_instances(node: &NodeView) -> bool {
     node.vm_capable && !node.offline && !node.drained && !is_in_maintenance
 }
 
-/// The instances and the exports that have one of our names. A short name counts too, because an
-/// opcode would complete it.
+/// Returns the instances and exports that match one of the burn-in names. Short names match too,
+/// because opcodes expand them.
 async fn existing(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -152,7 +152,7 @@ impl View for PlacedInstance {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-/// The instances, and the first one that is not running, with its status.
+/// Returns the test instances, and a description of the first one that is not running.
 async fn subjects(
     ctx: &mut Context<'_>,
     args: &Args,

@@ -1,4 +1,4 @@
-//! `gantry cluster burnin`, `burnin` (C250, S243, S244)
+//! `gantry cluster burnin`, also available as `burnin`.
 
 mod args;
 mod course;

@@ -1,6 +1,6 @@
-//! The phases, and the opcodes of each for one instance. Pure.
+//! The burn-in phases and the opcodes that each runs on an instance. This module does no I/O.
 //!
-//! Opcodes are written as Ganeti's documents, the way that scripts submit them.
+//! The opcodes are built in Ganeti's JSON format, as scripts would submit them.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::disks::DiskKind;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Args;
 
-/// What all phases know.
+/// The settings that all phases share.
 pub(super) struct Setup {
     pub(super) args: Args,
     /// Never empty.
@@ -23,7 +23,7 @@ pub(super) struct Setup {
     pub(super) is_routed: bool,
 }
 
-/// An instance, as it is before a phase.
+/// The state of a test instance before a phase.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subject {
     pub(super) name: String,
@@ -67,9 +67,9 @@ type Ops = Result<Vec<Value>, SkipReason>;
 
 pub(super) struct Phase {
     pub(super) title: &'static str,
-    /// Whether it takes one instance at a time even with `--parallel`.
+    /// Whether the phase handles one instance at a time even with `--parallel`.
     pub(super) is_serial: bool,
-    /// Whether an option leaves it out.
+    /// Whether an option disables the phase.
     pub(super) is_off: fn(&Args) -> bool,
     pub(super) ops: fn(&Setup, &Subject) -> Ops,
 }
@@ -82,7 +82,7 @@ const fn phase(
     Phase { title, is_serial: false, is_off, ops }
 }
 
-/// In Ganeti's order. Each leaves the instance running.
+/// All phases, in Ganeti's order. Each phase leaves the instance running.
 pub(super) const PHASES: &[Phase] = &[
     phase("Creating instances", |_| false, |setup, it| Ok(vec![setup.create(it)])),
     phase("Stopping and starting", |args| args.no_startstop, |setup, it| setup.stopped(it, [])),
@@ -100,14 +100,14 @@ pub(super) const PHASES: &[Phase] = &[
     phase("Adding and removing an interface", |args| args.no_add_nics, Setup::add_nic),
     phase("Activating and deactivating disks", |args| args.no_activate_disks, Setup::activate),
     phase("Adding and removing a disk", |args| args.no_add_disks, Setup::add_disk),
-    // All instances pass through the same name.
+    // Serial, because all instances use the same temporary name.
     Phase {
         is_serial: true,
         ..phase("Renaming instances", |args| args.rename.is_none(), Setup::rename)
     },
 ];
 
-/// An opcode on an instance.
+/// Builds the JSON for opcode `OP_<id>` on the instance `name`.
 pub(super) fn op(id: &str, name: &str, mut fields: Value) -> Value {
     fields["OP_ID"] = json!(format!("OP_{id}"));
     fields["instance_name"] = json!(name);
@@ -119,7 +119,7 @@ fn only_if(holds: bool, otherwise: SkipReason) -> Result<(), SkipReason> {
 }
 
 impl Args {
-    /// The least and the most.
+    /// Returns the minimum and maximum memory.
     pub(super) fn memory(&self) -> (MiB, MiB) {
         self.mem_size.map_or((self.minmem_size, self.maxmem_size), |size| (size, size))
     }
@@ -147,7 +147,7 @@ impl Setup {
         matches!(self.hypervisor, HypervisorKind::Lxc | HypervisorKind::Chroot)
     }
 
-    /// The next node after the primary one that has nothing of the instance.
+    /// Returns the first node after the primary that is neither primary nor secondary.
     fn other_node(&self, it: &Subject) -> Result<&String, SkipReason> {
         let from = self.nodes.iter().position(|node| *node == it.primary).unwrap_or_default();
         let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
@@ -155,7 +155,7 @@ impl Setup {
         nodes.find(is_free).ok_or(SkipReason::NoOtherNode)
     }
 
-    /// The target of a failover or migration; DRBD's is not named.
+    /// Returns the target of a failover or migration, or `None` for DRBD, which uses its secondary.
     fn target(&self, it: &Subject) -> Result<Option<&String>, SkipReason> {
         if self.template().is_mirrored() {
             return Ok(None);
@@ -326,8 +326,8 @@ impl Setup {
         Ok(ops)
     }
 
-    /// The guest starts with the device, which shows that it can be used. Taking it from a running
-    /// guest would need that guest's help.
+    /// Adds and removes a device while the guest is stopped. Booting with the device shows that it
+    /// is usable, and hot-unplugging would need the guest's cooperation.
     fn add_device(&self, it: &Subject, kind: &str, values: &Value) -> Ops {
         let change = |action: &str, values: &Value| {
             op("INSTANCE_SET_PARAMS", &it.name, json!({ kind: [[action, -1, values]] }))

@@ -1,4 +1,4 @@
-//! The instance policy of a new cluster (P1–P8): `--ipolicy-…`, and `--specs-…` of older scripts.
+//! The instance policy options: `--ipolicy-*`, and the `--specs-*` options that older scripts use.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ fn ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
 }
 
 impl GroupPolicyArgs {
-    /// What changes; nothing if nothing was said.
+    /// Returns the requested change, or `None` if no option was given.
     pub(crate) fn change(&self) -> Result<Option<GroupPolicyChange>, CommandError> {
         let templates = |text: &str| {
             let all: Result<_, _> = text.split(',').map(parse_template).collect();
@@ -113,7 +113,7 @@ fn ratio_argument(text: &str) -> Result<Ratio, ParseError> {
 }
 
 impl PolicyChangeArgs {
-    /// What changes; nothing if nothing was said.
+    /// Returns the requested change, or `None` if no option was given.
     pub(in crate::cluster) fn change(&self) -> Result<Option<PolicyChange>, CommandError> {
         let mut std = BTreeMap::new();
         for (name, value) in self.ipolicy_std_specs.as_deref().map_or(Ok(Vec::new()), pairs)? {
@@ -134,7 +134,7 @@ impl PolicyChangeArgs {
 }
 
 impl PolicyArgs {
-    /// The policy of a cluster with these templates.
+    /// Builds the policy for a new cluster with the `enabled` disk templates.
     pub(super) fn policy(&self, enabled: &[DiskTemplate]) -> Result<InstancePolicy, CommandError> {
         let mut policy = InstancePolicy::new(enabled.to_vec());
         let one_by_one = self.one_by_one();
@@ -182,7 +182,7 @@ fn pairs(text: &str) -> Result<KeyValues, CommandError> {
     parse_key_values(text).map_err(|error| CommandError::argument(error.to_string()))
 }
 
-/// `min=1,max=8,std=2` of one thing.
+/// Applies one `--specs-*` value, such as `min=1,max=8,std=2`, to the parameter `name`.
 fn set_one(policy: &mut InstancePolicy, name: &str, given: &str) -> Result<(), CommandError> {
     for (which, value) in pairs(given)? {
         let value = number(name, &which, &value)?;
@@ -202,7 +202,7 @@ fn set_one(policy: &mut InstancePolicy, name: &str, given: &str) -> Result<(), C
     Ok(())
 }
 
-/// Names are checked before, or are our own.
+/// Sets one parameter of `spec`. The name must be valid.
 fn put(spec: &mut InstanceSpec, name: &str, value: u64) {
     let known = spec.set(name, value);
     debug_assert!(known, "{name} is not a valid spec name");

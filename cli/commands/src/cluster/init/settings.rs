@@ -1,5 +1,5 @@
-//! Everything else that a new cluster is told (C6): [`ClusterSettings`], and options that ask for
-//! what there is not.
+//! The options for [`ClusterSettings`] in `cluster init` and `cluster modify`, including Ganeti
+//! options that Gantry ignores.
 
 use std::net::IpAddr;
 
@@ -25,14 +25,14 @@ use gantry_model::params::is_plain_path;
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
 
-/// What is told of an option whose value is only stored.
+/// Marks the help text of an option whose value is stored but has no effect.
 macro_rules! later {
     ($text:literal) => {
         concat!($text, " (not implemented yet)")
     };
 }
 
-/// Ganeti's volume group where none is named.
+/// The default volume group, as in Ganeti.
 const VG_DEFAULT: &str = "xenvg";
 
 /// What has no place among the other options.
@@ -227,7 +227,7 @@ fn by_name<T: std::str::FromStr>(
 }
 
 impl SettingChangeArgs {
-    /// An opcode with these changes and no others.
+    /// Builds an opcode that contains only these changes.
     pub(in crate::cluster) fn opcode(self) -> Result<ClusterSetParams, CommandError> {
         fn some<T>(all: Vec<T>) -> Option<Vec<T>> {
             Some(all).filter(|all| !all.is_empty())
@@ -270,13 +270,13 @@ impl SettingChangeArgs {
     }
 }
 
-/// An empty list is Ganeti's word for the default.
+/// As in Ganeti, an empty list selects the default tools.
 fn compression_tools(given: &[String]) -> Vec<String> {
     let named: Vec<String> = given.iter().filter(|name| !name.is_empty()).cloned().collect();
     if named.is_empty() { COMPRESSION_TOOLS.map(str::to_owned).to_vec() } else { named }
 }
 
-/// A list in a type of its own: clap would take a `Vec` for an option given several times.
+/// A newtype, because clap would treat a plain `Vec` as a repeatable option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UidPool(Vec<(u32, u32)>);
 
@@ -285,7 +285,7 @@ fn directory_argument(text: &str) -> Result<String, ParseError> {
     is_plain_path(text).then(|| text.to_owned()).ok_or_else(refuse)
 }
 
-/// An empty name means none.
+/// Parses a volume group name. An empty name means no volume group.
 fn group_argument(text: &str) -> Result<String, ParseError> {
     let good = text.is_empty() || check_group_name(text).is_ok();
     let refuse = || ParseError::new("volume group", text, "a name that LVM accepts");
@@ -328,7 +328,7 @@ fn is_yes(choice: Option<Choice>) -> bool {
 }
 
 impl SettingsArgs {
-    /// What is stored.
+    /// Builds the settings of the new cluster.
     pub(super) fn settings(
         &self,
         templates: &[DiskTemplate],
@@ -372,7 +372,7 @@ impl SettingsArgs {
         })
     }
 
-    /// Over which address the node replicates disks.
+    /// Returns the node's address for disk replication.
     pub(super) fn secondary_ip(&self) -> Result<Option<IpAddr>, CommandError> {
         let Some(text) = self.secondary_ip.as_deref() else {
             if self.ip_version()? == Some(6) {
@@ -385,7 +385,7 @@ impl SettingsArgs {
         replication_address(text).map(Some)
     }
 
-    /// What an operator should know of what was given and changes nothing.
+    /// Returns notes about options that were given but have no effect.
     pub(super) fn notes(&self, templates: &[DiskTemplate]) -> Vec<&'static str> {
         let lvm = templates.iter().any(|template| template.as_str() == "plain");
         let drbd = templates.iter().any(|template| template.as_str() == "drbd");

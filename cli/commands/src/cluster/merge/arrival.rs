@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Args, Restart};
 
-/// A node waits two minutes for the cluster's lock before it gives up joining.
+/// Longer than the two minutes for which a joining node waits for the cluster lock.
 const JOINING: Duration = Duration::from_secs(140);
 const TOKEN_VALID: Millis = Millis(600_000);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ struct TaggedNode {
     uuid: NodeUuid,
     tags: Vec<String>,
     offline: bool,
-    /// `None` until it has reported to this cluster.
+    /// `None` until the node has reported to this cluster.
     #[serde(rename = "bootid")]
     boot_id: Option<String>,
 }
@@ -56,7 +56,7 @@ impl TaggedNode {
     }
 }
 
-/// The names of the nodes and instances that still have their tags.
+/// Returns the names of the nodes and instances that still have merge tags.
 pub(super) async fn left(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
@@ -68,7 +68,7 @@ pub(super) async fn left(
     Ok(names)
 }
 
-/// The nodes of the old cluster that still have tags of the merge, with only these tags.
+/// Returns the nodes that still have merge tags. Their other tags are omitted.
 async fn newcomers(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
@@ -81,7 +81,7 @@ async fn newcomers(
     Ok(nodes)
 }
 
-/// The same for its instances.
+/// Returns the instances that still have merge tags. Their other tags are omitted.
 async fn new_instances(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
@@ -94,8 +94,9 @@ async fn new_instances(
     Ok(instances)
 }
 
-/// Returns their names. The old master candidates come last, because the others are reached through
-/// them. They themselves are asked directly, and so need no majority.
+/// Moves the nodes into this cluster and returns their names. The old master candidates go last,
+/// because the other nodes are reached through them. The candidates are contacted directly, so they
+/// need no quorum.
 pub(super) async fn move_nodes(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -155,8 +156,8 @@ async fn move_node(
     Ok(())
 }
 
-/// Returns the names of those that it has started. One that does not start loses its tags too: it
-/// is an ordinary instance from now on.
+/// Starts the merged instances and returns the names of those it started. An instance that fails to
+/// start also loses its merge tags, because it is an ordinary instance from now on.
 pub(super) async fn start(
     ctx: &mut Context<'_>,
     restart: Restart,

@@ -1,4 +1,4 @@
-//! The first half of a merge: the other cluster ends, and this one adds its objects.
+//! The first half of a merge: the other cluster is retired, and this one imports its configuration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Args, CONTINUE, Conflicts, of_other};
 
-/// How long other people's jobs may delay the end of the old cluster, whose guests are down.
+/// How long unrelated jobs may delay the handover while the old cluster's guests are down.
 const OTHER_JOBS: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -74,7 +74,7 @@ fn running(holdings: &Holdings) -> impl Iterator<Item = &str> {
     up.map(|instance| instance.name.as_str())
 }
 
-/// Returns the warnings.
+/// Submits the other cluster's configuration for merging, and returns the warnings.
 async fn offer(
     ctx: &mut Context<'_>,
     holdings: Box<Holdings>,
@@ -95,7 +95,7 @@ async fn offer(
     }
 }
 
-/// A firewall between the clusters must show before the old one ends.
+/// Detects a firewall between the clusters before the old cluster is retired.
 async fn check_nodes_answer(
     ctx: &mut Context<'_>,
     holdings: &Holdings,
@@ -113,14 +113,14 @@ async fn check_nodes_answer(
     Ok(())
 }
 
-/// Ends the other cluster. If that fails, its watcher restarts the guests.
+/// Retires the other cluster. If that fails, its watcher restarts the guests.
 async fn end(
     ctx: &mut Context<'_>,
     other: &mut Destination,
     holdings: &Holdings,
     (args, tags): (&Args, &MergeTags),
 ) -> Result<(), CommandError> {
-    // With this tag, this cluster cannot itself be merged into another one.
+    // This tag prevents this cluster from being merged into another one in the meantime.
     let object = TagObject::Cluster;
     let pending = vec![tags.pending.clone()];
     let mark = TagsSet { object: object.clone(), tags: pending.clone() };
@@ -150,7 +150,8 @@ async fn end(
     Err(error.hint(format!("cluster {} stays in service", holdings.cluster.name)))
 }
 
-/// Runs against the other cluster. The instances that were running stay marked as up.
+/// Stops all instances of the other cluster, to which `ctx` must point. Instances that were running
+/// stay marked as up.
 async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result<(), CommandError> {
     let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
     let by_user: BTreeSet<InstanceName> = instances
@@ -158,7 +159,7 @@ async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result
         .filter(|instance| instance.status == Some(InstanceStatus::UserDown))
         .map(|instance| instance.name)
         .collect();
-    // Also those that are marked as stopped: they may run nevertheless, or have active disks.
+    // Include instances that are marked as down: they may be running anyway, or have active disks.
     let stop = |instance: &Instance| {
         let shutdown = InstanceShutdown {
             instance_name: instance.name.clone(),
@@ -173,7 +174,8 @@ async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result
     run_quietly(ctx, holdings.instances.iter().map(stop).collect()).await.map(drop)
 }
 
-/// The other cluster ends exactly as this one has checked it, because it cannot be changed later.
+/// Hands the other cluster over at exactly the revision that this cluster has checked, because its
+/// configuration cannot be changed afterwards.
 async fn hand_over(
     ctx: &mut Context<'_>,
     theirs: &Client,

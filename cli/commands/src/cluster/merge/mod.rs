@@ -1,7 +1,7 @@
-//! `gantry cluster merge`, `cluster-merge` (C258)
+//! `gantry cluster merge`, also available as `cluster-merge`.
 //!
-//! No guest runs twice, wherever this command is interrupted: the old cluster ends, with all its
-//! guests stopped, before this one learns of them. From then on the progress is in tags.
+//! No guest runs twice, even if this command is interrupted: the old cluster is retired, with all
+//! its guests stopped, before this cluster imports them. After that, tags record the progress.
 
 mod arrival;
 mod departure;
@@ -96,7 +96,7 @@ impl Args {
         })
     }
 
-    /// The other cluster, through this address or the usual one.
+    /// Returns the other cluster as a destination, at `address` or else at its usual endpoint.
     fn destination(&self, address: Option<&str>) -> Destination {
         let address = address.map(str::to_owned).or_else(|| self.other_endpoint.clone());
         Destination::new(self.other.clone(), address)
@@ -105,7 +105,7 @@ impl Args {
 
 const CONTINUE: &str = "run the same command again to continue";
 
-/// The usual hints are about this cluster's daemon and jobs.
+/// Replaces the usual hints, which refer to this cluster's daemon and jobs.
 fn of_other(error: CommandError) -> CommandError {
     let hint = "this concerns the other cluster; --other-endpoint must name one of its master \
                 candidates";
@@ -113,7 +113,7 @@ fn of_other(error: CommandError) -> CommandError {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    // From the certificate, because the other cluster may be gone already.
+    // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
         let left = arrival::left(ctx, &tags).await?;

@@ -1,4 +1,4 @@
-//! Whether the cluster can spare some nodes, and whether they have come back well.
+//! Health and quorum checks before nodes go out of service and after they return.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep};
 use super::members::{Member, members, names};
 use super::rounds::n_spare_voters;
 
-/// Between two examinations of nodes that are not healthy yet. Each is a job.
+/// The interval between checks. Each health check runs a job.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// Most findings that a message shows.
+/// An error message lists at most this many findings.
 const SHOWN_MAX: usize = 5;
 
-/// Fails if `gnt-cluster verify` has an error.
+/// Fails if `gnt-cluster verify` reports an error whose code is not in `ignored`.
 pub(super) async fn check_health(
     ctx: &mut Context<'_>,
     ignored: &[Code],
@@ -39,7 +39,7 @@ pub(super) async fn check_health(
     }
 }
 
-/// Examines the groups of these nodes until the cluster is healthy, for at most `patience`.
+/// Verifies the groups of `nodes` repeatedly until the cluster is healthy or `timeout` expires.
 pub(super) async fn await_health(
     ctx: &mut Context<'_>,
     nodes: &[Member],
@@ -47,7 +47,7 @@ pub(super) async fn await_health(
     patience: Duration,
 ) -> Result<(), CommandError> {
     let until = Instant::now() + patience;
-    // The nodes still count as out of service, so N+1 would ask for one more spare node.
+    // The nodes still count as out of service, so the N+1 check would require an extra spare node.
     let ignored = [ignored, &[Code::NodeN1]].concat();
     let groups: BTreeSet<_> = nodes.iter().map(|node| node.group.clone()).collect();
     let job = |group_name: &GroupName| {
@@ -64,7 +64,7 @@ pub(super) async fn await_health(
     loop {
         let ends = run_quietly(ctx, groups.iter().map(job).collect()).await?;
         let mut checked = check_health(ctx, &ignored).await;
-        // Only the job knows what the hooks have said.
+        // Hook failures appear only in the job's result.
         let failed =
             ends.iter().find(|end| matches!(end.output::<ClusterVerifyGroup>(), Ok(Some(false))));
         if let (Ok(()), Some(end)) = (&checked, failed) {
@@ -78,8 +78,8 @@ pub(super) async fn await_health(
     }
 }
 
-/// Waits until the voters outside `nodes` are a majority. One that has just restarted needs a
-/// moment to be heard.
+/// Waits until the voters outside `nodes` form a quorum. A voter that has just restarted needs some
+/// time to respond again.
 pub(super) async fn await_majority(
     ctx: &mut Context<'_>,
     nodes: &[Member],
@@ -91,7 +91,7 @@ pub(super) async fn await_majority(
         let is_meant = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
         info.holders.silent.retain(|name| !is_meant(name));
         let n_leaving = info.holders.voters.iter().filter(|name| is_meant(name)).count();
-        // A single voter has no majority to lose: it hands over, or the cluster waits for it.
+        // A single voter has no quorum to lose: it hands over, or the cluster waits for its return.
         if n_leaving <= n_spare_voters(&info.holders) || info.holders.voters.len() == 1 {
             return Ok(info);
         }
@@ -104,7 +104,7 @@ pub(super) async fn await_majority(
     }
 }
 
-/// Makes another candidate the master if one of `nodes` is.
+/// Makes another candidate the master if the current master is one of `nodes`.
 pub(super) async fn hand_over(
     ctx: &mut Context<'_>,
     info: &ClusterInfo,
@@ -113,7 +113,7 @@ pub(super) async fn hand_over(
     if nodes.iter().all(|node| node.uuid != info.master.uuid) {
         return Ok(());
     }
-    // As they are now: the other nodes of this round have been marked since it was planned.
+    // Reload the nodes, because the others in this round have been tagged since it was planned.
     let all = members(ctx).await?;
     let is_in = |names: &[String], node: &Member| names.iter().any(|it| it == node.name.as_str());
     let is_able = |node: &&Member| {

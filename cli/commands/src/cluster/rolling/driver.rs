@@ -1,4 +1,4 @@
-//! The course of the work: choose a round, empty it, run the steps, check it, fill it again.
+//! The main loop: choose a round of nodes, evacuate them, run the steps, verify, move guests back.
 
 use std::time::Duration;
 
@@ -19,31 +19,31 @@ use super::members::{Marks, Member, Position, Stage, Todo, members, names};
 use super::rounds::Rules;
 use super::steps::{Step, check_is_idle, run_step};
 
-/// How long a node that is back may take to become healthy. Lower stops for a service that starts
-/// late, higher delays the news of a real problem.
+/// How long a returned node may take to become healthy. A lower value would fail on services that
+/// start late, and a higher one would report real problems later.
 const SETTLING: Duration = Duration::from_secs(120);
 
 const CONTINUE: &str =
     "run the same command again to continue, or give up with `gnt-cluster maintain --abort`";
 
-/// What becomes of the guests of a node.
+/// What happens to the guests of a node while it is being worked on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Guests {
     Stay,
     Migrate,
-    /// Those that cannot migrate are shut down, and started afterwards.
+    /// Guests that cannot migrate are shut down, and started again afterwards.
     MigrateOrStop,
 }
 
-/// What is to be done on each node, and how.
+/// The steps to run on each node, and the options for running them.
 pub(crate) struct Work {
     pub(crate) steps: Vec<Step>,
-    /// A program to put beside that of each daemon first, with `.new` after its name.
+    /// A new binary to copy to each node first. It is stored next to the daemon's, as `<name>.new`.
     pub(crate) program: Option<Vec<u8>>,
     pub(crate) guests: Guests,
-    /// Most nodes in a round.
+    /// The maximum number of nodes per round.
     pub(crate) n_parallel: usize,
-    /// For each step.
+    /// The timeout for each step.
     pub(crate) timeout: Millis,
     pub(crate) ignored: Vec<Code>,
     pub(crate) only_plan: bool,
@@ -55,7 +55,7 @@ impl Work {
         SETTLING.min(self.timeout.into())
     }
 
-    /// Tells other work from this one; limits and options may differ when it is continued.
+    /// Identifies the task. Limits and options are excluded, because they may change on resuming.
     fn digest(&self) -> String {
         let mut hasher = Sha256::new();
         for step in &self.steps {
@@ -67,7 +67,7 @@ impl Work {
     }
 }
 
-/// Does the work on the selected nodes, or continues it on those that are left.
+/// Runs the task on the selected nodes, or resumes it on the nodes that remain.
 pub(crate) async fn roll(
     ctx: &mut Context<'_>,
     selected: &NodesArgs,
@@ -80,7 +80,7 @@ pub(crate) async fn roll(
     let is_selected = |node: &Member| selected.iter().any(|it| it.uuid == node.uuid);
     let mut marking = Vec::new();
     if is_new {
-        // Tags without work are left of two clients that ran at once.
+        // Also clear stale tags, which two concurrent clients can leave behind.
         for node in all.iter_mut().filter(|node| is_selected(node) || node.is_marked()) {
             let todo =
                 is_selected(node).then(|| Todo { digest: digest.clone(), serial: node.serial });
@@ -112,7 +112,7 @@ pub(crate) async fn roll(
         done.extend(round.map_err(|error| error.hint(CONTINUE))?.into_iter().map(|it| it.name));
         ctx.set_document(json!({ "done": done }));
         all = members(ctx).await?;
-        // Otherwise it is another command's work.
+        // A different digest means that another command has started its own task.
         if left(&all).any(|node| !node.has(&digest)) {
             return Err(overtaken());
         }
@@ -120,7 +120,7 @@ pub(crate) async fn roll(
     ctx.say("All nodes are done.")
 }
 
-/// Brings the guests back and forgets the work.
+/// Moves the guests back and clears the progress tags.
 pub(crate) async fn abort(ctx: &mut Context<'_>, force: bool) -> Result<(), CommandError> {
     let mut all = members(ctx).await?;
     let online: Vec<Member> = all.iter().filter(|node| !node.is_offline).cloned().collect();
@@ -176,7 +176,7 @@ fn check_continues(all: &[Member], digest: &str, are_selected: bool) -> Result<(
     }
 }
 
-/// Decides about rounds, by the rules as they are now.
+/// Calls `decide` with the current scheduling rules and the names of the remaining nodes.
 async fn plan<T>(
     ctx: &mut Context<'_>,
     all: &[Member],
@@ -217,7 +217,7 @@ async fn show_plan(ctx: &mut Context<'_>, all: &[Member], work: &Work) -> Result
     stopped.map_or(Ok(()), |it| ctx.say(&format!("These instances will be down for a while: {it}")))
 }
 
-/// Changes the marks of some nodes, as they are now, and returns these nodes.
+/// Reloads `nodes`, applies `change` to their progress, and returns the updated nodes.
 async fn mark(
     ctx: &mut Context<'_>,
     nodes: &[Member],
@@ -265,7 +265,7 @@ async fn one_round(
     mark(ctx, &round, |marks| *marks = Marks::default()).await
 }
 
-/// Hours may lie between two steps, so each is preceded by all checks.
+/// Runs one step on `nodes`. Hours may pass between steps, so every step repeats all checks.
 async fn one_step(
     ctx: &mut Context<'_>,
     nodes: &[Member],

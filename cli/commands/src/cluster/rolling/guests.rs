@@ -1,4 +1,4 @@
-//! Takes the guests off the nodes of a round, and brings them back.
+//! Moves the guests off the nodes of a round, and back again.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -16,9 +16,9 @@ use serde::Deserialize;
 
 use super::members::Member;
 
-/// Followed by the id of the node that an instance has left for the maintenance.
+/// Tags an instance that was migrated for maintenance. The id of its original node follows.
 const MOVED: &str = "gantry:maintain:moved:";
-/// The same for one that was stopped there.
+/// Tags an instance that was stopped for maintenance. The id of its node follows.
 const STOPPED: &str = "gantry:maintain:stopped:";
 
 #[derive(Deserialize)]
@@ -31,7 +31,7 @@ pub(super) struct Guest {
     admin_state: AdminState,
     status: Option<InstanceStatus>,
     disk_template: DiskTemplate,
-    /// `None` unless it is known to run.
+    /// `None` unless the guest is known to be running.
     live_migration: Option<bool>,
     tags: Vec<String>,
 }
@@ -45,7 +45,7 @@ pub(super) async fn guests(ctx: &mut Context<'_>) -> Result<Vec<Guest>, CommandE
 }
 
 impl Guest {
-    /// Whether it runs or should run.
+    /// Whether the guest is running or should be.
     fn is_up(&self) -> bool {
         match self.status {
             Some(InstanceStatus::ErrorUp) => true,
@@ -67,7 +67,8 @@ impl Guest {
         TagObject::Instance(self.name.clone())
     }
 
-    /// The tag comes first, so that the instance is not forgotten.
+    /// Returns the job that migrates or stops the guest. It sets the tag first, so that the guest
+    /// is not forgotten after an interruption.
     fn way_out(&self, node: &Member) -> Vec<OpRequest> {
         let instance_name = self.name.clone();
         let (prefix, mut op) = if self.can_migrate() {
@@ -86,14 +87,15 @@ impl Guest {
             };
             (STOPPED, op.into())
         };
-        // The job of an interrupted attempt may move it first, and this one would move it back.
+        // A job from an interrupted attempt may migrate the guest first. This one must not undo it.
         op.common.expected =
             vec![Expected::PrimaryOut { instance: self.name.clone(), offline: false }];
         let tags = vec![format!("{prefix}{}", node.uuid)];
         vec![TagsSet { object: self.object(), tags }.into(), op]
     }
 
-    /// Empty if it has not left this node. One that was shut down meanwhile stays where it is.
+    /// Returns the job that restores the guest to `node`, or no opcodes if it has no tag for that
+    /// node. A migrated guest that has been shut down since stays where it is.
     fn way_back(&self, node: &Member) -> Vec<OpRequest> {
         let moved = format!("{MOVED}{}", node.uuid);
         let stopped = format!("{STOPPED}{}", node.uuid);
@@ -117,19 +119,19 @@ fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
     (!names.is_empty()).then(|| gantry_framework::output::listed(names))
 }
 
-/// The names of those that run on these nodes and cannot migrate.
+/// Lists the guests that run on `nodes` and cannot migrate.
 pub(super) fn bound(guests: &[Guest], nodes: &[Member]) -> Option<String> {
     listed(guests.iter().filter(|guest| !guest.can_migrate() && guest.runs_on(nodes).is_some()))
 }
 
-/// Refuses to continue if a guest would have to be stopped.
+/// Fails if a guest on `nodes` would have to be stopped.
 pub(super) fn check_all_migrate(guests: &[Guest], nodes: &[Member]) -> Result<(), CommandError> {
     let Some(names) = bound(guests, nodes) else { return Ok(()) };
     Err(CommandError::failure(format!("these instances cannot migrate: {names}"))
         .hint("use --stop-instances to shut them down while their node is out of service"))
 }
 
-/// Afterwards no guest runs on these nodes.
+/// Migrates or stops all guests that run on `nodes`.
 pub(super) async fn evacuate(
     ctx: &mut Context<'_>,
     nodes: &[Member],
@@ -148,7 +150,7 @@ pub(super) async fn evacuate(
     }
     let jobs = before.iter().filter_map(|guest| Some(guest.way_out(guest.runs_on(nodes)?)));
     let moved = run_quietly(ctx, jobs.collect()).await;
-    // What counts is where they are: an earlier job may have done the work of one that failed.
+    // Only the outcome matters: an earlier job may already have done the work of a failed one.
     let after = guests(ctx).await?;
     let Some(names) = listed(after.iter().filter(|guest| guest.runs_on(nodes).is_some())) else {
         return Ok(());
@@ -180,7 +182,7 @@ pub(super) async fn resynchronise(
     run_quietly(ctx, mirrored.into_iter().map(job).collect()).await.map(drop)
 }
 
-/// Migrates back what has left these nodes, and starts what was stopped there.
+/// Migrates guests back to `nodes`, and starts the guests that were stopped there.
 pub(super) async fn bring_back(
     ctx: &mut Context<'_>,
     nodes: &[Member],

@@ -1,4 +1,4 @@
-//! The nodes, and the tags that say how far the work on each has come.
+//! The nodes of a rolling task, and the tags that record the progress on each node.
 
 use gantry_client::View;
 use gantry_framework::context::Context;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-/// All tags of nodes begin with it.
+/// The prefix of all node tags that a rolling task sets.
 const PREFIX: &str = "gantry:maintain:";
 /// Followed by a [`Todo`].
 const TODO: &str = "gantry:maintain:todo:";
@@ -27,15 +27,15 @@ pub(super) struct Member {
     pub(super) group: GroupName,
     pub(super) is_offline: bool,
     pub(super) is_candidate: bool,
-    /// Rises with each change, also of its tags.
+    /// Increases with every change to the node, including its tags.
     pub(super) serial: u64,
     pub(super) marks: Marks,
-    /// Those that the marks were read from. Two clients at once may have left more than one of a
-    /// kind.
+    /// The tags from which the progress was parsed. Concurrent clients may have left several tags
+    /// of the same kind.
     tags: Vec<String>,
 }
 
-/// What the tags of a node say.
+/// The progress on a node, as recorded in its tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Marks {
     pub(super) todo: Option<Todo>,
@@ -43,16 +43,16 @@ pub(super) struct Marks {
     pub(super) at: Position,
 }
 
-/// Work that is still to be done on a node. Nothing in it is random, so that two clients which
-/// begin at the same moment ask the node for the same run.
+/// A task that is pending on a node. It contains nothing random, so two clients that start at the
+/// same time derive the same run id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Todo {
     pub(super) digest: String,
-    /// Of the node before the work began; tells it from the same work last week.
+    /// The node's serial before the task began. It distinguishes repetitions of the same task.
     pub(super) serial: u64,
 }
 
-/// How far a node is. It only ever rises.
+/// How far a node has got in the task. It only increases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) step: usize,
@@ -63,12 +63,12 @@ pub(super) struct Position {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// The node has to be checked first.
+    /// The checks before the step have not passed yet.
     #[default]
     Waiting,
     /// The node may have started the command.
     Running,
-    /// The same with a command that reboots it.
+    /// The node may have started a command that reboots it.
     Rebooting,
 }
 
@@ -103,7 +103,7 @@ impl Marks {
         [todo, out, (self.at != Position::default()).then_some(at)].into_iter().flatten().collect()
     }
 
-    /// The id under which the node runs its present step.
+    /// Returns the id under which the node runs its current step.
     pub(super) fn run(&self) -> Uuid {
         let Position { step, attempt, .. } = self.at;
         let todo = self.todo.as_ref().map(|it| format!("{}:{}", it.digest, it.serial));
@@ -117,7 +117,7 @@ impl Member {
         !self.tags.is_empty()
     }
 
-    /// Changes its marks, and returns the job that records that.
+    /// Applies `change` to the node's progress, and returns the job that updates its tags.
     pub(super) fn mark(&mut self, change: impl FnOnce(&mut Marks)) -> Vec<OpRequest> {
         change(&mut self.marks);
         let after = self.marks.tags();
@@ -132,7 +132,7 @@ impl Member {
     }
 }
 
-/// What a [`Member`] is made of.
+/// The query fields from which a [`Member`] is built.
 #[derive(Deserialize)]
 struct MemberRow {
     name: NodeName,

@@ -1,8 +1,8 @@
-//! Works on the nodes of a running cluster, a few at a time: `maintain` and `upgrade`.
+//! Rolling operations for `maintain` and `upgrade`, which work on a few nodes at a time.
 //!
-//! The progress is in tags of the nodes and instances, and each node remembers the commands that it
-//! has started. So the same command continues after any interruption, from any master candidate,
-//! and the command line never reaches the cluster's log.
+//! Tags on nodes and instances record the progress, and each node remembers the commands that it
+//! has started. Repeating the command on any master candidate therefore resumes after any
+//! interruption, and the shell command never reaches the Raft log.
 
 mod checks;
 mod driver;

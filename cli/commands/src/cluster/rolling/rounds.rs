@@ -1,27 +1,27 @@
-//! Which nodes are next. Pure.
+//! Chooses the nodes of each round. This module does no I/O.
 
 use gantry_model::messages::LogHolders;
 
-/// What limits a round.
+/// The constraints on which nodes may share a round.
 pub(super) struct Rules<'a> {
     pub(super) holders: &'a LogHolders,
     pub(super) master: &'a str,
-    /// The node on which this command runs. It comes last, because a reboot ends the command.
+    /// The node on which this command runs. It goes last, because rebooting it kills the command.
     pub(super) own: Option<&'a str>,
     pub(super) n_max: usize,
-    /// The largest group among some nodes whose guests have room elsewhere; may be empty.
+    /// Returns the largest subset of the given nodes whose guests all fit elsewhere. May be empty.
     pub(super) together: &'a (dyn Fn(&[&str]) -> Vec<String> + Sync),
 }
 
-/// How many more voters may be down without the loss of the majority.
+/// Returns how many more voters may be down without losing the quorum.
 pub(super) fn n_spare_voters(holders: &LogHolders) -> usize {
     let n_silent = holders.voters.iter().filter(|voter| holders.silent.contains(voter)).count();
     (holders.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
 }
 
 impl Rules<'_> {
-    /// At least one of `left`, unless that is empty. The first round has one node, so that a wrong
-    /// command harms only that.
+    /// Chooses the next round, which has at least one node unless `pending` is empty. The first
+    /// round has exactly one, so that a wrong command harms only that node.
     pub(super) fn next(&self, left: &[&str], is_first: bool) -> Vec<String> {
         let votes = |name: &str| self.holders.voters.iter().any(|voter| voter == name);
         let rank = |name: &&str| (Some(*name) == self.own, *name == self.master, votes(name));
@@ -30,7 +30,7 @@ impl Rules<'_> {
         let ordinary: Vec<&str> = left.iter().copied().filter(is_ordinary).collect();
         let is_alone = is_first || self.n_max == 1 || ordinary.len() < 2;
         let mut round = if is_alone { Vec::new() } else { (self.together)(&ordinary) };
-        // One more would leave no room for a failure, whatever the majority allows.
+        // At most one voter per round, even if the quorum allows more, to tolerate another failure.
         let mut n_voters_left = n_spare_voters(self.holders).min(1);
         round.retain(|name| {
             let fits = !votes(name) || n_voters_left > 0;
@@ -41,7 +41,7 @@ impl Rules<'_> {
         if round.is_empty() { vec![first.to_owned()] } else { round }
     }
 
-    /// All rounds, if nothing changes meanwhile.
+    /// Plans all rounds, assuming that nothing changes in the meantime.
     pub(super) fn all(&self, mut left: Vec<&str>) -> Vec<Vec<String>> {
         let mut rounds: Vec<Vec<String>> = Vec::new();
         while !left.is_empty() {

@@ -1,4 +1,4 @@
-//! Runs a command on the nodes of a round, through restarts of their daemons and machines.
+//! Runs a command on the nodes of a round, surviving daemon restarts and reboots.
 
 use std::time::Duration;
 
@@ -13,30 +13,31 @@ use tokio::time::{Instant, sleep};
 
 use super::members::{Member, Stage, names};
 
-/// The pause between two questions starts short, because many commands end at once, and doubles.
+/// The poll interval starts short, because many commands finish at once, and then doubles.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// After its timeout a command has ten seconds to end, and the answer needs a moment too.
+/// Added to the timeout: a timed-out command has ten seconds to exit, and the reply takes time too.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// The exit status of `timeout`, and the lowest of a shell whose command a signal has ended.
+/// The exit status of timeout(1) when the time is up.
 const TIMED_OUT: u8 = 124;
+/// The lowest exit status of a shell whose command was killed by a signal.
 const SIGNALLED: u8 = 129;
 
 /// A command line for `/bin/sh`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) command: String,
-    /// What the operator is told when it begins.
+    /// The message printed when the step begins.
     pub(crate) title: &'static str,
-    /// It is only over when the machine has booted again.
+    /// Whether the step is complete only after the machine has rebooted.
     pub(crate) reboots: bool,
 }
 
 impl Step {
-    /// A command line that ends with a reboot is recognised: the node answers for some seconds
-    /// after such a command, and must not get its guests back then.
+    /// Detects a command line that ends with a reboot. The node keeps answering for a few seconds
+    /// after such a command, and must not get its guests back during that time.
     pub(crate) fn new(command: String) -> Self {
         let last = command.trim_end_matches([' ', ';', '&', '\n']).rsplit([';', '&', '|', '\n']);
         let words = last.take(1).flat_map(str::split_whitespace);
@@ -78,11 +79,11 @@ impl Step {
 enum Standing {
     Waiting(&'static str),
     Done,
-    /// The command is over, so the next attempt may run it again.
+    /// The command has finished, so the next attempt may run it again.
     Failed(String),
 }
 
-/// Why a node cannot be asked now.
+/// Why a node cannot be polled at the moment.
 #[derive(Debug, thiserror::Error)]
 enum Unreachable {
     #[error("the daemon to which this command talks is not running")]
@@ -91,15 +92,15 @@ enum Unreachable {
     Request(Box<ClientError>),
 }
 
-/// Why a step has not succeeded on a node.
+/// A step that has not succeeded on a node.
 pub(super) struct Setback {
     pub(super) node: NodeName,
     pub(super) why: String,
-    /// Whether the command is known to be over.
+    /// Whether the command is known to have finished.
     pub(super) is_over: bool,
 }
 
-/// Runs a step on all nodes at once, and waits until it has ended on each.
+/// Runs a step on all nodes in parallel, and returns the failures once all have finished.
 pub(super) async fn run_step(
     ctx: &mut Context<'_>,
     nodes: &[Member],
@@ -142,7 +143,7 @@ pub(super) async fn run_step(
     }
 }
 
-/// Fails while the node is still working, or cannot say that it is not.
+/// Fails if the node is still running a step, or cannot confirm that it is not.
 pub(super) async fn check_is_idle(
     ctx: &mut Context<'_>,
     node: &Member,
@@ -165,7 +166,7 @@ pub(super) async fn check_is_idle(
         .hint("--force brings the guests back anyway"))
 }
 
-/// The inner error is why the node cannot be asked now.
+/// Starts or polls the step on `node`. The inner error means that the node is unreachable for now.
 async fn look(
     ctx: &mut Context<'_>,
     node: &Member,

@@ -5,7 +5,8 @@ use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::RebootType;
 use gantry_model::params::{BackendOverrides, HypervisorKind};
 
-/// The candidates for `option` of `verb`, of whose value `typed` is the beginning.
+/// Returns the candidates for the value of `option` in the command `verb`. `typed` is the part of
+/// the value that the user has typed so far.
 pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
     let before = &typed[..typed.rfind([',', ':']).map_or(0, |at| at + 1)];
     let all = |words: Vec<&str>, sign: &str| {
@@ -18,7 +19,7 @@ pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
         "type" if verb == "reboot" => all(RebootType::ALL.map(RebootType::as_str).into(), ""),
         "iallocator" | "default-iallocator" => all(vec!["hail"], ""),
         "backend-parameters" => all(BackendOverrides::names().collect(), "="),
-        // A start changes parameters of the instance's own hypervisor, and names none.
+        // `startup` takes parameters for the instance's own hypervisor, without a hypervisor name.
         "hypervisor-parameters" if before.is_empty() && verb != "startup" => {
             all(HypervisorKind::ALL.map(HypervisorKind::as_str).into(), ":")
         }
@@ -34,7 +35,7 @@ pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
     }
 }
 
-/// What the names on the command line are after this option, if it changes that.
+/// Returns the value name of the positional arguments if this selection option changes it.
 pub(super) fn selected_by(option: &str) -> Option<&'static str> {
     match option {
         "--node" | "--primary" | "--secondary" => Some("NODE"),
