@@ -305,8 +305,8 @@ pub fn command_of(program: Program) -> Command {
 
 /// Defines a program that is a single `gantry` subcommand under its own name, such as `hbal`.
 fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
-    let all = GantryCommand::augment_subcommands(Command::new(GANTRY));
-    let tool = all.find_subcommand(noun).and_then(|noun| noun.find_subcommand(verb)).cloned();
+    let root = GantryCommand::augment_subcommands(Command::new(GANTRY));
+    let tool = root.find_subcommand(noun).and_then(|noun| noun.find_subcommand(verb)).cloned();
     let tool = tool.unwrap_or_default().name(program.name());
     let tool = tool.version(env!("CARGO_PKG_VERSION")).args_override_self(true);
     let tool = program.tool_options().iter().fold(tool, |tool, option| {
@@ -316,7 +316,8 @@ fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
         tool.mut_arg(name, |arg| arg.default_value(value))
     });
     // Save the description, because `augment_args` overwrites it.
-    let [about, long] = [tool.get_about(), tool.get_long_about()].map(|it| it.cloned());
+    let about = tool.get_about().cloned();
+    let long = tool.get_long_about().cloned();
     let tool = GlobalArgs::augment_args(tool);
     take_what_follows(tool.about(about.unwrap_or_default()).long_about(long.unwrap_or_default()))
 }
@@ -333,10 +334,12 @@ fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
     };
     let tool = args.windows(2).position(|pair| {
         pair[0] == PLACEMENT
-            && Program::ALL.iter().any(|p| p.is_placement_tool() && pair[1] == p.name())
+            && Program::ALL
+                .iter()
+                .any(|candidate| candidate.is_placement_tool() && pair[1] == candidate.name())
     });
-    let Some(at) = tool else { return args };
-    let (before, after) = args.split_at(at + 2);
+    let Some(index) = tool else { return args };
+    let (before, after) = args.split_at(index + 2);
     let name = before.last().and_then(|name| name.to_str()).unwrap_or_default();
     before.iter().cloned().chain(as_clap_reads_it(name, after)).collect()
 }
@@ -344,13 +347,17 @@ fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
 /// Lets option values start with a hyphen, as in Ganeti. For example, `-s -1G` is an invalid size
 /// rather than an unknown option.
 fn take_what_follows(command: Command) -> Command {
-    let one = |arg: &Arg| arg.get_num_args().is_none_or(|range| range == 1.into());
-    let take = |arg: Arg| match arg.is_positional() {
-        true => arg.allow_negative_numbers(true),
-        false if arg.get_action().takes_values() && one(&arg) => arg.allow_hyphen_values(true),
-        false => arg,
+    let takes_one = |arg: &Arg| arg.get_num_args().is_none_or(|range| range == 1.into());
+    let allow_hyphens = |arg: Arg| {
+        if arg.is_positional() {
+            arg.allow_negative_numbers(true)
+        } else if arg.get_action().takes_values() && takes_one(&arg) {
+            arg.allow_hyphen_values(true)
+        } else {
+            arg
+        }
     };
-    command.mut_args(take).mut_subcommands(take_what_follows)
+    command.mut_args(allow_hyphens).mut_subcommands(take_what_follows)
 }
 
 /// Parses the command line. The first argument is the program name.
@@ -362,22 +369,22 @@ pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand>
     let program = if called.is_tool() { Program::Gantry } else { called };
     let args = &with_tool(called, &with_list_defaults(program, args, io)?);
     // Help should show the program's name, not the path by which it was called.
-    let given = || std::iter::once(program.name().into()).chain(args.iter().skip(1).cloned());
-    let read_in_full = || {
+    let argv = || std::iter::once(program.name().into()).chain(args.iter().skip(1).cloned());
+    let parse_fully = || {
         let mut command = command_of(program);
         if !io.stdout_is_terminal {
             command = command.term_width(HELP_COLUMNS);
         }
-        let matches = command.try_get_matches_from_mut(given());
+        let matches = command.try_get_matches_from_mut(argv());
         matches.map_err(|error| no_command(called, &command, args, &error, io))
     };
     let noun = args.get(1).and_then(|noun| noun.to_str()).filter(|_| program == Program::Gantry);
-    let quickly = noun.and_then(command_of_noun);
-    let quickly = quickly.and_then(|command| command.try_get_matches_from(given()).ok());
-    let matches = quickly.map_or_else(read_in_full, Ok)?;
-    let no_command = |error| no_command(called, &command_of(program), args, &error, io);
-    let globals = GlobalArgs::from_arg_matches(&matches).map_err(no_command)?;
-    let command = command_from(program, &matches).map_err(no_command)?;
+    let fast_path = noun.and_then(command_of_noun);
+    let fast_path = fast_path.and_then(|command| command.try_get_matches_from(argv()).ok());
+    let matches = fast_path.map_or_else(parse_fully, Ok)?;
+    let to_exit = |error| no_command(called, &command_of(program), args, &error, io);
+    let globals = GlobalArgs::from_arg_matches(&matches).map_err(to_exit)?;
+    let command = command_from(program, &matches).map_err(to_exit)?;
     let verb = deepest_name(&matches);
     Ok(Invocation { globals, name: (command.noun(), verb), command })
 }
@@ -400,8 +407,8 @@ fn with_list_defaults(
     };
     let is_list = args.get(verb_idx).is_some_and(|verb| verb == "list");
     let Some(line) = io.var(variable).filter(|_| is_list) else { return Ok(args.to_vec()) };
-    let unreadable = |why: &dyn std::fmt::Display| {
-        NoCommand::Usage(format!("error: {variable} cannot be read as options: {why}\n"))
+    let unreadable = |reason: &dyn std::fmt::Display| {
+        NoCommand::Usage(format!("error: {variable} cannot be read as options: {reason}\n"))
     };
     let line = line.to_str().ok_or_else(|| unreadable(&"it is not valid UTF-8"))?;
     let words = split_words(line).map_err(|error| unreadable(&error))?;
@@ -481,14 +488,14 @@ fn no_command(
         | ErrorKind::MissingSubcommand
         | ErrorKind::InvalidSubcommand => {
             let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
-            let wrong = text(io.stderr_is_coloured());
+            let message = text(io.stderr_is_coloured());
             if program.noun().is_some() {
                 NoCommand::NoSubcommand {
-                    wrong: if is_unknown { wrong } else { String::new() },
+                    wrong: if is_unknown { message } else { String::new() },
                     list: usage_list(&command_of(program)),
                 }
             } else {
-                NoCommand::NoSubcommand { wrong, list: String::new() }
+                NoCommand::NoSubcommand { wrong: message, list: String::new() }
             }
         }
         // Ganeti's htools check values after option parsing, so an invalid value exits with 1.
@@ -507,16 +514,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_noun_alone_is_defined_as_among_all() {
-        let all = command_of(Program::Gantry);
+    fn fast_path_defines_the_same_verbs_as_the_full_definition() {
+        let full = command_of(Program::Gantry);
         let mut n_nouns = 0;
-        for noun in all.get_subcommands() {
-            let Some(alone) = command_of_noun(noun.get_name()) else { continue };
-            let alone = alone.find_subcommand(noun.get_name()).expect("it was asked for");
+        for noun in full.get_subcommands() {
+            let Some(fast) = command_of_noun(noun.get_name()) else { continue };
+            let fast = fast.find_subcommand(noun.get_name()).expect("the noun is defined");
             let verbs = |noun: &Command| -> Vec<String> {
                 noun.get_subcommands().map(|verb| format!("{verb:?}")).collect()
             };
-            assert_eq!(verbs(alone), verbs(noun), "{}", noun.get_name());
+            assert_eq!(verbs(fast), verbs(noun), "{}", noun.get_name());
             n_nouns += 1;
         }
         assert!(n_nouns >= 8, "{n_nouns}");

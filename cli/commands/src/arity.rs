@@ -38,15 +38,15 @@ pub(crate) fn wrong_arguments(
                 return noticed_by_command(meant(command, args), args, arg, error);
             }
             // A value that starts with a hyphen is an unknown option, unless it follows `--`.
-            let all_behind = args.iter().any(|arg| arg == "--");
-            let is_value = |value: &&str| all_behind || is_argument(value);
+            let has_separator = args.iter().any(|arg| arg == "--");
+            let is_value = |value: &&str| has_separator || is_argument(value);
             let value = text(error, ContextKind::InvalidValue).filter(is_value)?;
-            let why = error.source();
-            let details = match why.and_then(|why| why.downcast_ref::<ParseError>()) {
+            let cause = error.source();
+            let details = match cause.and_then(|cause| cause.downcast_ref::<ParseError>()) {
                 Some(ParseError { is_time: true, expected, .. }) => no_time(value, expected),
                 _ => {
-                    let why = why.map_or_else(String::new, |why| format!(": {why}"));
-                    format!("'{value}' is not a valid {arg}{why}")
+                    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
+                    format!("'{value}' is not a valid {arg}{cause}")
                 }
             };
             Some(format!("{}\n", fault_text(&Fault::new(FaultCode::WrongInput, details))))
@@ -73,24 +73,24 @@ fn noticed_by_command(
     option: &str,
     error: &Error,
 ) -> Option<String> {
-    let why = error.source()?.downcast_ref::<ParseError>()?;
+    let cause = error.source()?.downcast_ref::<ParseError>()?;
     let option = as_typed(command, args, option.split(' ').next().unwrap_or(option));
-    let text = match why.noticed_by {
+    let text = match cause.noticed_by {
         NoticedBy::OptionParser => return None,
-        NoticedBy::Keys => wrong_name(&format!("{why} in option {option}")),
-        NoticedBy::Types => format!("Parameter Error: {why}"),
-        NoticedBy::Command => wrong_input(&format!("option {option}: {why}")),
+        NoticedBy::Keys => wrong_name(&format!("{cause} in option {option}")),
+        NoticedBy::Types => format!("Parameter Error: {cause}"),
+        NoticedBy::Command => wrong_input(&format!("option {option}: {cause}")),
     };
     Some(format!("{text}\n"))
 }
 
 /// Returns the option as the user typed it: the long form if it is in `args`, else the short form.
 fn as_typed(command: &Command, args: &[OsString], option: &str) -> String {
-    let named = args.iter().any(|arg| arg.to_string_lossy().starts_with(option));
+    let is_long = args.iter().any(|arg| arg.to_string_lossy().starts_with(option));
     let name = option.trim_start_matches('-');
     let letter = command.get_arguments().find(|arg| arg.get_long() == Some(name));
     match letter.and_then(clap::Arg::get_short) {
-        Some(letter) if !named => format!("-{letter}"),
+        Some(letter) if !is_long => format!("-{letter}"),
         _ => option.to_owned(),
     }
 }
@@ -118,19 +118,19 @@ fn miscounted(command: &Command, args: &[OsString], error: &Error) -> String {
 /// Describes in Ganeti's words how many arguments the command takes. This assumes that a command
 /// can get both too few and too many arguments only if their number is fixed.
 fn expected(command: &Command) -> String {
-    let mut least = 0_usize;
-    let mut most = Some(0_usize);
+    let mut min = 0_usize;
+    let mut max = Some(0_usize);
     for arg in command.get_positionals() {
-        least += usize::from(arg.is_required_set());
-        let several = matches!(arg.get_action(), ArgAction::Append);
-        most = if several { None } else { most.map(|most| most + 1) };
+        min += usize::from(arg.is_required_set());
+        let is_repeated = matches!(arg.get_action(), ArgAction::Append);
+        max = if is_repeated { None } else { max.map(|max| max + 1) };
     }
-    match most {
+    match max {
         Some(0) => "no arguments".to_owned(),
-        Some(most) if most == least => format!("{least} argument(s)"),
-        Some(most) => format!("only {most} argument(s)"),
+        Some(max) if max == min => format!("{min} argument(s)"),
+        Some(max) => format!("only {max} argument(s)"),
         // The argument may be required only in the absence of some option.
-        None => format!("at least {} argument(s)", least.max(1)),
+        None => format!("at least {} argument(s)", min.max(1)),
     }
 }
 
@@ -139,8 +139,8 @@ fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
     let mut command = root;
     let mut words = args.iter().skip(1).filter_map(|word| word.to_str());
     while let Some(word) = words.next() {
-        if let Some(below) = command.find_subcommand(word) {
-            command = below;
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
         } else if takes_next(root, word) {
             // Skip the option's value, even if it looks like a subcommand.
             words.next();
@@ -168,14 +168,14 @@ mod tests {
 
     // covers: C200
     #[test]
-    fn the_number_of_arguments_is_said_as_in_ganeti() {
-        let said = |words: &str| {
+    fn argument_count_is_described_as_in_ganeti() {
+        let describe = |words: &str| {
             let args: Vec<OsString> = words.split(' ').map(OsString::from).collect();
             expected(meant(&command_of(Program::Gantry), &args))
         };
-        assert_eq!(said("gantry instance add web1"), "1 argument(s)");
-        assert_eq!(said("gantry job info"), "at least 1 argument(s)");
-        assert_eq!(said("gantry cluster getmaster"), "no arguments");
-        assert_eq!(said("gantry --state-dir job instance remove"), "1 argument(s)");
+        assert_eq!(describe("gantry instance add web1"), "1 argument(s)");
+        assert_eq!(describe("gantry job info"), "at least 1 argument(s)");
+        assert_eq!(describe("gantry cluster getmaster"), "no arguments");
+        assert_eq!(describe("gantry --state-dir job instance remove"), "1 argument(s)");
     }
 }

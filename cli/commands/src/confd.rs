@@ -48,12 +48,13 @@ impl From<ConfdArgs> for Confd {
 pub(crate) async fn ask(
     ctx: &Context<'_>,
     confd: &Confd,
-    what: &str,
-    question: (u8, Value),
+    description: &str,
+    query: (u8, Value),
 ) -> Result<Value, CommandError> {
-    let answer = ctx.machine.ask_confd(confd, question).await?;
-    answer
-        .map_err(|it| CommandError::failure(format!("confd has no answer to {what}: {}", why(&it))))
+    let answer = ctx.machine.ask_confd(confd, query).await?;
+    answer.map_err(|failure| {
+        CommandError::failure(format!("confd has no answer to {description}: {}", why(&failure)))
+    })
 }
 
 /// Describes the error code or message in a failed confd reply.

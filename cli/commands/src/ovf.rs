@@ -12,10 +12,10 @@ use serde_json::json;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
-    let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
-    let exports = if is_own { state_dir.join("export") } else { EXPORT_DIR.into() };
+    let has_custom_state_dir = state_dir != Path::new(DEFAULT_STATE_DIR);
+    let exports = if has_custom_state_dir { state_dir.join("export") } else { EXPORT_DIR.into() };
     let (sender, mut events) = tokio::sync::mpsc::channel(16);
-    let work = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         gantry_ovf::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))
     });
     while let Some(event) = events.recv().await {
@@ -24,9 +24,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
             Event::Warning(line) => ctx.warn(&format!("Warning: {line}"))?,
         }
     }
-    let lost =
+    let join_error =
         |error| CommandError::new(CommandErrorKind::Internal, Failure::Bug(format!("{error}")));
-    let path = work.await.map_err(lost)?.map_err(|error| {
+    let path = task.await.map_err(join_error)?.map_err(|error| {
         let text = ErrorChain(&error).to_string();
         match error {
             OvfError::Usage { .. } => CommandError::argument(text),

@@ -31,7 +31,7 @@ pub async fn run(
         Ok(invocation) => invocation,
         Err(no_command) => return print_no_command(io, no_command),
     };
-    let Invocation { globals, command, name } = invocation;
+    let Invocation { globals, command, name: (noun, verb) } = invocation;
     let is_daemon = command.is_daemon();
     let is_logged = command.is_logged();
     if globals.debug > 0 && !is_daemon {
@@ -44,7 +44,7 @@ pub async fn run(
     if is_daemon {
         interrupt = std::future::pending().boxed();
     }
-    let mut ctx = Context::new(io, globals, machine, connect, name);
+    let mut ctx = Context::new(io, globals, machine, connect, noun, verb);
     let log = is_logged.then(|| CommandLog::begin(&ctx, &args));
     let result = tokio::select! {
         biased;
@@ -146,15 +146,15 @@ fn error_document(error: &CommandError) -> Value {
 }
 
 fn print_no_command(io: &mut Io, no_command: NoCommand) -> ExitCode {
-    let nothing = String::new();
+    let empty = String::new();
     let (stdout, stderr, code) = match no_command {
-        NoCommand::Help(text) => (text, nothing, ExitCode::SUCCESS),
-        NoCommand::Version(line) => (format!("{line}\n"), nothing, ExitCode::SUCCESS),
+        NoCommand::Help(text) => (text, empty, ExitCode::SUCCESS),
+        NoCommand::Version(line) => (format!("{line}\n"), empty, ExitCode::SUCCESS),
         NoCommand::NoSubcommand { wrong, list } => {
             (list, wrong, ExitCode::from(CommandErrorKind::NoSubcommand))
         }
-        NoCommand::Arguments(text) => (nothing, text, ExitCode::from(CommandErrorKind::Failed)),
-        NoCommand::Usage(text) => (nothing, text, ExitCode::from(CommandErrorKind::Usage)),
+        NoCommand::Arguments(text) => (empty, text, ExitCode::from(CommandErrorKind::Failed)),
+        NoCommand::Usage(text) => (empty, text, ExitCode::from(CommandErrorKind::Usage)),
     };
     for (out, text) in [(&mut io.stderr, shortened(&stderr)), (&mut io.stdout, stdout)] {
         if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {

@@ -14,23 +14,23 @@ const LINE_CHARS: usize = 79;
 #[must_use]
 pub(crate) fn usage_list(command: &Command) -> String {
     let program = command.get_name();
-    let mut shown: Vec<&Command> =
-        command.get_subcommands().filter(|below| !below.is_hide_set()).collect();
-    shown.sort_by_key(|below| below.get_name());
-    let names = shown.iter().map(|below| below.get_name().len());
+    let mut visible: Vec<&Command> =
+        command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
+    visible.sort_by_key(|subcommand| subcommand.get_name());
+    let names = visible.iter().map(|subcommand| subcommand.get_name().len());
     let width = names.max().unwrap_or(0).min(NAME_CHARS_MAX);
     let mut text = format!(
         "Usage: {program} {{command}} [options...] [argument...]\n\
          {program} <command> --help to see details, or man {program}\n\nCommands:\n"
     );
-    for below in shown {
-        let about = below.get_about().map(ToString::to_string).unwrap_or_default();
-        let mut name = below.get_name();
-        let mut mark = '-';
+    for subcommand in visible {
+        let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+        let mut name = subcommand.get_name();
+        let mut separator = '-';
         for line in wrapped(&about, LINE_CHARS - 3 - width) {
-            text.push_str(&format!(" {name:<width$} {mark} {line}\n"));
+            text.push_str(&format!(" {name:<width$} {separator} {line}\n"));
             name = "";
-            mark = ' ';
+            separator = ' ';
         }
     }
     text.push('\n');
@@ -64,7 +64,7 @@ mod tests {
 
     // covers: C224
     #[test]
-    fn the_list_has_ganetis_form() {
+    fn list_has_ganetis_format() {
         let text = usage_list(&command_of(Program::Job));
         let mut lines = text.lines();
         let head = "Usage: gnt-job {command} [options...] [argument...]";
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_go_on_below_themselves() {
+    fn long_descriptions_wrap_with_a_hanging_indent() {
         let command = Command::new("gnt-x").subcommand(Command::new("b").about("long ".repeat(30)));
         let text = usage_list(&command);
         let lines: Vec<&str> = text.lines().skip(4).collect();

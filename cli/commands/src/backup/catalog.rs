@@ -44,29 +44,30 @@ fn size(bytes: u64) -> Cell {
 }
 
 const COLUMNS: &[Column<BackupInfo>] = &[
-    column!("instance", "Instance", Text, |it| {
-        Cell::Value(json!(it.instance.as_ref().map_or("?", |name| name.as_str())))
+    column!("instance", "Instance", Text, |backup| {
+        Cell::Value(json!(backup.instance.as_ref().map_or("?", |name| name.as_str())))
     }),
-    column!("id", "ID", Text, |it| Cell::Value(json!(it.id.to_string()))),
-    column!("time", "Time", Timestamp, |it| Cell::Value(json!(it.id.0))),
-    column!("guest", "Guest", Text, |it| {
-        Cell::Value(it.capture.map_or(json!("unreadable"), |capture| json!(capture)))
+    column!("id", "ID", Text, |backup| Cell::Value(json!(backup.id.to_string()))),
+    column!("time", "Time", Timestamp, |backup| Cell::Value(json!(backup.id.0))),
+    column!("guest", "Guest", Text, |backup| {
+        Cell::Value(backup.capture.map_or(json!("unreadable"), |capture| json!(capture)))
     }),
-    column!("size", "Size", Unit, |it| size(it.disk_bytes)),
-    column!("read", "Read", Unit, |it| size(it.read_bytes)),
-    column!("sent", "Sent", Unit, |it| size(it.sent_bytes)),
-    column!("expired", "Expired", Bool, |it| Cell::Value(json!(it.is_expired))),
-    column!("damaged", "Damaged", Bool, |row| Cell::Value(json!(row.is_damaged))),
-    column!("count", "Backups", Number, |it| Cell::Value(json!(it.n_backups))),
+    column!("size", "Size", Unit, |backup| size(backup.disk_bytes)),
+    column!("read", "Read", Unit, |backup| size(backup.read_bytes)),
+    column!("sent", "Sent", Unit, |backup| size(backup.sent_bytes)),
+    column!("expired", "Expired", Bool, |backup| Cell::Value(json!(backup.is_expired))),
+    column!("damaged", "Damaged", Bool, |backup| Cell::Value(json!(backup.is_damaged))),
+    column!("count", "Backups", Number, |backup| Cell::Value(json!(backup.n_backups))),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let is_overview = args.instance_name.is_none();
-    let last = if is_overview { "count" } else { "expired" };
+    let last_column = if is_overview { "count" } else { "expired" };
     let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
     let rows = run_query(ctx, op, &OpOptions::default()).await?;
-    let usual = ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last];
-    show_usual_rows_in(ctx, COLUMNS, &usual, &rows, &args.list, args.units)?;
+    let default_fields =
+        ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last_column];
+    show_usual_rows_in(ctx, COLUMNS, &default_fields, &rows, &args.list, args.units)?;
     if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }
 }
 
@@ -82,19 +83,23 @@ impl View for InstanceAge {
 
 /// Warns about instances without a backup. Otherwise backups that always fail would go unnoticed.
 async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(), CommandError> {
-    let saved: BTreeMap<_, _> =
-        rows.iter().filter_map(|it| Some((it.instance.as_ref()?.as_str(), it.id.0))).collect();
+    let backup_times: BTreeMap<_, _> = rows
+        .iter()
+        .filter_map(|backup| Some((backup.instance.as_ref()?.as_str(), backup.id.0)))
+        .collect();
     let instances: Vec<InstanceAge> = ctx.client().await?.list(&[]).await?;
     // A backup older than the instance belongs to an earlier instance with the same name.
     let missing: Vec<&str> = instances
         .iter()
-        .filter(|instance| saved.get(instance.name.as_str()).copied() < Some(instance.ctime.0))
+        .filter(|instance| {
+            backup_times.get(instance.name.as_str()).copied() < Some(instance.ctime.0)
+        })
         .map(|instance| instance.name.as_str())
         .collect();
     if missing.is_empty() {
         return Ok(());
     }
-    let more = if missing.len() > NAMED_MAX { ", ..." } else { "" };
-    let some = missing[..missing.len().min(NAMED_MAX)].join(", ");
-    ctx.warn(&format!("{} instance(s) have no backup here: {some}{more}", missing.len()))
+    let ellipsis = if missing.len() > NAMED_MAX { ", ..." } else { "" };
+    let names = missing[..missing.len().min(NAMED_MAX)].join(", ");
+    ctx.warn(&format!("{} instance(s) have no backup here: {names}{ellipsis}", missing.len()))
 }

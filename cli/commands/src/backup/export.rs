@@ -75,8 +75,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
-    let name = found.pop().unwrap_or(args.instance_name);
+    let mut names = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let name = names.pop().unwrap_or(args.instance_name);
     if args.remove_instance && !args.force && args.job.takes_effect() {
         let lost =
             if args.include_private { "snapshots" } else { "snapshots and private OS parameters" };

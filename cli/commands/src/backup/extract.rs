@@ -58,9 +58,9 @@ pub(crate) struct Args {
 }
 
 fn extraction(args: &Args) -> Result<Extraction, CommandError> {
-    let refuse = |text: String| Err(CommandError::argument(text));
-    if let Some(device) = args.file_system.as_ref().filter(|it| !it.starts_with("/dev/")) {
-        return refuse(format!("--file-system: {device} is not a device such as /dev/sda1"));
+    let reject = |text: String| Err(CommandError::argument(text));
+    if let Some(device) = args.file_system.as_ref().filter(|device| !device.starts_with("/dev/")) {
+        return reject(format!("--file-system: {device} is not a device such as /dev/sda1"));
     }
     args.place
         .as_deref()
@@ -69,12 +69,12 @@ fn extraction(args: &Args) -> Result<Extraction, CommandError> {
         .map_err(|error| CommandError::argument(error.to_string()))?;
     match (args.path.clone(), args.output.clone()) {
         (None, _) => Ok(Extraction::FileSystems),
-        (Some(path), _) if !path.starts_with('/') => refuse(format!("PATH {path} is not absolute")),
+        (Some(path), _) if !path.starts_with('/') => reject(format!("PATH {path} is not absolute")),
         (Some(path), None) => Ok(Extraction::List { path }),
-        (_, Some(to)) if to.symlink_metadata().is_ok() => {
-            refuse(format!("--output: {} exists; choose a new name", to.display()))
+        (_, Some(output)) if output.symlink_metadata().is_ok() => {
+            reject(format!("--output: {} exists; choose a new name", output.display()))
         }
-        (Some(path), Some(to)) => Ok(Extraction::Copy { path, to, as_tar: args.tar }),
+        (Some(path), Some(output)) => Ok(Extraction::Copy { path, to: output, as_tar: args.tar }),
     }
 }
 
@@ -85,7 +85,9 @@ async fn ask_cluster(
 ) -> Result<[Option<String>; 2], CommandError> {
     let repositories = run_query(ctx, RepositoryQuery {}, &OpOptions::default()).await?;
     let repository = match (name, repositories.as_slice()) {
-        (Some(name), all) => all.iter().find(|repository| repository.name == *name),
+        (Some(name), repositories) => {
+            repositories.iter().find(|repository| repository.name == *name)
+        }
         (None, [only]) => Some(only),
         (None, _) => None,
     };
@@ -96,16 +98,17 @@ async fn ask_cluster(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let what = extraction(&args)?;
+    let request = extraction(&args)?;
     let key = [(KEY.to_owned(), read_secret("--key-file", &args.key_file)?)].into_iter().collect();
     let secrets = s3_secrets(args.s3_credentials.as_deref())?.with(&key);
     let [place, region] = match args.place {
         Some(place) => [Some(place), args.s3_region],
         None => ask_cluster(ctx, args.of.repository.as_ref()).await?,
     };
-    let choose = "choose one of `gantry repository list` with --repository, or give --place";
-    let place = place.ok_or_else(|| CommandError::argument(choose))?;
-    let name = RepositoryName::new("local").map_err(|it| CommandError::argument(it.to_string()))?;
+    let message = "choose one of `gantry repository list` with --repository, or give --place";
+    let place = place.ok_or_else(|| CommandError::argument(message))?;
+    let name =
+        RepositoryName::new("local").map_err(|error| CommandError::argument(error.to_string()))?;
     let mut repository = Repository::new(name, place, secrets);
     repository.region = region.unwrap_or(repository.region);
     let instance = args.instance_name;
@@ -114,13 +117,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if ctx.io.stderr_is_terminal && !ctx.json() {
         ctx.show_status("Opening the file systems of the backup")?;
     }
-    let asked = ExtractArgs { repository, instance, id, file_system, what };
-    let done = ctx.machine.clone().extract(asked).await;
+    let extract_args = ExtractArgs { repository, instance, id, file_system, what: request };
+    let result = ctx.machine.clone().extract(extract_args).await;
     ctx.clear_status()?;
-    let (id, lines) = done?;
+    let (id, lines) = result?;
     ctx.set_document(json!({ "backup": id.to_string(), "listing": lines }));
-    match args.output {
-        Some(to) => ctx.say(&format!("Wrote {} from backup {id}", to.display())),
-        None => lines.iter().try_for_each(|line| ctx.say(line)),
+    if let Some(output) = args.output {
+        return ctx.say(&format!("Wrote {} from backup {id}", output.display()));
     }
+    for line in &lines {
+        ctx.say(line)?;
+    }
+    Ok(())
 }

@@ -35,11 +35,11 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if !args.force && args.job.takes_effect() {
-        let which = match &args.instance {
+        let selection = match &args.instance {
             Some(name) => format!("all backups of instance {name}"),
             None => format!("{} backup(s)", args.backups.len()),
         };
-        ask(ctx, &format!("This will remove {which}. Continue?"), "Remove the backups").await?;
+        ask(ctx, &format!("This will remove {selection}. Continue?"), "Remove the backups").await?;
     }
     let backups = args.backups.iter().map(ToString::to_string).collect();
     let op = BackupPrune { repository: args.of.repository, instance_name: args.instance, backups };

@@ -27,13 +27,14 @@ const COLUMNS: &[Column<Value>] = &[
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let FieldsArgs { fields, headers } = &args.wanted;
-    if let Some(unknown) = fields.iter().find(|name| FIELDS.iter().all(|it| it[0] != *name)) {
+    if let Some(unknown) = fields.iter().find(|name| FIELDS.iter().all(|field| field[0] != *name)) {
         return Err(CommandError::argument(format!("exports have no field {unknown}")));
     }
-    let wanted =
-        FIELDS.iter().filter(|it| fields.is_empty() || fields.iter().any(|name| name == it[0]));
+    let selected = FIELDS
+        .iter()
+        .filter(|field| fields.is_empty() || fields.iter().any(|name| name == field[0]));
     let no_headers = headers.no_headers;
     let separator = headers.separator.clone();
     let list = ListArgs { no_headers, separator, ..ListArgs::default() };
-    show_rows(ctx, COLUMNS, &wanted.map(|it| json!(it)).collect::<Vec<_>>(), &list)
+    show_rows(ctx, COLUMNS, &selected.map(|field| json!(field)).collect::<Vec<_>>(), &list)
 }

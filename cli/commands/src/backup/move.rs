@@ -156,15 +156,15 @@ async fn make_offer(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<MoveOf
 
 async fn job_in(
     ctx: &mut Context<'_>,
-    other: &mut Destination,
+    destination: &mut Destination,
     op: impl Into<OpRequest>,
 ) -> Result<(), CommandError> {
-    ctx.swap_cluster(other);
-    let ended = job(ctx, vec![op.into()]).await;
-    ctx.swap_cluster(other);
+    ctx.swap_cluster(destination);
+    let result = job(ctx, vec![op.into()]).await;
+    ctx.swap_cluster(destination);
     // The usual hints suggest commands that would run against the source cluster.
     let hints = vec!["this is the answer of the other cluster".to_owned()];
-    ended.map(drop).map_err(|error| CommandError { hints, ..error })
+    result.map(drop).map_err(|error| CommandError { hints, ..error })
 }
 
 fn new_secret() -> PrivateParams {
@@ -179,7 +179,7 @@ fn creation(
 ) -> Result<InstanceCreate, CommandError> {
     let hvparams = args.hypervisor_parameters.as_ref();
     let hvparams = hvparams.map(|(kind, pairs)| hypervisor_overrides(kind, pairs)).transpose()?;
-    let beparams = args.backend_parameters.as_ref().map(|it| backend_overrides(&it.0));
+    let beparams = args.backend_parameters.as_ref().map(|params| backend_overrides(&params.0));
     Ok(InstanceCreate {
         mode: CreateMode::RemoteImport,
         start: false,
@@ -217,7 +217,7 @@ impl Move {
     async fn check(
         &self,
         ctx: &mut Context<'_>,
-        other: &mut Destination,
+        destination: &mut Destination,
     ) -> Result<(), CommandError> {
         let preview = |offer| vec![BackupPrepare { preview: true, ..self.prepare(offer) }.into()];
         let secret = new_secret();
@@ -225,7 +225,7 @@ impl Move {
         let mut op =
             OpRequest::from(InstanceCreate { start: self.admin_state == AdminState::Up, ..import });
         op.common.dry_run = true;
-        let checked = job_in(ctx, other, op).await;
+        let checked = job_in(ctx, destination, op).await;
         checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
     }
 
@@ -239,7 +239,7 @@ impl Move {
     async fn copy(
         &mut self,
         ctx: &mut Context<'_>,
-        other: &mut Destination,
+        destination: &mut Destination,
         timeout: Millis,
     ) -> Result<(), CommandError> {
         let secret = new_secret();
@@ -252,10 +252,14 @@ impl Move {
         };
         let mark = self.admin_state != AdminState::Offline;
         let offer = BackupPrepare { mark, ..self.prepare(secret.clone()) }.into();
-        let ops = mark.then(|| shutdown.into()).into_iter().chain([offer]);
-        let offered = make_offer(ctx, ops.collect()).await?;
+        let mut ops: Vec<OpRequest> = Vec::new();
+        if mark {
+            ops.push(shutdown.into());
+        }
+        ops.push(offer);
+        let offered = make_offer(ctx, ops).await?;
         self.serial = Some(offered.serial);
-        job_in(ctx, other, self.import(&secret, &offered)).await
+        job_in(ctx, destination, self.import(&secret, &offered)).await
     }
 
     /// Restores the source instance after a failed copy. This is safe even if the import job is
@@ -276,7 +280,7 @@ impl Move {
     async fn run(
         &mut self,
         ctx: &mut Context<'_>,
-        other: &mut Destination,
+        destination: &mut Destination,
         args: &Args,
     ) -> Result<(), CommandError> {
         let name = self.name.clone();
@@ -284,13 +288,13 @@ impl Move {
         ctx.say(&format!("Checking that the other cluster can take instance {name}"))?;
         let untouched = format!("instance {name} was not touched");
         self.refresh(ctx).await?;
-        self.check(ctx, other).await.map_err(|error| error.hint(untouched))?;
+        self.check(ctx, destination).await.map_err(|error| error.hint(untouched))?;
         ctx.say(&format!("Moving instance {name}"))?;
         ctx.hint_if_interrupted = Some(format!(
             "if {name} is still here, cancel the job in the other cluster, remove {new_name} \
              there, and set {name} online here; otherwise start it there"
         ));
-        if let Err(error) = self.copy(ctx, other, args.shutdown_timeout).await {
+        if let Err(error) = self.copy(ctx, destination, args.shutdown_timeout).await {
             return Err(error.hint(match self.take_back(ctx).await {
                 Ok(()) => format!(
                     "instance {name} stays here, and is {} again",
@@ -327,7 +331,7 @@ impl Move {
         if let Some(op) = next {
             let hint =
                 format!("instance {new_name} has moved, and is stopped in the other cluster");
-            job_in(ctx, other, op).await.map_err(|error| error.hint(hint))?;
+            job_in(ctx, destination, op).await.map_err(|error| error.hint(hint))?;
         }
         ctx.hint_if_interrupted = None;
         ctx.say(&format!("Instance {new_name} is in the other cluster"))
@@ -350,7 +354,7 @@ async fn look_at_other(
 
 async fn move_all(
     ctx: &mut Context<'_>,
-    other: &mut Destination,
+    destination: &mut Destination,
     args: &Args,
 ) -> Result<(), CommandError> {
     let names: BTreeSet<_> =
@@ -359,13 +363,13 @@ async fn move_all(
     ctx.typed(Resource::Instance, &texts);
     let client = ctx.client().await?;
     let sources: Vec<Source> = client.list(&texts).await?;
-    ctx.swap_cluster(other);
-    let found = look_at_other(ctx, args).await;
-    ctx.swap_cluster(other);
-    let (cluster, template, taken) = found?;
+    ctx.swap_cluster(destination);
+    let result = look_at_other(ctx, args).await;
+    ctx.swap_cluster(destination);
+    let (cluster, template, taken) = result?;
     if cluster.uuid == client.cluster().await?.cluster.uuid {
-        let refusal = CommandError::argument("--to names this cluster");
-        return Err(refusal.hint("`gantry instance move` moves an instance to another node"));
+        let error = CommandError::argument("--to names this cluster");
+        return Err(error.hint("`gantry instance move` moves an instance to another node"));
     }
     let mut moves = Vec::new();
     for name in &names {
@@ -375,7 +379,7 @@ async fn move_all(
         let mut create =
             creation(args, name, if is_diskless { DiskTemplate::Diskless } else { template })?;
         let mut nics = source.nic_names.iter().flatten();
-        create.instance_communication = nics.any(|it| it.starts_with(NIC_PREFIX));
+        create.instance_communication = nics.any(|nic_name| nic_name.starts_with(NIC_PREFIX));
         if taken.contains(&create.instance_name) {
             let text = format!("cluster {} has an instance {}", cluster.name, create.instance_name);
             return Err(
@@ -399,8 +403,8 @@ async fn move_all(
         );
         ask(ctx, &question, "Move the instances").await?;
     }
-    for one in &mut moves {
-        one.run(ctx, other, args).await?;
+    for instance_move in &mut moves {
+        instance_move.run(ctx, destination, args).await?;
     }
     ctx.set_document(json!({ "cluster": cluster.name, "moved": texts }));
     Ok(())
@@ -412,9 +416,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(text));
     }
     // Report invalid options before contacting either cluster.
-    args.instances.iter().try_for_each(|it| creation(&args, it, DiskTemplate::File).map(drop))?;
-    let mut other = Destination::new(args.to.clone(), args.to_endpoint.clone());
-    let moved = move_all(ctx, &mut other, &args).await;
-    other.close().await;
+    for name in &args.instances {
+        creation(&args, name, DiskTemplate::File)?;
+    }
+    let mut destination = Destination::new(args.to.clone(), args.to_endpoint.clone());
+    let moved = move_all(ctx, &mut destination, &args).await;
+    destination.close().await;
     moved
 }

@@ -43,18 +43,18 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
-    let instance_name = found.pop().unwrap_or(args.instance_name);
+    let mut names = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let instance_name = names.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
-        let which = if args.disks.is_empty() {
+        let disks = if args.disks.is_empty() {
             "all disks".into()
         } else {
             format!("disks {:?}", args.disks)
         };
         let backup = args.backup.map_or("the latest backup".into(), |id| format!("backup {id}"));
-        let of = args.from.as_ref().unwrap_or(&instance_name);
+        let source = args.from.as_ref().unwrap_or(&instance_name);
         let question = format!(
-            "This will overwrite {which} of instance {instance_name} with {backup} of {of}. \
+            "This will overwrite {disks} of instance {instance_name} with {backup} of {source}. \
              Continue?"
         );
         ask(ctx, &question, "Restore the disks").await?;

@@ -28,12 +28,15 @@ impl AllocatorArgs {
         let Some(KeyValuesArgument(pairs)) = &self.default_iallocator_params else {
             return Ok(None);
         };
-        let told = pairs.iter().map(|(key, value)| Ok((key.clone(), text_of(key, value)?)));
-        told.collect::<Result<Plain, CommandError>>().map(Some)
+        let params = pairs.iter().map(|(key, value)| Ok((key.clone(), text_of(key, value)?)));
+        params.collect::<Result<Plain, CommandError>>().map(Some)
     }
 }
 
 fn allocator_name(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("allocator", text, ALLOCATOR_NAME);
-    (text.is_empty() || is_allocator(text)).then(|| text.to_owned()).ok_or_else(refuse)
+    if text.is_empty() || is_allocator(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("allocator", text, ALLOCATOR_NAME))
+    }
 }

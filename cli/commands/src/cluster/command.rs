@@ -41,21 +41,23 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let nodes = args.nodes.find(ctx).await?;
     let client = ctx.client().await?;
-    let wanted = RunShell { command: args.words.join(" "), timeout: args.timeout };
-    let runs: Vec<_> = nodes.iter().map(|node| client.run_shell(node.uuid, &wanted)).collect();
-    let mut answers = futures_util::stream::iter(runs).buffered(args.parallel.into());
+    let request = RunShell { command: args.words.join(" "), timeout: args.timeout };
+    let runs: Vec<_> = nodes.iter().map(|node| client.run_shell(node.uuid, &request)).collect();
+    let mut results = futures_util::stream::iter(runs).buffered(args.parallel.into());
     let mut documents = Vec::new();
     let mut unknown = Vec::new();
     for node in nodes.iter().map(|node| &node.name) {
-        match answers.next().await {
-            Some(Ok(ran)) if args.failure_only && ran.status == 0 => {}
-            Some(Ok(ran)) if ctx.json() => {
-                documents.push(json!({ "node": node, "status": ran.status, "output": ran.output }));
+        match results.next().await {
+            Some(Ok(result)) if args.failure_only && result.status == 0 => {}
+            Some(Ok(result)) if ctx.json() => {
+                documents.push(
+                    json!({ "node": node, "status": result.status, "output": result.output }),
+                );
             }
-            Some(Ok(ran)) => {
+            Some(Ok(result)) => {
                 ctx.say(RULE)?;
-                show_output(ctx, node, &ran.output, args.show_machine_names)?;
-                ctx.say(&format!("return code = {}", ran.status))?;
+                show_output(ctx, node, &result.output, args.show_machine_names)?;
+                ctx.say(&format!("return code = {}", result.status))?;
             }
             Some(Err(error)) => {
                 ctx.warn(&format!("{node}: {}", why_not(&error)))?;

@@ -32,13 +32,13 @@ pub(crate) struct Args {
 
 /// Returns the file's absolute path, content and mode.
 fn read(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
-    let about = file.metadata()?;
-    if !about.is_file() || about.len() > FILE_BYTES_MAX {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(std::io::Error::other("it is not a regular file of up to 4 GiB"));
     }
     let path = std::path::absolute(file)?.into_os_string().into_string();
     let path = path.map_err(|_| std::io::Error::other("its path is not UTF-8"))?;
-    Ok((path, std::fs::read(file)?, about.permissions().mode()))
+    Ok((path, std::fs::read(file)?, metadata.permissions().mode()))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -57,8 +57,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             Ok(()) => copied.push(&node.name),
             Err(error) => {
                 let name = &node.name;
-                let why = why_not(&error);
-                ctx.warn(&format!("Copy of file {path} to node {name} failed: {why}"))?;
+                let reason = why_not(&error);
+                ctx.warn(&format!("Copy of file {path} to node {name} failed: {reason}"))?;
                 failed.push(name);
             }
         }

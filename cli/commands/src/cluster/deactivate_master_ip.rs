@@ -27,8 +27,8 @@ const QUESTION: &str = "This will disable the master IP. All the open connection
     IP will be closed. To reach the master you will need to use its node IP. Continue?";
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let asks = !args.yes && args.job.takes_effect();
-    if asks && !confirm(ctx, QUESTION, "Deactivate the master IP").await? {
+    let needs_confirmation = !args.yes && args.job.takes_effect();
+    if needs_confirmation && !confirm(ctx, QUESTION, "Deactivate the master IP").await? {
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
     let request = ctx.request(ClusterDeactivateMasterIp {}, &args.job.op());

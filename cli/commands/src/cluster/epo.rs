@@ -143,8 +143,8 @@ async fn select(client: &Client, args: &Args) -> Result<Selected, CommandError> 
     machines.retain(|machine| !machine.offline);
     let voters = client.cluster().await?.holders.voters;
     let switched = machines.iter().filter(|machine| {
-        let stays = machine.master || voters.contains(&machine.name.to_string());
-        machine.powered.is_some_and(|powered| if args.on { !powered } else { !stays })
+        let must_stay_on = machine.master || voters.contains(&machine.name.to_string());
+        machine.powered.is_some_and(|powered| if args.on { !powered } else { !must_stay_on })
     });
     Ok(Selected {
         switched: switched.map(|machine| machine.name.clone()).collect(),
@@ -208,12 +208,12 @@ async fn off(
         InstanceShutdown { instance_name, timeout, no_remember: true, force, ignore_offline_nodes }
             .into()
     };
-    let stopped = on_instances(ctx, &nodes.all, Guest::may_run, stop).await;
-    stopped.map_err(|error| error.hint("no machine was switched off, because guests may run"))?;
-    let is_left = |name: &&String| nodes.switched.iter().all(|it| it.as_str() != *name);
-    let left: Vec<&str> = nodes.all.iter().filter(is_left).map(String::as_str).collect();
-    if !left.is_empty() {
-        let names = left.join(", ");
+    let result = on_instances(ctx, &nodes.all, Guest::may_run, stop).await;
+    result.map_err(|error| error.hint("no machine was switched off, because guests may run"))?;
+    let stays_on = |name: &&String| nodes.switched.iter().all(|node| node.as_str() != *name);
+    let still_on: Vec<&str> = nodes.all.iter().filter(stays_on).map(String::as_str).collect();
+    if !still_on.is_empty() {
+        let names = still_on.join(", ");
         ctx.say(&format!("These nodes vote or have no oob_program, and stay on: {names}"))?;
     }
     switch(ctx, args, nodes, OobAction::PowerOff).await
@@ -227,20 +227,20 @@ async fn on(
     nodes: &Selected,
 ) -> Result<(), CommandError> {
     let switched = switch(ctx, args, nodes, OobAction::PowerOn).await;
-    let begun = Instant::now();
-    let mut told = Vec::new();
+    let started_at = Instant::now();
+    let mut last_printed = Vec::new();
     let mut started = Ok(());
     let mut waiting = nodes.all.clone();
-    while !waiting.is_empty() && begun.elapsed() < BOOT_TIME_MAX {
+    while !waiting.is_empty() && started_at.elapsed() < BOOT_TIME_MAX {
         let reports: Vec<NodeReport> = client.list(&waiting).await?;
         let up;
         (up, waiting) = by_answer(&reports);
         let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
         started = started.and(on_instances(ctx, &up, Guest::is_down, start).await);
         if !waiting.is_empty() {
-            if told != waiting {
+            if last_printed != waiting {
                 ctx.say(&format!("Waiting for {} ...", waiting.join(", ")))?;
-                told.clone_from(&waiting);
+                last_printed.clone_from(&waiting);
             }
             tokio::time::sleep(BOOT_LOOK).await;
         }
@@ -257,7 +257,7 @@ async fn end_pause(
     nodes: &Selected,
 ) -> Result<(), CommandError> {
     let pause = client.cluster().await?.cluster.settings.watcher_pause;
-    let Some(pause) = pause.filter(|it| it.in_force_until((ctx.io.now)()).is_some()) else {
+    let Some(pause) = pause.filter(|pause| pause.in_force_until((ctx.io.now)()).is_some()) else {
         return Ok(());
     };
     let guests: Vec<Guest> = client.list(&[]).await?;
@@ -287,14 +287,14 @@ fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
 async fn on_instances(
     ctx: &mut Context<'_>,
     nodes: &[String],
-    is_wanted: fn(&Guest) -> bool,
+    is_selected: fn(&Guest) -> bool,
     op: impl Fn(InstanceName) -> OpCode,
 ) -> Result<(), CommandError> {
     if nodes.is_empty() {
         return Ok(());
     }
     let mut guests: Vec<Guest> = ctx.client().await?.list(&[]).await?;
-    guests.retain(|guest| guest.is_on(nodes) && is_wanted(guest));
+    guests.retain(|guest| guest.is_on(nodes) && is_selected(guest));
     let names = guests.into_iter().map(|guest| guest.name);
     let request =
         |name: InstanceName| (name.to_string(), ctx.request(op(name), &OpOptions::default()));

@@ -15,7 +15,7 @@ use gantry_model::config::{
     InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
 use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
+use gantry_model::messages::{ClusterInfo, LogHolders};
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
 use jiff::tz::TimeZone;
@@ -120,8 +120,8 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     if cluster.settings.job_placement == JobPlacement::Spread {
         rows.push(("Jobs run on", Info::text("all master candidates with a vote")));
     }
-    if let Some(held_back) = held_back(&info.level) {
-        rows.push(("State level", Info::text(held_back)));
+    if let Some(text) = held_back(&info.level) {
+        rows.push(("State level", Info::text(text)));
     }
     if !info.detached.is_empty() {
         rows.push(("Detached disks", Info::List(info.detached.iter().map(detached).collect())));
@@ -130,12 +130,12 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
 }
 
 fn collectors(settings: &ClusterSettings) -> Info {
-    let one = |name| {
+    let collector_entry = |name| {
         let Collector { active, interval_s } = settings.collector(name);
         let interval = Info::text(format!("{interval_s}.000s"));
         (name, Info::map(vec![("active", Info::flag(active)), ("interval", interval)]))
     };
-    Info::map(BTreeSet::from(COLLECTORS).into_iter().map(one).collect())
+    Info::map(BTreeSet::from(COLLECTORS).into_iter().map(collector_entry).collect())
 }
 
 fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<String>)) -> Info {
@@ -152,21 +152,21 @@ fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<Strin
 /// Describes the master IP and whether it is up.
 fn master_ip(info: &ClusterInfo) -> String {
     let settings = &info.cluster.settings;
-    let MasterIpStanding { is_up, trouble } = &info.master_ip;
-    let trouble = trouble.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-    let Some(ip) = settings.master_ip else { return format!("none{trouble}") };
-    match is_up {
-        true => format!("{ip} on {}{trouble}", info.master.name),
-        false if settings.master_ip_off_in == Some(info.reign) => {
-            format!("{ip}, deactivated{trouble}")
-        }
-        false => format!("{ip}, not up{trouble}"),
+    let status = &info.master_ip;
+    let problem = status.trouble.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let Some(ip) = settings.master_ip else { return format!("none{problem}") };
+    if status.is_up {
+        format!("{ip} on {}{problem}", info.master.name)
+    } else if settings.master_ip_off_in == Some(info.reign) {
+        format!("{ip}, deactivated{problem}")
+    } else {
+        format!("{ip}, not up{problem}")
     }
 }
 
 /// Describes which nodes keep the state level from being raised, if any do.
-fn held_back(standing: &LevelStanding) -> Option<String> {
-    let LevelStanding { level, newest, held_by } = standing;
+fn held_back(status: &LevelStanding) -> Option<String> {
+    let LevelStanding { level, newest, held_by } = status;
     if held_by.is_empty() {
         return None;
     }
@@ -193,8 +193,8 @@ fn hypervisor_parameters(cluster: &Cluster) -> Info {
 
 fn cluster_parameters(info: &ClusterInfo) -> Info {
     let cluster = &info.cluster;
-    let set = &cluster.settings;
-    let of_address = if info.master.address.starts_with('[') { 6 } else { 4 };
+    let settings = &cluster.settings;
+    let address_version = if info.master.address.starts_with('[') { 6 } else { 4 };
     let templates: Vec<String> =
         cluster.enabled_disk_templates.iter().map(ToString::to_string).collect();
     let mut rows = vec![
@@ -206,41 +206,47 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
             Info::text(cluster.max_tracked_jobs),
         ),
         ("mac prefix", Info::text(&cluster.mac_prefix)),
-        ("master netdev", or_none(set.master_netdev.as_ref())),
-        ("master netmask", or_none(set.master_netmask.as_ref())),
-        ("use external master IP address setup script", Info::flag(set.use_external_mip_script)),
-        ("lvm volume group", or_none(set.vg_name.as_ref())),
+        ("master netdev", or_none(settings.master_netdev.as_ref())),
+        ("master netmask", or_none(settings.master_netmask.as_ref())),
+        (
+            "use external master IP address setup script",
+            Info::flag(settings.use_external_mip_script),
+        ),
+        ("lvm volume group", or_none(settings.vg_name.as_ref())),
         (
             "lvm reserved volumes",
-            Info::text(if set.reserved_lvs.is_empty() {
+            Info::text(if settings.reserved_lvs.is_empty() {
                 "(none)".to_owned()
             } else {
-                set.reserved_lvs.join(", ")
+                settings.reserved_lvs.join(", ")
             }),
         ),
-        ("drbd usermode helper", or_none(set.drbd_helper.as_ref())),
+        ("drbd usermode helper", or_none(settings.drbd_helper.as_ref())),
         ("file storage path", Info::text(&cluster.file_storage_dir)),
         ("shared file storage path", Info::text(&cluster.shared_file_storage_dir)),
-        ("gluster storage path", Info::text(&set.gluster_storage_dir)),
-        ("maintenance of node health", Info::flag(set.maintain_node_health)),
-        ("uid pool", Info::text(uid_pool(set))),
-        ("default instance allocator", Info::text(&set.default_iallocator)),
-        ("default instance allocator parameters", texts(&set.default_iallocator_params)),
-        ("primary ip version", Info::text(set.primary_ip_version.unwrap_or(of_address))),
-        ("preallocation wipe disks", Info::flag(set.prealloc_wipe_disks)),
+        ("gluster storage path", Info::text(&settings.gluster_storage_dir)),
+        ("maintenance of node health", Info::flag(settings.maintain_node_health)),
+        ("uid pool", Info::text(uid_pool(settings))),
+        ("default instance allocator", Info::text(&settings.default_iallocator)),
+        ("default instance allocator parameters", texts(&settings.default_iallocator_params)),
+        ("primary ip version", Info::text(settings.primary_ip_version.unwrap_or(address_version))),
+        ("preallocation wipe disks", Info::flag(settings.prealloc_wipe_disks)),
         ("OS search path", Info::text(OS_SEARCH_PATH.join(", "))),
         ("ExtStorage Providers search path", Info::text(EXTSTORAGE_SEARCH_PATH.join(", "))),
     ];
     rows.extend([
         ("enabled disk templates", Info::text(templates.join(", "))),
-        ("install image", Info::text(&set.install_image)),
+        ("install image", Info::text(&settings.install_image)),
         (
             "instance communication network",
-            set.communication_network.as_ref().map_or_else(none, |it| Info::text(it.as_str())),
+            settings
+                .communication_network
+                .as_ref()
+                .map_or_else(none, |network| Info::text(network.as_str())),
         ),
-        ("zeroing image", Info::text(&set.zeroing_image)),
-        ("compression tools", list_or_none(&set.compression_tools)),
-        ("enabled user shutdown", Info::flag(set.user_shutdown)),
+        ("zeroing image", Info::text(&settings.zeroing_image)),
+        ("compression tools", list_or_none(&settings.compression_tools)),
+        ("enabled user shutdown", Info::flag(settings.user_shutdown)),
         // Nodes authenticate with certificates, not with ssh.
         ("modify ssh setup", Info::flag(false)),
         ("ssh_key_type", Info::text("None")),
@@ -324,7 +330,8 @@ pub(crate) fn policy_rows(policy: &InstancePolicy) -> [(PolicyPart, &'static str
     let bounds = policy.bounds.iter().enumerate().map(|(idx, SpecBounds { min, max })| {
         Info::map(vec![(format!("min/{idx}"), spec(min)), (format!("max/{idx}"), spec(max))])
     });
-    let templates: Vec<&str> = policy.disk_templates.iter().map(|t| t.as_str()).collect();
+    let templates: Vec<&str> =
+        policy.disk_templates.iter().map(|template| template.as_str()).collect();
     [
         (PolicyPart::Bounds, "bounds specs", Info::List(bounds.collect())),
         (PolicyPart::Std, "std", spec(&policy.std)),
@@ -343,15 +350,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_holds_the_level_back_is_shown_and_otherwise_nothing() {
-        let mut standing = LevelStanding { level: 5, newest: 6, held_by: Vec::new() };
-        assert_eq!(held_back(&standing), None);
+    fn nodes_that_hold_back_the_state_level_are_listed() {
+        let mut status = LevelStanding { level: 5, newest: 6, held_by: Vec::new() };
+        assert_eq!(held_back(&status), None);
         for (number, knows) in [(2, Some(Levels { lowest: 1, newest: 5 })), (3, None)] {
             let name = NodeName::new(&format!("node{number}")).expect("valid");
             let node = NodeUuid(uuid::Uuid::from_u128(number));
-            standing.held_by.push(LevelHolder { node, name: Some(name), knows });
+            status.held_by.push(LevelHolder { node, name: Some(name), knows });
         }
         let text = "5, 6 is held back by node2 (knows 1 to 5), node3 (did not answer)";
-        assert_eq!(held_back(&standing).as_deref(), Some(text));
+        assert_eq!(held_back(&status).as_deref(), Some(text));
     }
 }

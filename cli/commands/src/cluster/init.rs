@@ -98,21 +98,21 @@ pub(crate) fn pool_size_argument(text: &str) -> Result<u32, ParseError> {
 
 fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
     let expected = "three hexadecimal bytes separated by colons, with an even first byte";
-    let refuse = || ParseError::new("MAC prefix", text, expected);
+    let invalid = || ParseError::new("MAC prefix", text, expected);
     let bytes: Vec<u8> = text
         .split(':')
         .map(|byte| {
-            if byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit()) {
-                u8::from_str_radix(byte, 16).map_err(|_| refuse())
+            if byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+                u8::from_str_radix(byte, 16).map_err(|_| invalid())
             } else {
-                Err(refuse())
+                Err(invalid())
             }
         })
         .collect::<Result<_, _>>()?;
     match bytes.as_slice() {
         // An odd first byte makes a multicast address, which an interface must not have.
         [first, _, _] if first % 2 == 0 => Ok(text.to_ascii_lowercase()),
-        _ => Err(refuse()),
+        _ => Err(invalid()),
     }
 }
 
@@ -142,22 +142,22 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let cluster_name = init.cluster_name.clone();
     let machine = ctx.machine.clone();
-    let made = machine.init_cluster(init).await?;
+    let created = machine.init_cluster(init).await?;
     ctx.set_document(json!({
-        "cluster": made.cluster,
+        "cluster": created.cluster,
         "cluster_name": cluster_name,
-        "node_name": made.node_name,
-        "address": made.address,
-        "master_ip": made.master_ip,
-        "link": made.link,
+        "node_name": created.node_name,
+        "address": created.address,
+        "master_ip": created.master_ip,
+        "link": created.link,
     }));
-    ctx.say(&format!("Created cluster {cluster_name} with node {}", made.node_name))?;
-    if let Some(ip) = made.master_ip {
+    ctx.say(&format!("Created cluster {cluster_name} with node {}", created.node_name))?;
+    if let Some(ip) = created.master_ip {
         ctx.say(&format!("Clients always reach the master at {ip}"))?;
     }
-    let link = &made.link;
+    let link = &created.link;
     ctx.say(&format!("By default, guests are connected to {link}"))?;
-    if !made.has_link {
+    if !created.has_link {
         ctx.say(&format!(
             "{link} does not exist on this node: create this bridge, or choose another one with \
              `gnt-cluster modify -N link=BRIDGE`"
@@ -177,9 +177,9 @@ fn hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandError> {
     Ok(kinds)
 }
 
-fn hypervisor_defaults(given: &[(String, KeyValues)]) -> Result<HypervisorDefaults, CommandError> {
+fn hypervisor_defaults(input: &[(String, KeyValues)]) -> Result<HypervisorDefaults, CommandError> {
     let mut defaults = HypervisorDefaults::default();
-    for (name, pairs) in given {
+    for (name, pairs) in input {
         let params = hypervisor_overrides(name, pairs)?.over(&defaults);
         defaults.put(params);
     }
@@ -187,20 +187,20 @@ fn hypervisor_defaults(given: &[(String, KeyValues)]) -> Result<HypervisorDefaul
     Ok(defaults)
 }
 
-fn nic_parameters(given: Option<&KeyValuesArgument>) -> Result<NicOverrides, CommandError> {
-    let own = match given {
+fn nic_parameters(input: Option<&KeyValuesArgument>) -> Result<NicOverrides, CommandError> {
+    let overrides = match input {
         Some(KeyValuesArgument(pairs)) => nic_overrides(pairs)?,
         None => NicOverrides::default(),
     };
     // Whether a NIC has an IP address can only be checked on the NIC itself.
-    let params = own.over(&NicParams::default());
+    let params = overrides.over(&NicParams::default());
     params.check(None, false).map_err(|error| CommandError::argument(error.to_string()))?;
-    Ok(own)
+    Ok(overrides)
 }
 
-fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, CommandError> {
+fn backend_defaults(input: Option<&KeyValuesArgument>) -> Result<BackendParams, CommandError> {
     let defaults = BackendParams::default();
-    let Some(KeyValuesArgument(pairs)) = given else { return Ok(defaults) };
+    let Some(KeyValuesArgument(pairs)) = input else { return Ok(defaults) };
     let params = backend_overrides(pairs)?.over(&defaults);
     if let Some(name) = params.nothing() {
         return Err(CommandError::argument(format!("backend parameter {name} must not be 0")));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn mac_prefixes_are_three_bytes_of_single_interfaces() {
+    fn mac_prefix_must_be_three_bytes_and_unicast() {
         assert_eq!(mac_prefix_argument("AA:00:0f").as_deref(), Ok("aa:00:0f"));
         for bad in ["", "aa", "aa:00", "aa:00:00:00", "ab:00:00", "aa:0:00", "aa:+1:00", "gg:0:0"] {
             assert!(mac_prefix_argument(bad).is_err(), "{bad}");
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_of_one_hypervisor_can_be_given_in_pieces() {
+    fn repeated_options_for_one_hypervisor_are_merged() {
         let given = [
             ("kvm".to_owned(), parse_key_values("acpi=false").expect("parses")),
             ("kvm".to_owned(), parse_key_values("kernel_args=quiet").expect("parses")),

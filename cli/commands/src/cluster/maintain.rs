@@ -73,7 +73,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (false, true) => return Err(CommandError::argument("give a command, or --reboot")),
         (false, false) => {}
     }
-    let work = Work {
+    let task = Work {
         steps,
         program: None,
         guests: if args.stop_instances { Guests::MigrateOrStop } else { Guests::Migrate },
@@ -83,5 +83,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         only_plan: args.plan,
         force: args.force,
     };
-    roll(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &work).await
+    roll(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &task).await
 }

@@ -64,10 +64,10 @@ fn target(ctx: &Context<'_>, to: Option<NodeName>) -> Result<NodeName, CommandEr
     if let Some(name) = to {
         return Ok(name);
     }
-    let refuse = |text| CommandError::argument(text).hint("name the new master with --to");
+    let error = |text| CommandError::argument(text).hint("name the new master with --to");
     if ctx.globals.endpoint.is_some() {
-        return Err(refuse("--endpoint names a daemon to ask, not the new master"));
+        return Err(error("--endpoint names a daemon to ask, not the new master"));
     }
-    let here = ctx.machine.node_name(&ctx.state_dir());
-    here.ok_or_else(|| refuse("this machine is not a node of the cluster"))
+    let local_node = ctx.machine.node_name(&ctx.state_dir());
+    local_node.ok_or_else(|| error("this machine is not a node of the cluster"))
 }

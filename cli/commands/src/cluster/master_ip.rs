@@ -24,8 +24,11 @@ pub(crate) struct MasterIpArgs {
 }
 
 fn interface_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("interface", text, "the name of a network interface");
-    is_interface(text).then(|| text.to_owned()).ok_or_else(refuse)
+    if is_interface(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("interface", text, "the name of a network interface"))
+    }
 }
 
 /// Parses an IP address or `none` for clap.

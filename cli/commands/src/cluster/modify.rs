@@ -110,8 +110,10 @@ fn check_no_default(pairs: &KeyValues) -> Result<(), CommandError> {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let plain = [&args.nic_parameters, &args.backend_parameters];
     let plain = plain.into_iter().flatten().map(|KeyValuesArgument(pairs)| pairs);
-    let of_hypervisors = args.hypervisor_parameters.iter().map(|(_, pairs)| pairs);
-    plain.chain(of_hypervisors).try_for_each(check_no_default)?;
+    let hypervisor = args.hypervisor_parameters.iter().map(|(_, pairs)| pairs);
+    for pairs in plain.chain(hypervisor) {
+        check_no_default(pairs)?;
+    }
     let op = ClusterSetParams {
         candidate_pool_size: args.candidate_pool_size,
         max_running_jobs: args.max_running_jobs,
@@ -147,9 +149,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "Please give at least one of the parameters.".to_owned();
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)));
     }
-    let may_submit = op.instance_communication_network.is_some();
+    let has_follow_ups = op.instance_communication_network.is_some();
     let request = ctx.request(op, &args.job.op());
-    if may_submit {
+    if has_follow_ups {
         gantry_framework::jobs::run_with_follow_ups(ctx, request, args.job.submit).await
     } else {
         run_one(ctx, request, args.job.submit).await.map(drop)
@@ -157,15 +159,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 fn hypervisor_changes(
-    given: &[(String, KeyValues)],
+    options: &[(String, KeyValues)],
 ) -> Result<Option<DefaultsChange>, CommandError> {
     let mut change = DefaultsChange::default();
-    for (name, pairs) in given {
-        if let Some(given) = change.put(hypervisor_overrides(name, pairs)?) {
-            let kind = given.kind();
+    for (name, pairs) in options {
+        if let Some(previous) = change.put(hypervisor_overrides(name, pairs)?) {
+            let kind = previous.kind();
             let text = format!("-H is given twice for {kind}: give its parameters in one list");
             return Err(CommandError::argument(text));
         }
     }
-    Ok((!given.is_empty()).then_some(change))
+    Ok((!options.is_empty()).then_some(change))
 }

@@ -25,10 +25,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let done = format!("Cluster renamed to '{}'", args.name);
+    let message = format!("Cluster renamed to '{}'", args.name);
     let request = ctx.request(ClusterRename { name: args.name }, &args.job.op());
     match run_one(ctx, request, args.job.submit).await? {
-        Some(_) if args.job.takes_effect() => ctx.say(&done),
+        Some(_) if args.job.takes_effect() => ctx.say(&message),
         _ => Ok(()),
     }
 }

@@ -94,13 +94,13 @@ impl WithoutMeaning {
             (self.ssh_key_type.is_some(), "--ssh-key-type", NO_SSH),
         ]
         .into_iter()
-        .find_map(|(given, option, why)| given.then_some((option, why)))
+        .find_map(|(is_set, option, reason)| is_set.then_some((option, reason)))
     }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if let Some((option, why)) = args.without_meaning.first() {
-        return Err(CommandError::argument(format!("{option} cannot be used: {why}")));
+    if let Some((option, reason)) = args.without_meaning.first() {
+        return Err(CommandError::argument(format!("{option} cannot be used: {reason}")));
     }
     let has_job = args.new_cluster_certificate || args.new_node_certificates;
     let has_keys = !args.gateways.is_empty();
@@ -116,12 +116,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let renewal = args.gateways.prepare(ctx).await?;
     if !args.force && args.job.takes_effect() {
-        let of_nodes = "This replaces the certificates of all nodes and may take some time. \
-                        Credentials that were\ncopied to other machines may stop working.\n";
-        let of_gateways = "This replaces keys of the gateways. Clients that rely on the old ones \
-                           stop working.\n";
-        let warnings = [(has_job, of_nodes), (has_keys, of_gateways), (true, "Continue?")];
-        let question = String::from_iter(warnings.into_iter().filter(|it| it.0).map(|it| it.1));
+        let node_warning = "This replaces the certificates of all nodes and may take some time. \
+                            Credentials that were\ncopied to other machines may stop working.\n";
+        let gateway_warning = "This replaces keys of the gateways. Clients that rely on the old \
+                               ones stop working.\n";
+        let mut question = String::new();
+        if has_job {
+            question.push_str(node_warning);
+        }
+        if has_keys {
+            question.push_str(gateway_warning);
+        }
+        question.push_str("Continue?");
         if !confirm(ctx, &question, "Renew the cluster's certificates").await? {
             let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
             return Err(declined.hint("use --force to skip the question"));

@@ -24,13 +24,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = format!("Invalid search pattern '{}': {error}", args.pattern);
         CommandError::argument(text)
     })?;
-    let found = ctx.client().await?.search_tags(pattern).await?;
+    let hits = ctx.client().await?.search_tags(pattern).await?;
     if ctx.json() {
-        ctx.set_document(json!(found));
+        ctx.set_document(json!(hits));
     } else {
-        found.iter().try_for_each(|found| ctx.say(&format!("{} {}", found.path, found.tag)))?;
+        for hit in &hits {
+            ctx.say(&format!("{} {}", hit.path, hit.tag))?;
+        }
     }
-    if found.is_empty() {
+    if hits.is_empty() {
         Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
     } else {
         Ok(())

@@ -19,11 +19,11 @@ fn pairs(spec: &InstanceSpec) -> String {
 pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
     let pair =
         |SpecBounds { min, max }: &SpecBounds| format!("min:{}/max:{}", pairs(min), pairs(max));
-    let all: Vec<String> = bounds.iter().map(pair).collect();
-    if all.is_empty() {
+    let formatted: Vec<String> = bounds.iter().map(pair).collect();
+    if formatted.is_empty() {
         String::new()
     } else {
-        format!(" --ipolicy-bounds-specs {}", all.join("//"))
+        format!(" --ipolicy-bounds-specs {}", formatted.join("//"))
     }
 }
 

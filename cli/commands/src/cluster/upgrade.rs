@@ -63,8 +63,8 @@ pub(crate) struct Args {
 }
 
 fn read_program(file: &Path) -> std::io::Result<Vec<u8>> {
-    let about = file.metadata()?;
-    let is_small = about.is_file() && about.len() <= PROGRAM_BYTES_MAX;
+    let metadata = file.metadata()?;
+    let is_small = metadata.is_file() && metadata.len() <= PROGRAM_BYTES_MAX;
     let program = if is_small { std::fs::read(file)? } else { Vec::new() };
     if program.starts_with(b"\x7fELF") {
         Ok(program)
@@ -85,7 +85,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let command = format!("new=$GANTRY_PROGRAM{suffix}\n{SCRIPT}");
     // Node versions differ until the upgrade is done, and a daemon restart needs no spare memory.
     let ignored = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
-    let work = Work {
+    let task = Work {
         steps: vec![Step { command, title: "Restarting the daemon", reboots: false }],
         program,
         guests: Guests::Stay,
@@ -95,5 +95,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         only_plan: args.plan,
         force: args.force,
     };
-    roll(ctx, &args.nodes, &work).await
+    roll(ctx, &args.nodes, &task).await
 }

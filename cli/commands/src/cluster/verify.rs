@@ -78,14 +78,14 @@ pub(super) async fn run_for_groups<O: Operation>(
     let mut ends = Vec::new();
     for job in jobs {
         ctx.say(&format!("Waiting for job {job} ..."))?;
-        ends.push(follow(ctx, &client, (job, Place::ALONE), false).await?);
+        ends.push(follow(ctx, &client, job, Place::ALONE, false).await?);
     }
     ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.document()))}));
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for end in ends {
-        answers.extend(end.into_result()?.output::<O>()?);
+        results.extend(end.into_result()?.output::<O>()?);
     }
-    Ok(answers)
+    Ok(results)
 }
 
 /// Unless `is_good`, returns an error that exits with 1 and prints nothing.
@@ -128,13 +128,16 @@ async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), Co
         verbose: op.verbose,
         simulate_errors: op.debug_simulate_errors,
     };
-    verdict.parts.iter_mut().for_each(|part| wording.apply(part));
+    for part in &mut verdict.parts {
+        wording.apply(part);
+    }
     if ctx.json() {
         ctx.set_document(json!(verdict));
     } else {
         let time = format_log_time(verdict.now, &(ctx.io.time_zone)());
-        let mut lines = verdict.parts.iter().flat_map(|part| wording.lines(part, verdict.now));
-        lines.try_for_each(|line| ctx.say(&format!("{time} {line}")))?;
+        for line in verdict.parts.iter().flat_map(|part| wording.lines(part, verdict.now)) {
+            ctx.say(&format!("{time} {line}"))?;
+        }
     }
     outcome(verdict.parts.iter().all(VerdictPart::is_good))
 }

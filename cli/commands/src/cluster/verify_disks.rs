@@ -36,8 +36,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut lines = Vec::new();
     let mut activations = Vec::new();
     for check in run_for_groups::<GroupVerifyDisks>(ctx, request).await? {
-        for (node, why) in &check.node_errors {
-            lines.push(format!("Error gathering data on node {node}: {why}"));
+        for (node, reason) in &check.node_errors {
+            lines.push(format!("Error gathering data on node {node}: {reason}"));
         }
         for (instance, volumes) in &check.missing {
             lines.push(format!("Instance {instance} has missing logical volumes:"));
@@ -53,7 +53,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             activations.push((name.to_string(), ctx.request(op, &options)));
         }
     }
-    lines.iter().try_for_each(|line| ctx.say(line))?;
+    for line in &lines {
+        ctx.say(line)?;
+    }
     if !lines.is_empty() {
         ctx.say("`gnt-cluster verify --live` says how to repair each of them.")?;
     }

@@ -36,10 +36,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let wrong = |text: &str| Err(CommandError::argument(text));
+    let reject = |text: &str| Err(CommandError::argument(text));
     match (args.wanted, args.time) {
-        (Wanted::Pause, None) => return wrong("pause needs a time, such as 2h"),
-        (Wanted::Continue | Wanted::Info, Some(_)) => return wrong("only pause takes a time"),
+        (Wanted::Pause, None) => return reject("pause needs a time, such as 2h"),
+        (Wanted::Continue | Wanted::Info, Some(_)) => return reject("only pause takes a time"),
         _ => {}
     }
     let client = ctx.client().await?;

@@ -72,26 +72,28 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let hosts = hosts(&args)?;
     let machine = ctx.machine.clone();
     let mut files = args.executable.iter().chain(&args.auxfile);
-    if let Some(path) = files.find(|it| !it.is_file()) {
+    if let Some(path) = files.find(|path| !path.is_file()) {
         return Err(CommandError::argument(format!("there is no file {}", path.display())));
     } else if !args.logdir.is_dir() {
         let text = format!("--logdir: there is no directory {}", args.logdir.display());
         return Err(CommandError::argument(text));
     }
     let runs = Vec::from_iter(hosts.iter().map(|host| on_host(machine.as_ref(), host, &args)));
-    let mut ends = futures_util::stream::iter(runs).buffered(args.batch_size.into());
+    let mut results = futures_util::stream::iter(runs).buffered(args.batch_size.into());
     let mut failed = Vec::new();
     for host in &hosts {
-        let Some(end) = ends.next().await else { break };
+        let Some(result) = results.next().await else { break };
         let log = args.logdir.join(format!("{host}.log"));
-        let word = if end.is_ok() { "ok" } else { "FAILED" };
-        failed.extend(end.is_err().then_some(host.as_str()));
-        let output = end.unwrap_or_else(|error| format!("{}\n", ErrorChain(&error)));
+        let status = if result.is_ok() { "ok" } else { "FAILED" };
+        if result.is_err() {
+            failed.push(host.as_str());
+        }
+        let output = result.unwrap_or_else(|error| format!("{}\n", ErrorChain(&error)));
         // Only warn, because the other machines are still running their commands.
         if crate::state::save(&log, output.as_bytes()).is_err() {
             ctx.warn(&format!("Cannot write {}, so here is its text:\n{output}", log.display()))?;
         }
-        ctx.say(&format!("{host}: {word}, see {}", log.display()))?;
+        ctx.say(&format!("{host}: {status}, see {}", log.display()))?;
     }
     ctx.set_document(json!({ "hosts": hosts, "failed": failed }));
     if failed.is_empty() {
@@ -102,43 +104,44 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
-    let mut all = args.hosts.clone();
+    let mut names = args.hosts.clone();
     if let Some(file) = &args.hostfile {
         let text = std::fs::read_to_string(file).map_err(|error| {
             CommandError::argument(format!("cannot read {}: {error}", file.display()))
         })?;
-        let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
-        all.extend(lines.map(str::to_owned));
+        let lines =
+            text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        names.extend(lines.map(str::to_owned));
     }
     // The host name becomes part of a file name.
     let is_host = |name: &str| {
         name.starts_with(char::is_alphanumeric)
             && name.len() <= 250
-            && name.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it))
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
     };
-    match all.iter().find(|name| !is_host(name)) {
+    match names.iter().find(|name| !is_host(name)) {
         Some(name) => Err(CommandError::argument(format!("--hosts: {name:?} is not a host name"))),
-        None if all.is_empty() => Err(CommandError::argument("--hostfile names no machine")),
-        None => Ok(all),
+        None if names.is_empty() => Err(CommandError::argument("--hostfile names no machine")),
+        None => Ok(names),
     }
 }
 
 async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
     let login = format!("{}@{host}", args.user);
-    let time = Duration::from(args.timeout);
+    let timeout = Duration::from(args.timeout);
     // Send files through stdin, because a fresh machine may not support scp.
     let ssh = |line: &str, input: &Path| {
         let input = input.to_string_lossy();
         let line = format!("exec 2>&1; {line}");
         let words =
             ["/bin/sh", "-c", r#"exec ssh -o BatchMode=yes -- "$@" <"$0""#, &input, &login, &line];
-        machine.run_program(words.map(str::to_owned).to_vec(), time)
+        machine.run_program(words.map(str::to_owned).to_vec(), timeout)
     };
-    let nothing = Path::new("/dev/null");
+    let no_input = Path::new("/dev/null");
     let Some(executable) = &args.executable else {
-        return ssh(args.command.as_deref().unwrap_or_default(), nothing).await;
+        return ssh(args.command.as_deref().unwrap_or_default(), no_input).await;
     };
-    let dir = shell_word(ssh("mktemp -d", nothing).await?.lines().last().unwrap_or_default());
+    let dir = shell_word(ssh("mktemp -d", no_input).await?.lines().last().unwrap_or_default());
     let name = |path: &Path| shell_word(&path.file_name().unwrap_or_default().to_string_lossy());
     for file in [executable].into_iter().chain(&args.auxfile) {
         ssh(&format!("cd {dir} && cat >./{}", name(file)), file).await?;
@@ -146,5 +149,5 @@ async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<Strin
     let name = name(executable);
     let words = args.args.as_deref().unwrap_or_default();
     let run = format!("cd {dir} && chmod +x ./{name} && (./{name} {words})");
-    ssh(&format!("{run}; status=$?; rm -r {dir}; exit $status"), nothing).await
+    ssh(&format!("{run}; status=$?; rm -r {dir}; exit $status"), no_input).await
 }

@@ -36,12 +36,12 @@ async fn check(
     ctx: &mut Context<'_>,
     confd: &Confd,
     title: &str,
-    question: (u8, Value),
+    query: (u8, Value),
 ) -> Result<Value, CommandError> {
-    let answer = ask(ctx, confd, &format!("the question {title:?}"), question).await?;
-    let all = answer.as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
-    let more = (all.len() > SHOWN_MAX).then(|| format!("and {} more", all.len() - SHOWN_MAX));
-    let shown = Vec::from_iter(all.iter().take(SHOWN_MAX).map(python_str).chain(more));
+    let answer = ask(ctx, confd, &format!("the question {title:?}"), query).await?;
+    let items = answer.as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
+    let more = (items.len() > SHOWN_MAX).then(|| format!("and {} more", items.len() - SHOWN_MAX));
+    let shown = Vec::from_iter(items.iter().take(SHOWN_MAX).map(python_str).chain(more));
     let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
     ctx.say(&format!("{title}: OK ({shown})"))?;
     Ok(answer)
@@ -62,8 +62,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             .await?;
     let instances =
         check(ctx, confd, "Addresses of instances", (INSTANCE_ADDRESSES, Value::Null)).await?;
-    let some = Vec::from_iter(instances.as_array().into_iter().flatten().take(ADDRESSES_MAX));
-    check(ctx, confd, "Their nodes", (NODE_OF_ADDRESS, json!({ "2": some }))).await?;
+    let addresses = Vec::from_iter(instances.as_array().into_iter().flatten().take(ADDRESSES_MAX));
+    check(ctx, confd, "Their nodes", (NODE_OF_ADDRESS, json!({ "2": addresses }))).await?;
     let mut document = json!({
         "version": version, "master": master, "nodes": nodes, "master_candidates": candidates,
         "instances": instances,
@@ -71,13 +71,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let timed =
         [("ping", "ping_ms", PING), ("list of instances", "instances_ms", INSTANCE_ADDRESSES)];
     for (name, key, kind) in timed.into_iter().filter(|_| args.requests > 0) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         for _ in 0..args.requests {
             ask(ctx, confd, name, (kind, Value::Null)).await?;
         }
-        let each_ms = began.elapsed().as_secs_f64() * 1e3 / f64::from(args.requests);
-        ctx.say(&format!("{each_ms:.3} ms per {name}"))?;
-        document[key] = json!(each_ms);
+        let mean_ms = started_at.elapsed().as_secs_f64() * 1e3 / f64::from(args.requests);
+        ctx.say(&format!("{mean_ms:.3} ms per {name}"))?;
+        document[key] = json!(mean_ms);
     }
     ctx.set_document(document);
     Ok(())

@@ -59,19 +59,19 @@ fn lines(end: &JobEnd) -> Vec<&str> {
 
 impl Test<'_, '_> {
     async fn submit(&mut self, ops: Vec<OpRequest>) -> Result<JobId, CommandError> {
-        let own = |mut op: OpRequest| {
+        let with_reason = |mut op: OpRequest| {
             op.common.reason = self.ctx.reason();
             op
         };
-        let job = NewJob { ops: ops.into_iter().map(own).collect() };
-        let answer = self.client.submit(vec![job]).await?.pop();
-        let job = answer.ok_or_else(|| CommandError::failure("the job got no number"))??;
+        let job = NewJob { ops: ops.into_iter().map(with_reason).collect() };
+        let result = self.client.submit(vec![job]).await?.pop();
+        let job = result.ok_or_else(|| CommandError::failure("the job got no number"))??;
         self.jobs.push(job);
         Ok(job)
     }
 
     async fn end(&mut self, job: JobId) -> Result<JobEnd, CommandError> {
-        follow(self.ctx, &self.client, (job, Place::ALONE), true).await
+        follow(self.ctx, &self.client, job, Place::ALONE, true).await
     }
 
     async fn run(&mut self, ops: Vec<OpRequest>) -> Result<JobEnd, CommandError> {
@@ -79,13 +79,18 @@ impl Test<'_, '_> {
         self.end(job).await
     }
 
-    fn check(&mut self, what: &'static str, job: JobId, holds: bool) -> Result<(), CommandError> {
-        if !holds {
-            return Err(CommandError::failure(format!("this test has failed: {what}"))
+    fn check(
+        &mut self,
+        description: &'static str,
+        job: JobId,
+        is_ok: bool,
+    ) -> Result<(), CommandError> {
+        if !is_ok {
+            return Err(CommandError::failure(format!("this test has failed: {description}"))
                 .hint(format!("for details, run `gantry job info {job}`")));
         }
-        self.passed.push(what);
-        self.ctx.say(&format!("ok  {what}"))
+        self.passed.push(description);
+        self.ctx.say(&format!("ok  {description}"))
     }
 
     async fn logs(&mut self) -> Result<(), CommandError> {
@@ -96,15 +101,15 @@ impl Test<'_, '_> {
 
     async fn failures(&mut self) -> Result<(), CommandError> {
         let end = self.run(vec![says(&["a"], true), says(&["b"], false)]).await?;
-        let holds = end.status == JobStatus::Error && lines(&end) == ["a"];
-        self.check("a failed opcode ends its job", end.job, holds)
+        let is_ok = end.status == JobStatus::Error && lines(&end) == ["a"];
+        self.check("a failed opcode ends its job", end.job, is_ok)
     }
 
     async fn dependencies(&mut self) -> Result<(), CommandError> {
         let failing = self.submit(vec![says(&[], true)]).await?;
         let end = self.run(vec![after(failing, JobStatus::Error)]).await?;
-        let holds = end.status == JobStatus::Success;
-        self.check("a job runs after the one that it depends on", end.job, holds)?;
+        let is_ok = end.status == JobStatus::Success;
+        self.check("a job runs after the one that it depends on", end.job, is_ok)?;
         let end = self.run(vec![after(failing, JobStatus::Success)]).await?;
         self.check("it fails if that one ends differently", end.job, end.status == JobStatus::Error)
     }
@@ -115,13 +120,13 @@ impl Test<'_, '_> {
         let waiting = self.submit(vec![after(blocking, JobStatus::Success)]).await?;
         self.client.change_job_priority(waiting, 10).await?;
         let records = self.client.jobs(vec![waiting]).await?;
-        let holds = records.iter().flat_map(|job| &job.ops).any(|op| op.priority == Some(10));
-        self.check("a waiting job gets another priority", waiting, holds)?;
+        let is_ok = records.iter().flat_map(|job| &job.ops).any(|op| op.priority == Some(10));
+        self.check("a waiting job gets another priority", waiting, is_ok)?;
         self.client.cancel_job(waiting, false).await?;
-        let holds = self.end(waiting).await?.status == JobStatus::Canceled;
-        self.check("a waiting job is canceled", waiting, holds)?;
+        let is_ok = self.end(waiting).await?.status == JobStatus::Canceled;
+        self.check("a waiting job is canceled", waiting, is_ok)?;
         self.client.cancel_job(blocking, false).await?;
-        let holds = self.end(blocking).await?.status != JobStatus::Success;
-        self.check("a running job stops before its next opcode", blocking, holds)
+        let is_ok = self.end(blocking).await?.status != JobStatus::Success;
+        self.check("a running job stops before its next opcode", blocking, is_ok)
     }
 }

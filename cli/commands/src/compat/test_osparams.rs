@@ -25,7 +25,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let given = PrivateParams::from_iter(os_parameters(Some(&args.os_parameters_secret))?);
-    let request = ctx.request(TestOsParams { osparams_secret: given.into() }, &args.job.op());
+    let secret = PrivateParams::from_iter(os_parameters(Some(&args.os_parameters_secret))?);
+    let request = ctx.request(TestOsParams { osparams_secret: secret.into() }, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)
 }

@@ -46,28 +46,28 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { node, path, limit, list } = args;
-    let everywhere = node.is_none();
-    let only = path.clone();
+    let is_all_nodes = node.is_none();
+    let requested_path = path.clone();
     let answers = ask_nodes(ctx, node.as_deref(), move |client, node| {
         let path = path.clone();
         async move {
             match client.flight(node, path, limit).await {
                 // The actor may live on another node.
-                Err(error) if everywhere && is_unknown(&error) => Ok(None),
+                Err(error) if is_all_nodes && is_unknown(&error) => Ok(None),
                 answer => answer.map(Some),
             }
         }
     })
     .await?;
-    if let Some(path) = only
+    if let Some(path) = requested_path
         && answers.iter().all(|(_, rows)| rows.is_none())
     {
         let text = format!("no actor has the path '{path}'");
         return Err(CommandError::argument(text).hint("`gantry debug actors` lists them all"));
     }
     let mut rows: Vec<Row> = Vec::new();
-    for (node, of_node) in answers {
-        rows.extend(of_node.into_iter().flatten().map(|row| (node.clone(), row)));
+    for (node, node_rows) in answers {
+        rows.extend(node_rows.into_iter().flatten().map(|row| (node.clone(), row)));
     }
     rows.sort_by_key(|(_, row)| std::cmp::Reverse(row.at));
     rows.truncate(limit as usize);

@@ -81,13 +81,14 @@ pub(crate) struct Args {
 }
 
 fn read<T: serde::de::DeserializeOwned>(option: &str, value: Value) -> Result<T, CommandError> {
-    serde_json::from_value(value).map_err(|why| CommandError::argument(format!("{option}: {why}")))
+    serde_json::from_value(value)
+        .map_err(|error| CommandError::argument(format!("{option}: {error}")))
 }
 
 fn nic(text: &str) -> Result<NicRequest, CommandError> {
     let parts = ["mac", "ip", "link"].into_iter().zip(text.splitn(3, '/'));
-    let given = parts.filter(|(_, value)| !value.is_empty());
-    read("--nics", Value::Object(given.map(|(key, value)| (key.into(), json!(value))).collect()))
+    let present = parts.filter(|(_, value)| !value.is_empty());
+    read("--nics", Value::Object(present.map(|(key, value)| (key.into(), json!(value))).collect()))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
@@ -116,5 +117,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         target_groups: args.target_groups,
     };
     let text = run_op(ctx, op, &args.job.op(), args.job.submit).await?;
-    text.filter(|_| !ctx.json()).map_or(Ok(()), |text| ctx.say(text.trim_end()))
+    if let Some(text) = text
+        && !ctx.json()
+    {
+        ctx.say(text.trim_end())?;
+    }
+    Ok(())
 }

@@ -42,12 +42,12 @@ where
     F: Future<Output = Result<T, ClientError>>,
 {
     let client = ctx.client().await?;
-    let asked = nodes(ctx, name).await?.into_iter().map(|(node, uuid)| {
+    let queries = nodes(ctx, name).await?.into_iter().map(|(node, uuid)| {
         let answer = ask(client.clone(), uuid);
         async move { (node, answer.await) }
     });
     let mut answers = Vec::new();
-    for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
+    for (node, answer) in join_all(queries.collect::<Vec<_>>()).await {
         match answer {
             Ok(answer) => answers.push((node, answer)),
             Err(error) if name.is_some() => return Err(error.into()),

@@ -52,29 +52,29 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let say =
+    let print_stat =
         |ctx: &mut Context<'_>, line: &str| if args.timing_stats { ctx.say(line) } else { Ok(()) };
-    say(ctx, "Loading...")?;
+    print_stat(ctx, "Loading...")?;
     let jobs = load(ctx, &args)?;
     let n_ops: usize = jobs.iter().map(|(_, job)| job.ops.len()).sum();
     let n_jobs = jobs.len();
-    let begun = (ctx.io.now)();
-    say(ctx, "Submitting...")?;
+    let started_at = (ctx.io.now)();
+    print_stat(ctx, "Submitting...")?;
     let submitted = submit(ctx, jobs, args.each).await?;
-    let waiting = (ctx.io.now)();
-    say(ctx, "Executing...")?;
-    let ended = end_many(ctx, submitted, SubmitArgs::default(), args.verbose).await;
-    let done = (ctx.io.now)();
+    let submitted_at = (ctx.io.now)();
+    print_stat(ctx, "Executing...")?;
+    let result = end_many(ctx, submitted, SubmitArgs::default(), args.verbose).await;
+    let finished_at = (ctx.io.now)();
     for line in [
         format!("C:op     {n_ops:4}"),
         format!("C:job    {n_jobs:4}"),
-        format!("T:submit {}", seconds(begun, waiting)),
-        format!("T:exec   {}", seconds(waiting, done)),
-        format!("T:total  {}", seconds(begun, done)),
+        format!("T:submit {}", seconds(started_at, submitted_at)),
+        format!("T:exec   {}", seconds(submitted_at, finished_at)),
+        format!("T:total  {}", seconds(started_at, finished_at)),
     ] {
-        say(ctx, &line)?;
+        print_stat(ctx, &line)?;
     }
-    ended
+    result
 }
 
 fn seconds(from: Timestamp, to: Timestamp) -> String {
@@ -131,28 +131,28 @@ fn with_options(ctx: &Context<'_>, request: OpRequest, args: &Args) -> OpRequest
         priority: args.priority.map_or(request.common.priority, Priority::number),
     };
     let OpRequest { op, mut common } = request;
-    let own = ctx.request(op, &options);
-    common.reason.extend(own.common.reason);
-    common.debug_level = common.debug_level.max(own.common.debug_level);
+    let from_options = ctx.request(op, &options);
+    common.reason.extend(from_options.common.reason);
+    common.debug_level = common.debug_level.max(from_options.common.debug_level);
     common.dry_run = options.dry_run;
     common.priority = options.priority;
-    OpRequest { op: own.op, common }
+    OpRequest { op: from_options.op, common }
 }
 
 async fn submit(
     ctx: &mut Context<'_>,
     jobs: Vec<(String, NewJob)>,
-    each: bool,
+    one_by_one: bool,
 ) -> Result<Submitted, CommandError> {
     let client = ctx.client().await?;
     let (names, jobs): (Vec<String>, Vec<NewJob>) = jobs.into_iter().unzip();
-    let mut answers = Vec::with_capacity(jobs.len());
-    if each {
+    let mut results = Vec::with_capacity(jobs.len());
+    if one_by_one {
         for job in jobs {
-            answers.extend(client.submit(vec![job]).await?);
+            results.extend(client.submit(vec![job]).await?);
         }
     } else {
-        answers = client.submit(jobs).await?;
+        results = client.submit(jobs).await?;
     }
-    Ok(names.into_iter().zip(answers).collect())
+    Ok(names.into_iter().zip(results).collect())
 }

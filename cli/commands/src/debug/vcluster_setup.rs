@@ -35,6 +35,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.set_document(json!({ "directory": args.directory, "nodes": args.count }));
     let machine = ctx.machine.clone();
     let out = if ctx.json() { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
-    let mut say = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
-    Ok(machine.virtual_cluster(args.directory, args.count.into(), &mut say).await?)
+    let mut print = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
+    Ok(machine.virtual_cluster(args.directory, args.count.into(), &mut print).await?)
 }

@@ -40,35 +40,37 @@ pub(crate) struct Args {
 /// Reads a password from stdin. A terminal is put into raw mode to hide the input, so this function
 /// handles backspace, Ctrl-C and Ctrl-D itself.
 async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
-    let is_typed = ctx.io.stdin_is_terminal;
-    let hidden = is_typed.then(|| ctx.io.terminal.raw()).transpose();
-    let hidden =
-        hidden.map_err(|why| CommandError::argument(format!("cannot hide input: {why}")))?;
-    if is_typed {
+    let is_terminal = ctx.io.stdin_is_terminal;
+    let raw_mode = is_terminal.then(|| ctx.io.terminal.raw()).transpose();
+    let raw_mode =
+        raw_mode.map_err(|error| CommandError::argument(format!("cannot hide input: {error}")))?;
+    if is_terminal {
         ctx.prompt(prompt)?;
     }
-    let mut typed = Vec::new();
+    let mut input = Vec::new();
     let mut is_canceled = false;
-    while typed.len() <= size_of::<char>() * PASSWORD_LENGTHS.end() {
+    while input.len() <= size_of::<char>() * PASSWORD_LENGTHS.end() {
         match ctx.io.stdin.read_u8().await {
             Ok(b'\r' | b'\n') | Err(_) => break,
-            Ok(0x03 | 0x04) if is_typed => {
+            Ok(0x03 | 0x04) if is_terminal => {
                 is_canceled = true;
                 break;
             }
-            Ok(0x7f | 0x08) if is_typed => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
-            Ok(byte) => typed.push(byte),
+            Ok(0x7f | 0x08) if is_terminal => {
+                while input.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {}
+            }
+            Ok(byte) => input.push(byte),
         }
     }
-    if let Some(hidden) = hidden {
-        drop(hidden);
+    if let Some(raw_mode) = raw_mode {
+        drop(raw_mode);
         ctx.prompt("\n")?;
     }
     if is_canceled {
         return Err(CommandError::argument("nothing was changed"));
     }
-    let password = String::from_utf8(typed).ok();
-    let password = password.filter(|it| PASSWORD_LENGTHS.contains(&it.chars().count()));
+    let password = String::from_utf8(input).ok();
+    let password = password.filter(|text| PASSWORD_LENGTHS.contains(&text.chars().count()));
     password.ok_or_else(|| CommandError::argument("the password must have 8 to 1024 characters"))
 }
 
@@ -76,13 +78,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
     // An OIDC user and a local user with the same name may be different people.
     let users = ctx.machine.gateway_users(&directory)?;
-    let find = |oidc| users.iter().rfind(|it| it.name == name && (it.login == "oidc") == oidc);
-    let kept = find(oidc).filter(|_| rights.is_none()).map(|it| it.rights.clone());
-    let is_kept = kept.is_some();
-    let rights = rights.or(kept).unwrap_or_else(|| "read".to_owned());
-    if let Err(why) = ctx.machine.check_gateway_user(&name, oidc, &rights) {
+    let find =
+        |oidc| users.iter().rfind(|user| user.name == name && (user.login == "oidc") == oidc);
+    let old_rights = find(oidc).filter(|_| rights.is_none()).map(|user| user.rights.clone());
+    let keeps_rights = old_rights.is_some();
+    let rights = rights.or(old_rights).unwrap_or_else(|| "read".to_owned());
+    if let Err(error) = ctx.machine.check_gateway_user(&name, oidc, &rights) {
         let hint = "the users file has this already; replace it with --rights";
-        return Err(if is_kept { CommandError::from(why).hint(hint) } else { why.into() });
+        return Err(if keeps_rights { CommandError::from(error).hint(hint) } else { error.into() });
     }
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
     if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {

@@ -91,9 +91,10 @@ async fn candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
 }
 
 async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
-    let wanted = RunShell { command, timeout: COMMAND_TIME };
-    let ran = tokio::time::timeout(COMMAND_TIME.into(), client.run_shell(node.uuid, &wanted)).await;
-    ran.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
+    let request = RunShell { command, timeout: COMMAND_TIME };
+    let result =
+        tokio::time::timeout(COMMAND_TIME.into(), client.run_shell(node.uuid, &request)).await;
+    result.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
 }
 
 fn output(Ran { status, output }: Ran) -> Result<String, NodeError> {
@@ -117,21 +118,23 @@ impl KeyArgs {
         let client = ctx.client().await?;
         let mut nodes = candidates.to_vec();
         nodes.extend_from_slice(&self.gateway_node);
-        let mut found = Vec::new();
+        let mut selected = Vec::new();
         for node in (NodesArgs { nodes, node_group: None }).find(ctx).await? {
-            let ran = shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
-            let ran = ran.map_err(|why| {
-                let text = format!("nothing was changed, because of node {}: {why}", node.name);
+            let result = shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
+            let result = result.map_err(|error| {
+                let text = format!("nothing was changed, because of node {}: {error}", node.name);
                 CommandError::failure(text).hint("try again, or if it is off, mark it offline")
             })?;
-            found.extend((ran.status == 0).then_some(node));
+            if result.status == 0 {
+                selected.push(node);
+            }
         }
-        if found.is_empty() {
+        if selected.is_empty() {
             let text = format!("no master candidate has the gateway's directory {directory}");
             let hint = "create it, or use --gateway-directory or --gateway-node";
             return Err(CommandError::argument(text).hint(hint));
         }
-        Ok(found)
+        Ok(selected)
     }
 
     /// Selects the nodes and creates the keys, without changing anything. Fails if a node does not
@@ -146,7 +149,7 @@ impl KeyArgs {
             return Err(CommandError::argument(text));
         }
         let directory = std::path::absolute(&self.gateway_directory)
-            .map_err(|why| CommandError::argument(format!("--gateway-directory: {why}")))?;
+            .map_err(|error| CommandError::argument(format!("--gateway-directory: {error}")))?;
         // Remove any trailing slash.
         let directory = PathBuf::from_iter(directory.components()).display().to_string();
         let candidates = candidates(&ctx.client().await?).await?;
@@ -157,12 +160,12 @@ impl KeyArgs {
             let names = nodes.iter().map(|node| node.name.to_string()).collect();
             certificate = Some(GatewayKey::NewCertificate(cluster, names));
         }
-        let of_confd = self.new_confd_hmac_key.then_some(GatewayKey::Confd);
+        let confd_key = self.new_confd_hmac_key.then_some(GatewayKey::Confd);
         let mut files = Vec::new();
-        for (name, key) in [("rapi.pem", certificate), ("hmac.key", of_confd)] {
-            files.extend(
-                key.map(|it| ctx.machine.gateway_key(it)).transpose()?.map(|it| (name, it)),
-            );
+        for (name, key) in [("rapi.pem", certificate), ("hmac.key", confd_key)] {
+            if let Some(key) = key {
+                files.push((name, ctx.machine.gateway_key(key)?));
+            }
         }
         let client = ctx.client().await?;
         let mut left_out: Vec<String> = client.column(Resource::Node, "name", &[]).await?;
@@ -183,9 +186,9 @@ impl Renewal {
             let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
             outcome = outcome.and(put.map_err(NodeError::from));
         }
-        let moving = if outcome.is_ok() { MOVE } else { "" };
+        let script = if outcome.is_ok() { MOVE } else { "" };
         let command =
-            format!("from={quoted} to={directory}; trap 'rm -r \"$from\"' EXIT; {moving}");
+            format!("from={quoted} to={directory}; trap 'rm -r \"$from\"' EXIT; {script}");
         outcome.and(shell(client, node, command).await.and_then(output).map(drop))
     }
 
@@ -214,8 +217,8 @@ impl Renewal {
                     ctx.say(&format!("Replaced {} on {}.", names.join(" and "), node.name))?;
                     done.push(&node.name);
                 }
-                Err(why) => {
-                    ctx.warn(&format!("{}: {why}", node.name))?;
+                Err(error) => {
+                    ctx.warn(&format!("{}: {error}", node.name))?;
                     failed.push(&node.name);
                 }
             }

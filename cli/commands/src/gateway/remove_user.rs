@@ -24,9 +24,9 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, force, directory: DirectoryArgs { directory } } = args;
-    if !ctx.machine.gateway_users(&directory)?.iter().any(|it| it.name == name) {
-        let absent = CommandError::argument(format!("the user {name} does not exist"));
-        return Err(absent.hint("`gantry gateway list-users` shows the users"));
+    if !ctx.machine.gateway_users(&directory)?.iter().any(|user| user.name == name) {
+        let error = CommandError::argument(format!("the user {name} does not exist"));
+        return Err(error.hint("`gantry gateway list-users` shows the users"));
     }
     if !force {
         gantry_framework::confirm::ask(ctx, &format!("Remove the user {name}?"), "Remove the user")

@@ -100,7 +100,7 @@ pub(crate) struct Args {
 struct Listen(Option<SocketAddr>);
 
 fn listen(text: &str) -> Result<Listen, ParseError> {
-    (text != "none").then(|| socket_address(text)).transpose().map(Listen)
+    if text == "none" { Ok(Listen(None)) } else { Ok(Listen(Some(socket_address(text)?))) }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

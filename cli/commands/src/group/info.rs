@@ -41,13 +41,14 @@ pub(super) async fn groups(
         return Ok((info.cluster, info.groups));
     }
     let find = |name: &String| {
-        let is_it = |it: &&NodeGroup| it.name.as_str() == name || it.uuid.to_string() == *name;
+        let is_match =
+            |group: &&NodeGroup| group.name.as_str() == name || group.uuid.to_string() == *name;
         let unknown =
             || Fault::new(FaultCode::UnknownEntity, format!("Group name {name} not found"));
-        info.groups.iter().find(is_it).cloned().ok_or_else(unknown)
+        info.groups.iter().find(is_match).cloned().ok_or_else(unknown)
     };
-    let named = names.iter().map(find).collect::<Result<_, _>>()?;
-    Ok((info.cluster, named))
+    let selected = names.iter().map(find).collect::<Result<_, _>>()?;
+    Ok((info.cluster, selected))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -60,46 +61,53 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.print(&Info::List(groups.iter().map(|group| tree(&cluster, group)).collect()).to_text())
 }
 
-fn filled(all: &Value, own: Option<&BTreeMap<String, String>>) -> Info {
-    let rows =
-        all.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), leaf(value)));
-    match rows.collect::<Vec<_>>() {
-        rows if rows.is_empty() => Info::text(""),
-        rows => parameters(&rows, |name| own.is_some_and(|own| own.contains_key(name))),
+fn filled(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info {
+    let entries = values.as_object().into_iter().flatten();
+    let rows: Vec<_> = entries.map(|(name, value)| (name.clone(), leaf(value))).collect();
+    if rows.is_empty() {
+        Info::text("")
+    } else {
+        parameters(&rows, |name| overrides.is_some_and(|overrides| overrides.contains_key(name)))
     }
 }
 
 fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
     let defaults = Defaults { cluster, group: Some(group) };
-    let own = &group.settings;
+    let settings = &group.settings;
     let disk_overrides = defaults.disk_overrides();
-    let own_disk_texts = own.diskparams.to_texts();
+    let overridden_disk_params = settings.diskparams.to_texts();
     let node_parameters = defaults.node_parameters(&NodeOverrides::default());
-    let of_disks = DISK_PARAMETERS.iter().map(|(template, _)| {
-        (*template, filled(&disk_overrides.filled_json(template), own_disk_texts.get(*template)))
+    let disk_rows = DISK_PARAMETERS.iter().map(|(template, _)| {
+        (
+            *template,
+            filled(&disk_overrides.filled_json(template), overridden_disk_params.get(*template)),
+        )
     });
     Info::map(vec![
         ("Node group", Info::text(&group.name)),
-        ("Allocation policy", Info::text(own.alloc_policy.as_str())),
-        ("Node parameters", filled(&node_parameters.to_json(), Some(&own.ndparams.to_texts()))),
-        ("Disk parameters", Info::map(of_disks.collect())),
+        ("Allocation policy", Info::text(settings.alloc_policy.as_str())),
+        (
+            "Node parameters",
+            filled(&node_parameters.to_json(), Some(&settings.ndparams.to_texts())),
+        ),
+        ("Disk parameters", Info::map(disk_rows.collect())),
         ("Instance policy", policy(defaults, group)),
     ])
 }
 
 fn policy(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
-    let own = &group.settings.policy;
+    let overrides = &group.settings.policy;
     let mut entries = Vec::new();
     for (part, label, mut value) in policy_rows(&defaults.policy()) {
-        let is_own = match part {
-            PolicyPart::Bounds => own.minmax.is_some(),
+        let is_overridden = match part {
+            PolicyPart::Bounds => overrides.minmax.is_some(),
             // Groups have no standard instance spec.
             PolicyPart::Std => continue,
-            PolicyPart::DiskTemplates => own.disk_templates.is_some(),
-            PolicyPart::VcpuRatio => own.vcpu_ratio.is_some(),
-            PolicyPart::SpindleRatio => own.spindle_ratio.is_some(),
+            PolicyPart::DiskTemplates => overrides.disk_templates.is_some(),
+            PolicyPart::VcpuRatio => overrides.vcpu_ratio.is_some(),
+            PolicyPart::SpindleRatio => overrides.spindle_ratio.is_some(),
         };
-        if !is_own {
+        if !is_overridden {
             mark_as_default(&mut value);
         }
         entries.push((label, value));

@@ -29,5 +29,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     });
     let commands: Vec<String> = commands.collect();
     ctx.set_document(json!({ "commands": commands }));
-    commands.iter().try_for_each(|command| ctx.say(command))
+    for command in &commands {
+        ctx.say(command)?;
+    }
+    Ok(())
 }

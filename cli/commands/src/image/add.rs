@@ -52,24 +52,26 @@ fn default_name(source: &str) -> Result<ImageName, CommandError> {
     for ending in [".gz", ".xz", ".zst", ".img", ".raw", ".qcow2", ".vdi", ".vhdx", ".vmdk"] {
         name = name.strip_suffix(ending).unwrap_or(name);
     }
-    ImageName::new(name).map_err(|it| CommandError::argument(it.to_string()).hint("give --name"))
+    ImageName::new(name)
+        .map_err(|error| CommandError::argument(error.to_string()).hint("give --name"))
 }
 
 /// Makes a relative path absolute, because it only has meaning on this machine, which is usually
 /// the master. URLs are left unchanged.
-fn absolute(place: String) -> String {
-    let path = std::path::absolute(&place).ok().filter(|_| !place.contains("://"));
-    path.map_or(place, |path| path.display().to_string())
+fn absolute(location: String) -> String {
+    let path = std::path::absolute(&location).ok().filter(|_| !location.contains("://"));
+    path.map_or(location, |path| path.display().to_string())
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.typed(Resource::Node, &Vec::from_iter(args.node.as_ref().map(ToString::to_string)));
-    let bare = |sum: String| sum.trim_start_matches("sha256:").trim_start_matches("sha512:").into();
+    let strip_algorithm =
+        |sum: String| sum.trim_start_matches("sha256:").trim_start_matches("sha512:").into();
     let op = ImageAdd {
         image_name: args.name.map_or_else(|| default_name(&args.source), Ok)?,
         source: absolute(args.source),
         node_name: args.node,
-        checksum: args.checksum.map(bare),
+        checksum: args.checksum.map(strip_algorithm),
         checksums: args.checksums.map(absolute),
         signature: args.signature.map(absolute),
         keyring: args.keyring.map(absolute),

@@ -20,16 +20,16 @@ pub(crate) struct CloudInitArgs {
 /// Reads and validates the file for parameter `name`. The client validates it too, so that a
 /// private key never ends up in a job.
 fn read(name: &str, path: &Path) -> Result<String, CommandError> {
-    let refuse = |why: String| CommandError::argument(format!("{}: {why}", path.display()));
+    let invalid = |reason: String| CommandError::argument(format!("{}: {reason}", path.display()));
     let mut text = String::new();
     let file = std::fs::File::open(path).map(|file| file.take(CLOUD_INIT_BYTES_MAX as u64 + 1));
     file.and_then(|mut file| file.read_to_string(&mut text))
-        .map_err(|it| refuse(it.to_string()))?;
+        .map_err(|error| invalid(error.to_string()))?;
     if name == SSH_KEYS && text.trim().is_empty() {
-        return Err(refuse("it has no key".to_owned()));
+        return Err(invalid("it has no key".to_owned()));
     }
     let checked = CloudInit::from_parameters(&[(name.to_owned(), text.clone())].into());
-    checked.map(|_| text).map_err(|error| refuse(error.to_string()))
+    checked.map(|_| text).map_err(|error| invalid(error.to_string()))
 }
 
 impl CloudInitArgs {
@@ -40,7 +40,9 @@ impl CloudInitArgs {
     ) -> Result<(), CommandError> {
         let keys = self.ssh_key.iter().map(|path| Ok(read(SSH_KEYS, path)?.trim().to_owned()));
         let keys = keys.collect::<Result<Vec<_>, CommandError>>()?;
-        parameters.extend((!keys.is_empty()).then(|| (SSH_KEYS.to_owned(), keys.join("\n"))));
+        if !keys.is_empty() {
+            parameters.insert(SSH_KEYS.to_owned(), keys.join("\n"));
+        }
         if let Some(path) = &self.user_data {
             parameters.insert(USER_DATA.to_owned(), read(USER_DATA, path)?);
         }

@@ -27,13 +27,13 @@ pub(crate) struct Args {
 }
 
 const COLUMNS: &[Column<(Image, Vec<String>)>] = &[
-    column!("name", "Image", Text, |(it, _)| Cell::Value(json!(it.name))),
-    column!("size", "Size", Unit, |(it, _)| Cell::Value(json!(it.content.size.0))),
+    column!("name", "Image", Text, |(image, _)| Cell::Value(json!(image.name))),
+    column!("size", "Size", Unit, |(image, _)| Cell::Value(json!(image.content.size.0))),
     column!("nodes", "Nodes", Other, |(_, nodes)| Cell::Value(json!(nodes))),
-    column!("source", "Source", Text, |(it, _)| Cell::Value(json!(it.source))),
-    column!("sha256", "SHA256", Text, |(it, _)| Cell::Value(json!(it.content.sha256))),
-    column!("ctime", "CTime", Timestamp, |(it, _)| Cell::Value(json!(it.ctime.0))),
-    column!("uuid", "UUID", Text, |(it, _)| Cell::Value(json!(it.uuid))),
+    column!("source", "Source", Text, |(image, _)| Cell::Value(json!(image.source))),
+    column!("sha256", "SHA256", Text, |(image, _)| Cell::Value(json!(image.content.sha256))),
+    column!("ctime", "CTime", Timestamp, |(image, _)| Cell::Value(json!(image.ctime.0))),
+    column!("uuid", "UUID", Text, |(image, _)| Cell::Value(json!(image.uuid))),
 ];
 
 #[derive(Deserialize)]
@@ -56,6 +56,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (image, names)
     };
     let rows: Vec<_> = images.into_iter().map(with_nodes).collect();
-    let usual = ["name", "size", "nodes", "source"];
-    show_usual_rows_in(ctx, COLUMNS, &usual, &rows, &args.list, args.units)
+    let default_fields = ["name", "size", "nodes", "source"];
+    show_usual_rows_in(ctx, COLUMNS, &default_fields, &rows, &args.list, args.units)
 }

@@ -16,7 +16,7 @@ pub(crate) struct PublishedArgs {
     /// Where image:debian-12 or image:debian-13 is fetched if the cluster lacks it
     ///
     /// The default is `https://cloud.debian.org/images/cloud`. The checksum comes from there too.
-    #[arg(long, value_name = "URL", value_parser = url)]
+    #[arg(long, value_name = "URL", value_parser = url_argument)]
     image_mirror: Option<String>,
 }
 
@@ -24,13 +24,13 @@ pub(crate) struct PublishedArgs {
 #[error("it must be an http or https URL")]
 struct NotAnHttpUrl;
 
-fn url(text: &str) -> Result<String, NotAnHttpUrl> {
+fn url_argument(text: &str) -> Result<String, NotAnHttpUrl> {
     is_download(text).then(|| text.to_owned()).ok_or(NotAnHttpUrl)
 }
 
 impl PublishedArgs {
     fn opcode(&self, os: &str) -> Option<ImageAdd> {
-        let (name, release) = RELEASES.into_iter().find(|it| Some(it.0) == image_of(os))?;
+        let (name, release) = RELEASES.into_iter().find(|(name, _)| Some(*name) == image_of(os))?;
         let site = self.image_mirror.as_deref().unwrap_or(SITE).trim_end_matches('/');
         Some(ImageAdd {
             image_name: ImageName::new(name).ok()?,
@@ -53,6 +53,6 @@ impl PublishedArgs {
     ) -> Result<Option<ImageAdd>, CommandError> {
         let Some(add) = self.opcode(os) else { return Ok(None) };
         let images = ctx.client().await?.cluster().await?.cluster.images;
-        Ok(images.iter().all(|it| it.name != add.image_name).then_some(add))
+        Ok(images.iter().all(|image| image.name != add.image_name).then_some(add))
     }
 }

@@ -24,16 +24,15 @@ pub(crate) fn failed<'a>(
     path: &'a Path,
 ) -> impl FnOnce(std::io::Error) -> CommandError + 'a {
     move |source| {
-        let hint = match source.kind() {
-            ErrorKind::PermissionDenied => {
-                Some("run it as root, or choose a directory of yours with --prefix")
-            }
-            _ => None,
-        };
+        let is_denied = source.kind() == ErrorKind::PermissionDenied;
         let path = path.display().to_string();
         let error = Failure::File { action, path, source };
         let error = CommandError::new(CommandErrorKind::Failed, error);
-        hint.into_iter().fold(error, CommandError::hint)
+        if is_denied {
+            error.hint("run it as root, or choose a directory of yours with --prefix")
+        } else {
+            error
+        }
     }
 }
 
@@ -70,20 +69,20 @@ pub(crate) fn put(path: &Path, content: &Content, program: &Path) -> Result<(), 
     let mut name = std::ffi::OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(".new");
-    let new = path.with_file_name(name);
+    let temporary = path.with_file_name(name);
     // An interrupted attempt may have left this file behind.
-    remove(&new)?;
+    remove(&temporary)?;
     let written = match content {
-        Content::Link(target) => symlink(target, &new),
-        Content::Text(text) => write(&new, READABLE, |file| file.write_all(text)),
+        Content::Link(target) => symlink(target, &temporary),
+        Content::Text(text) => write(&temporary, READABLE, |file| file.write_all(text)),
         Content::Program => {
             let mut source = File::open(program).map_err(failed("read", program))?;
-            write(&new, EXECUTABLE, |file| std::io::copy(&mut source, file).map(drop))
+            write(&temporary, EXECUTABLE, |file| std::io::copy(&mut source, file).map(drop))
         }
     };
-    written.and_then(|()| std::fs::rename(&new, path)).map_err(|error| {
+    written.and_then(|()| std::fs::rename(&temporary, path)).map_err(|error| {
         // The first error is the one that matters.
-        drop(std::fs::remove_file(&new));
+        drop(std::fs::remove_file(&temporary));
         failed("write", path)(error)
     })
 }

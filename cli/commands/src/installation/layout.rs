@@ -95,7 +95,7 @@ impl Layout {
 
     /// Returns the path of a directory on the installed system.
     pub(crate) fn path(&self, directory: Directory) -> PathBuf {
-        let below = match directory {
+        let relative = match directory {
             Directory::Programs => "bin",
             Directory::AdminPrograms => "sbin",
             Directory::Units => "lib/systemd/system",
@@ -109,7 +109,7 @@ impl Layout {
             Directory::Zsh => "share/zsh/site-functions",
             Directory::Record => "share/gantry",
         };
-        self.prefix.join(below)
+        self.prefix.join(relative)
     }
 
     /// Returns the path of the daemon's systemd unit.

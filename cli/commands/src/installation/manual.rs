@@ -19,8 +19,8 @@ pub(super) fn pages_of(program: Command) -> std::io::Result<Vec<(String, Vec<u8>
 }
 
 fn add_pages(command: Command, pages: &mut Vec<(String, Vec<u8>)>) -> std::io::Result<()> {
-    for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
-        add_pages(inner.clone(), pages)?;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        add_pages(subcommand.clone(), pages)?;
     }
     let source = concat!("Gantry ", env!("CARGO_PKG_VERSION"));
     let page = Man::new(command).section(SECTION).source(source).manual("Gantry");

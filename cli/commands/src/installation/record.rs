@@ -63,9 +63,9 @@ impl Record {
             };
             if !is_ours {
                 let record = file.display();
-                let named = path.display();
+                let foreign_path = path.display();
                 return Err(CommandError::argument(format!(
-                    "{record} is damaged: {named} does not belong to Gantry"
+                    "{record} is damaged: {foreign_path} does not belong to Gantry"
                 )));
             }
         }

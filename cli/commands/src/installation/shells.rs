@@ -17,7 +17,7 @@ pub(crate) enum Shell {
 /// Returns the completion script for the programs in `names`. The script passes the words up to the
 /// cursor to `gantry complete`, and the shell filters the candidates.
 pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
-    let all = names.join(" ");
+    let programs = names.join(" ");
     match shell {
         Shell::Bash => format!(
             r#"_gantry() {{
@@ -32,18 +32,18 @@ pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
     COMPREPLY=("${{COMPREPLY[@]#"$cut"}}")
     if [[ ${{COMPREPLY-}} == *[:=] ]]; then compopt -o nospace 2>/dev/null; fi
 }}
-complete -o default -F _gantry {all}
+complete -o default -F _gantry {programs}
 "#
         ),
         Shell::Zsh => format!(
-            r#"#compdef {all}
+            r#"#compdef {programs}
 _gantry() {{
     local -a found
     found=("${{(@f)$({GANTRY} complete -- "${{(@)words[1,CURRENT]}}" 2>/dev/null)}}")
     if (( ${{#found[1]}} )); then compadd -a found; else _files; fi
 }}
 # In a directory of fpath, this file is the function, called for the first time.
-if [[ $funcstack[1] == _gantry ]]; then _gantry "$@"; else compdef _gantry {all}; fi
+if [[ $funcstack[1] == _gantry ]]; then _gantry "$@"; else compdef _gantry {programs}; fi
 "#
         ),
         // Fall back to file names only if there are no candidates, like the other two scripts.
@@ -59,10 +59,10 @@ if [[ $funcstack[1] == _gantry ]]; then _gantry "$@"; else compdef _gantry {all}
 end
 "#
             );
-            let uses = names
+            let registrations = names
                 .iter()
                 .map(|name| format!("complete -c {name} -f -a '(__gantry_complete)'\n"));
-            std::iter::once(function).chain(uses).collect()
+            std::iter::once(function).chain(registrations).collect()
         }
     }
 }

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_one_word_whatever_is_in_it() {
+    fn paths_are_quoted_as_one_word() {
         for (path, expected) in [
             ("/usr/bin/gantry", "/usr/bin/gantry"),
             ("/srv/my state", "\"/srv/my state\""),
@@ -178,7 +178,8 @@ mod tests {
         ] {
             assert_eq!(word(Path::new(path)).expect("a word"), expected);
         }
-        word(Path::new("/srv/a\nExecStart=/bin/evil")).expect_err("a line of its own");
+        word(Path::new("/srv/a\nExecStart=/bin/evil"))
+            .expect_err("a newline would inject a setting");
     }
 
     #[test]

@@ -196,9 +196,14 @@ pub(super) struct NameCheckArgs {
 
 impl NameCheckArgs {
     pub(super) fn warn(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
-        let old = [(self.no_name_check, "--no-name-check"), (self.no_ip_check, "--no-ip-check")];
-        let mut given = old.into_iter().filter(|(given, _)| *given);
-        given.try_for_each(|(_, it)| ctx.warn(&format!("Warning: {it} is deprecated and ignored")))
+        let deprecated =
+            [(self.no_name_check, "--no-name-check"), (self.no_ip_check, "--no-ip-check")];
+        for (is_given, option) in deprecated {
+            if is_given {
+                ctx.warn(&format!("Warning: {option} is deprecated and ignored"))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -216,14 +221,14 @@ struct LaterArgs {
 impl LaterArgs {
     /// Fails with an explanation if one of the unsupported options was given.
     fn refuse(&self) -> Result<(), CommandError> {
-        let given = [
+        let options = [
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
             (self.commit, "--commit", "forthcoming instances", "leave it out"),
         ];
-        match given.into_iter().find(|(given, ..)| *given) {
-            Some((_, option, with, instead)) => {
-                let text = format!("{option} is not available yet: it needs support for {with}");
-                Err(CommandError::argument(text).hint(instead))
+        match options.into_iter().find(|(is_given, ..)| *is_given) {
+            Some((_, option, feature, hint)) => {
+                let text = format!("{option} is not available yet: it needs support for {feature}");
+                Err(CommandError::argument(text).hint(hint))
             }
             None => Ok(()),
         }
@@ -237,7 +242,7 @@ impl Args {
     /// Implements `--like`: fills in everything the options leave open from another instance.
     fn copy(&mut self, mut other: Definition) {
         let new = &mut self.new;
-        let is_same_template = new.disk_template.is_none_or(|it| it == other.template);
+        let is_same_template = new.disk_template.is_none_or(|template| template == other.template);
         let template = *new.disk_template.get_or_insert(other.template);
         if new.disks.is_empty() && template != DiskTemplate::Diskless {
             for disk in other.disks.iter_mut().filter(|_| !is_same_template) {
@@ -254,28 +259,31 @@ impl Args {
             other.nics.retain(|nic| !nic.request.is_for_communication());
             new.communication =
                 new.communication.or((other.nics.len() < n_nics).then_some(Choice::Yes));
-            (0..).zip(&mut other.nics).for_each(|(index, nic)| nic.index = index);
+            for (index, nic) in (0..).zip(&mut other.nics) {
+                nic.index = index;
+            }
             new.no_nics = other.nics.is_empty();
             new.net = other.nics;
         }
-        let own = (other.hypervisor.clone(), KeyValues::new());
-        let (hypervisor, given) = new.hypervisor_parameters.get_or_insert(own);
+        let default = (other.hypervisor.clone(), KeyValues::new());
+        let (hypervisor, given) = new.hypervisor_parameters.get_or_insert(default);
         if *hypervisor == other.hypervisor {
             like::fill(given, other.hvparams);
         }
         like::fill(&mut new.backend_parameters.get_or_insert_default().0, other.beparams);
         let osparams = &mut new.os_parameters.get_or_insert_default().0;
-        let names_file = self.image.is_some() || osparams.iter().any(|(key, _)| key == "os-image");
-        let own_os = Some(other.os.clone()).filter(|os| !os.is_empty());
-        let is_replaced = names_file && image_of(&other.os).is_some();
-        self.os_type = self.os_type.take().or(own_os.filter(|_| !is_replaced));
+        let has_image_file =
+            self.image.is_some() || osparams.iter().any(|(key, _)| key == "os-image");
+        let other_os = Some(other.os.clone()).filter(|os| !os.is_empty());
+        let is_replaced = has_image_file && image_of(&other.os).is_some();
+        self.os_type = self.os_type.take().or(other_os.filter(|_| !is_replaced));
         let os = self.os_type.as_deref().unwrap_or_default();
         let takes_image =
-            !names_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
+            !has_image_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
         // A different OS has different parameters.
         let is_same_os = whole(os) == whole(&other.os);
         // Without an OS, the parameters are for cloud-init, which needs an image.
-        let takes_parameters = is_same_os && (!os.is_empty() || names_file || takes_image);
+        let takes_parameters = is_same_os && (!os.is_empty() || has_image_file || takes_image);
         other
             .osparams
             .retain(|(key, _)| if key == "os-image" { takes_image } else { takes_parameters });
@@ -294,8 +302,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if let Some(other) = args.like.clone() {
         args.copy(like::of(ctx, &other).await?);
     }
-    let is_stored = args.os_type.as_deref().and_then(image_of).is_some() && !args.no_install;
-    if (args.image.is_some() || is_stored) && args.new.disks.is_empty() {
+    let uses_stored_image =
+        args.os_type.as_deref().and_then(image_of).is_some() && !args.no_install;
+    if (args.image.is_some() || uses_stored_image) && args.new.disks.is_empty() {
         args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }
     let mut op = args.new.opcode(ctx, CreateMode::Create).await?;
@@ -305,7 +314,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     }
     let Args { os_type, force_variant, no_install, published, new, .. } = args;
     let image = match &os_type {
-        Some(os) if is_stored => published.missing(ctx, os).await?,
+        Some(os) if uses_stored_image => published.missing(ctx, os).await?,
         _ => None,
     };
     if let Some(image) = image.as_ref().filter(|_| !new.job.takes_effect()) {
@@ -345,16 +354,16 @@ impl NewInstanceArgs {
             Some(template) => template,
             None => default_template(ctx).await?,
         };
-        let imports = mode == CreateMode::Import;
+        let is_import = mode == CreateMode::Import;
         let pair = self.node.as_ref();
         Ok(InstanceCreate {
-            disks: if imports && self.os_size.is_none() && self.disks.is_empty() {
+            disks: if is_import && self.os_size.is_none() && self.disks.is_empty() {
                 Vec::new()
             } else {
                 collect_disks(disk_template, self.os_size, &self.disks)?
             },
-            nics: collect_nics(self.no_nics || (imports && self.net.is_empty()), &self.net)?,
-            no_nics: imports && self.no_nics,
+            nics: collect_nics(self.no_nics || (is_import && self.net.is_empty()), &self.net)?,
+            no_nics: is_import && self.no_nics,
             wait_for_sync: !self.no_wait_for_sync,
             group_name: self.node_group.clone(),
             name_check: self.checks.name_check,
@@ -363,7 +372,9 @@ impl NewInstanceArgs {
             file_storage_dir: self.file_storage_dir.clone(),
             ignore_ipolicy: self.ignore_ipolicy,
             pnode: pair.map(|pair| pair.primary.clone()),
-            snode: pair.and_then(|it| it.secondary.clone()).filter(|_| disk_template.is_mirrored()),
+            snode: pair
+                .and_then(|pair| pair.secondary.clone())
+                .filter(|_| disk_template.is_mirrored()),
             iallocator: self.iallocator.clone().and_then(Allocator::named),
             hypervisor: hvparams.as_ref().map(HvOverrides::kind),
             hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
@@ -405,8 +416,8 @@ impl NewInstanceArgs {
             // Ganeti prints this from the job, so it is formatted as a line of the job's log.
             ctx.say(&format!("{time}  - WARNING: {text}"))?;
         }
-        let first = image.map(|image| ctx.request(image, &self.job.op()));
-        let ops = first.into_iter().chain([ctx.request(op, &self.job.op())]).collect();
+        let download = image.map(|image| ctx.request(image, &self.job.op()));
+        let ops = download.into_iter().chain([ctx.request(op, &self.job.op())]).collect();
         run_job(ctx, ops, self.job.submit).await.map(drop)
     }
 }

@@ -142,26 +142,31 @@ pub(super) struct Chosen {
 
 impl ChosenArgs {
     /// Builds a selection for a command that offers only some of the options.
-    pub(super) fn of(
-        names: Vec<String>,
-        (tags, filter): (bool, bool),
-        force_multiple: bool,
-    ) -> Self {
+    pub(super) fn of(names: Vec<String>, tags: bool, filter: bool, force_multiple: bool) -> Self {
         Self { names, tags, filter, force_multiple, ..Self::default() }
     }
 
     fn mode(&self) -> Mode {
-        match () {
-            () if self.filter => Mode::Filter,
-            () if self.all => Mode::All,
-            () if self.tags => Mode::Tags,
-            () if self.node => Mode::Nodes(Place::Either),
-            () if self.primary => Mode::Nodes(Place::Primary),
-            () if self.secondary => Mode::Nodes(Place::Secondary),
-            () if self.node_tags => Mode::NodeTags(Place::Either),
-            () if self.pri_node_tags => Mode::NodeTags(Place::Primary),
-            () if self.sec_node_tags => Mode::NodeTags(Place::Secondary),
-            () => Mode::Names,
+        if self.filter {
+            Mode::Filter
+        } else if self.all {
+            Mode::All
+        } else if self.tags {
+            Mode::Tags
+        } else if self.node {
+            Mode::Nodes(Place::Either)
+        } else if self.primary {
+            Mode::Nodes(Place::Primary)
+        } else if self.secondary {
+            Mode::Nodes(Place::Secondary)
+        } else if self.node_tags {
+            Mode::NodeTags(Place::Either)
+        } else if self.pri_node_tags {
+            Mode::NodeTags(Place::Primary)
+        } else if self.sec_node_tags {
+            Mode::NodeTags(Place::Secondary)
+        } else {
+            Mode::Names
         }
     }
 
@@ -212,18 +217,18 @@ impl ChosenArgs {
             Mode::All => matching(ctx, |_| true).await?,
             Mode::Filter => by_filter(ctx, &self.names).await?,
             Mode::Tags => matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?,
-            Mode::Nodes(place) => {
+            Mode::Nodes(role) => {
                 ctx.typed(Resource::Node, &self.names);
                 let client = ctx.client().await?;
                 let nodes = client.column::<NodeName>(Resource::Node, "name", &self.names).await;
                 let nodes = nodes.map_err(|error| selection_error(error, &self.names))?;
-                on_nodes(ctx, &BTreeSet::from_iter(nodes), place).await?
+                on_nodes(ctx, &BTreeSet::from_iter(nodes), role).await?
             }
-            Mode::NodeTags(place) => {
+            Mode::NodeTags(role) => {
                 let mut tagged: Vec<TaggedNode> = ctx.client().await?.list(&[]).await?;
                 tagged.retain(|node| has_any(&node.tags, &self.names));
                 let nodes = tagged.into_iter().map(|node| node.name).collect();
-                on_nodes(ctx, &nodes, place).await?
+                on_nodes(ctx, &nodes, role).await?
             }
         };
         if targets.is_empty() && mode != Mode::All {
@@ -238,10 +243,10 @@ impl ChosenArgs {
 async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>, CommandError> {
     ctx.typed(Resource::Instance, names);
     let answer = ctx.client().await?.list::<Target>(names).await;
-    let mut all = answer.map_err(|error| selection_error(error, names))?;
+    let mut targets = answer.map_err(|error| selection_error(error, names))?;
     let mut seen = BTreeSet::new();
-    all.retain(|target| seen.insert(target.name.clone()));
-    Ok(all)
+    targets.retain(|target| seen.insert(target.name.clone()));
+    Ok(targets)
 }
 
 async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target>, CommandError> {
@@ -269,22 +274,22 @@ fn selection_error(error: ClientError, names: &[String]) -> CommandError {
 /// Returns all instances that match the predicate, sorted by name.
 async fn matching(
     ctx: &mut Context<'_>,
-    wanted: impl Fn(&Candidate) -> bool,
+    predicate: impl Fn(&Candidate) -> bool,
 ) -> Result<Vec<Target>, CommandError> {
     let instances: Vec<Candidate> = ctx.client().await?.list(&[]).await?;
     let target = |Candidate { name, hypervisor, .. }| Target { name, hypervisor };
-    Ok(instances.into_iter().filter(wanted).map(target).collect())
+    Ok(instances.into_iter().filter(predicate).map(target).collect())
 }
 
 async fn on_nodes(
     ctx: &mut Context<'_>,
     nodes: &BTreeSet<NodeName>,
-    place: Place,
+    role: Place,
 ) -> Result<Vec<Target>, CommandError> {
     matching(ctx, |instance| {
         let primary = nodes.contains(&instance.primary);
         let secondary = instance.secondaries.iter().any(|node| nodes.contains(node));
-        match place {
+        match role {
             Place::Either => primary || secondary,
             Place::Primary => primary,
             Place::Secondary => secondary,

@@ -85,10 +85,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let has_serial = guest.hvparams.get("serial_console") != Some(&Value::Bool(false));
     let has_display =
         Display::of(&guest.name, &guest.primary, &guest.hvparams, guest.network_port).is_some();
-    let start = format!("gantry instance startup {name}");
+    let start_command = format!("gantry instance startup {name}");
     if args.graphical || (has_display && !has_serial) {
         if has_display && guest.is_down() {
-            return Err(not_running(&name, &start));
+            return Err(not_running(&name, &start_command));
         }
         return show(ctx, instance, &guest).await;
     }
@@ -96,13 +96,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn("This is the serial console. For the screen, use --graphical.")?;
     }
     let line = Line::anywhere(ctx.client().await?, instance);
-    connect(ctx, &line, &name, &start).await
+    connect(ctx, &line, &name, &start_command).await
 }
 
-fn not_running(name: &InstanceName, start: &str) -> CommandError {
+fn not_running(name: &InstanceName, start_command: &str) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} is not running"));
     let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
-    error.hint(format!("start it with `{start}`"))
+    error.hint(format!("start it with `{start_command}`"))
 }
 
 fn no_display(name: &InstanceName) -> CommandError {
@@ -125,7 +125,8 @@ async fn show(
     let display = Display::opened(&guest.name, &guest.primary, &opened);
     let display = display.ok_or_else(|| no_display(&guest.name))?;
     let ticket = opened.ticket;
-    let (password, seconds) = ticket.map(|it| (it.password, it.valid_for.0 / 1000)).unzip();
+    let (password, seconds) =
+        ticket.map(|ticket| (ticket.password, ticket.valid_for.0 / 1000)).unzip();
     ctx.set_document(json!({
         "url": display.url(), "only_from": display.only_from(), "password": password,
         "valid_seconds": seconds, "password_file": display.password_file,
@@ -133,8 +134,8 @@ async fn show(
     if ctx.json() {
         return Ok(());
     }
-    let place = display.only_from().map(|node| format!(" (only from node {node})"));
-    ctx.say(&format!("Display: {}{}", display.url(), place.unwrap_or_default()))?;
+    let restriction = display.only_from().map(|node| format!(" (only from node {node})"));
+    ctx.say(&format!("Display: {}{}", display.url(), restriction.unwrap_or_default()))?;
     match (password.zip(seconds), &display.password_file) {
         (Some((password, seconds)), _) => {
             ctx.say(&format!("Password: {password} (for one connection within {seconds} s)"))
@@ -150,7 +151,7 @@ pub(crate) async fn connect(
     ctx: &mut Context<'_>,
     line: &Line,
     name: &InstanceName,
-    start: &str,
+    start_command: &str,
 ) -> Result<(), CommandError> {
     let raw = if ctx.io.stdin_is_terminal {
         ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
@@ -168,13 +169,13 @@ pub(crate) async fn connect(
     match end? {
         End::Escaped => ctx.warn(&format!("\nDisconnected from the console of {name}.")),
         End::Closed => ctx.warn(&format!("\nInstance {name} is not running any more.")),
-        End::NotRunning => Err(not_running(name, start)),
+        End::NotRunning => Err(not_running(name, start_command)),
     }
 }
 
 async fn find(ctx: &mut Context<'_>, name: &InstanceName) -> Result<InstanceUuid, CommandError> {
-    let found = ctx.client().await?.instance_uuid(name.as_str()).await;
-    found.map_err(|error| in_words(error, &[name.to_string()], "does not exist"))
+    let uuid = ctx.client().await?.instance_uuid(name.as_str()).await;
+    uuid.map_err(|error| in_words(error, &[name.to_string()], "does not exist"))
 }
 
 /// Returns the shell-quoted words of the command that connects to this console.
@@ -191,7 +192,7 @@ fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
 }
 
 fn shell_word(text: &str) -> String {
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&b);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {
         text.to_owned()
     } else {
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_survive_a_shell() {
+    fn words_are_quoted_for_the_shell() {
         for (text, word) in [
             ("/var/lib/gantry", "/var/lib/gantry"),
             ("a b", "'a b'"),

@@ -81,12 +81,12 @@ impl Line {
 pub(super) async fn attach(
     ctx: &mut Context<'_>,
     line: &Line,
-    escapes: bool,
+    is_terminal: bool,
 ) -> Result<End, CommandError> {
     let mut offset = 0;
     let mut is_first = true;
     let mut reading = line.read(offset);
-    let mut typed = vec![0; INPUT_BYTES_MAX];
+    let mut input = vec![0; INPUT_BYTES_MAX];
     let mut stdin_open = true;
     loop {
         tokio::select! {
@@ -100,18 +100,18 @@ pub(super) async fn attach(
                 is_first = false;
                 reading = line.read(offset);
             }
-            n_read = ctx.io.stdin.read(&mut typed), if stdin_open => {
+            n_read = ctx.io.stdin.read(&mut input), if stdin_open => {
                 let n_read = n_read.map_err(|source| {
                     use gantry_framework::error::CommandErrorKind;
                     use gantry_framework::error::Failure;
                     let failure = Failure::Stream { action: "read the input", source };
                     CommandError::new(CommandErrorKind::Failed, failure)
                 })?;
-                let (keys, escaped) = until_escape(&typed[..n_read], escapes);
+                let (keys, escaped) = until_escape(&input[..n_read], is_terminal);
                 if !keys.is_empty() {
                     line.write(keys.to_vec()).await?;
                 }
-                if escaped || (n_read == 0 && escapes) {
+                if escaped || (n_read == 0 && is_terminal) {
                     return Ok(End::Escaped);
                 }
                 // The end of piped input does not end the output.
@@ -122,10 +122,10 @@ pub(super) async fn attach(
 }
 
 /// Returns the input before the escape key, and whether the escape key was found.
-fn until_escape(typed: &[u8], escapes: bool) -> (&[u8], bool) {
-    match typed.iter().position(|key| escapes && *key == ESCAPE) {
-        Some(at) => (&typed[..at], true),
-        None => (typed, false),
+fn until_escape(input: &[u8], is_terminal: bool) -> (&[u8], bool) {
+    match input.iter().position(|key| is_terminal && *key == ESCAPE) {
+        Some(index) => (&input[..index], true),
+        None => (input, false),
     }
 }
 

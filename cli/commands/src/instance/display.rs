@@ -58,7 +58,8 @@ impl Display {
         uses_tls: bool,
         parameter: impl Fn(&str) -> Option<&'a str>,
     ) -> Option<Self> {
-        let text = |name: &str| parameter(name).filter(|it| !it.is_empty()).map(str::to_owned);
+        let text =
+            |name: &str| parameter(name).filter(|value| !value.is_empty()).map(str::to_owned);
         let vnc = text("vnc_bind_address").map(|bind| ("vnc", bind));
         let (protocol, mut bind) = vnc.or_else(|| Some(("spice", text("spice_bind")?)))?;
         if bind.starts_with('/') {
@@ -81,7 +82,8 @@ impl Display {
     /// Returns the node's name if the display is only reachable from that node.
     pub(super) fn only_from(&self) -> Option<&str> {
         let is_local = self.bind.starts_with('/') || self.bind == "lo";
-        (is_local || self.address().is_some_and(|it| it.is_loopback())).then_some(&self.node)
+        (is_local || self.address().is_some_and(|address| address.is_loopback()))
+            .then_some(&self.node)
     }
 
     /// Returns the URL for `remote-viewer`.
@@ -101,14 +103,14 @@ impl Display {
     /// Describes the display in the format of Ganeti's `gnt-instance info`.
     pub(super) fn describe(&self) -> String {
         let Self { protocol, node, bind, port, .. } = self;
-        let place = match self.address() {
+        let location = match self.address() {
             _ if bind.starts_with('/') => return format!("{protocol} to {node}:{bind}"),
             Some(address) => format!("{} (node {node})", SocketAddr::new(address, *port)),
             None => format!("{node}:{port}"),
         };
         match port.checked_sub(VNC_BASE_PORT).filter(|_| *protocol == "vnc") {
-            Some(display) => format!("vnc to {place} (display {display})"),
-            None => format!("{protocol} to {place}"),
+            Some(display) => format!("vnc to {location} (display {display})"),
+            None => format!("{protocol} to {location}"),
         }
     }
 }
@@ -125,7 +127,7 @@ mod tests {
 
     // covers: H166
     #[test]
-    fn a_viewer_is_sent_to_the_address_that_it_can_reach() {
+    fn url_has_an_address_that_the_viewer_can_reach() {
         assert_eq!(at("vnc", "0.0.0.0").url(), "vnc://n1:11000");
         assert_eq!(at("spice", "2001:db8::1").url(), "spice://[2001:db8::1]:11000");
         assert_eq!(at("spice", "/run/a.spice").url(), "spice+unix:///run/a.spice");
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn info_uses_ganetis_words() {
+    fn description_has_ganetis_format() {
         assert_eq!(at("vnc", "0.0.0.0").describe(), "vnc to n1:11000 (display 5100)");
         let bound = "vnc to 192.0.2.1:11000 (node n1) (display 5100)";
         assert_eq!(at("vnc", "192.0.2.1").describe(), bound);

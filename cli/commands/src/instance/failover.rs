@@ -59,8 +59,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "--cleanup does not apply to failovers: they leave nothing to clean up";
         return Err(CommandError::argument(text).hint("gnt-instance migrate --cleanup"));
     }
-    let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
-    let name = found.pop().unwrap_or(args.instance_name);
+    let mut resolved = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let name = resolved.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
         let mut questions = vec![format!(
             "Failover will happen to image {name}. This requires a shutdown of the instance. \
@@ -91,8 +91,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Rejects `--iallocator` together with `--target-node`.
-pub(super) fn one_of_both(allocator: bool, target: bool) -> Result<(), CommandError> {
-    if allocator && target {
+pub(super) fn one_of_both(has_allocator: bool, has_target: bool) -> Result<(), CommandError> {
+    if has_allocator && has_target {
         let text = "Specify either an iallocator (-I), or a target node (-n) but not both";
         return Err(CommandError::argument(text));
     }

@@ -60,7 +60,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop).map_err(|error| {
-        let has_acted = matches!(&*error.error, Failure::Job { fault, .. } if !fault.prerequisite);
-        if has_acted && !args.absolute { error.hint(MAY_HAVE_GROWN) } else { error }
+        let has_started =
+            matches!(&*error.error, Failure::Job { fault, .. } if !fault.prerequisite);
+        if has_started && !args.absolute { error.hint(MAY_HAVE_GROWN) } else { error }
     })
 }

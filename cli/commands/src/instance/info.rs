@@ -68,12 +68,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let zone = (ctx.io.time_zone)();
     let instances = Configuration::from_table(&table)?;
     let states = if args.is_static { Vec::new() } else { LiveState::from_table(&table)? };
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for (index, instance) in instances.iter().enumerate() {
-        questions.push(addresses(client.clone(), agent_of(instance, states.get(index))));
+        queries.push(addresses(client.clone(), agent_of(instance, states.get(index))));
     }
     let answers: Vec<_> =
-        futures_util::stream::iter(questions).buffered(AGENTS_AT_ONCE).collect().await;
+        futures_util::stream::iter(queries).buffered(AGENTS_AT_ONCE).collect().await;
     let mut trees = Vec::new();
     for (index, (instance, addresses)) in instances.iter().zip(answers).enumerate() {
         trees.push(tree(instance, states.get(index), addresses, &zone));
@@ -101,8 +101,8 @@ fn is_running(live: Option<&LiveState>) -> bool {
 /// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
 async fn addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
     Some(match client.guest_addresses(instance?).await {
-        Ok(all) if all.is_empty() => "none".to_owned(),
-        Ok(all) => all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        Ok(addresses) if addresses.is_empty() => "none".to_owned(),
+        Ok(addresses) => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         Err(ClientError::Fault(fault)) => {
             format!("unknown ({})", fault.chain.last().unwrap_or(&fault.message))
         }
@@ -146,8 +146,8 @@ fn tree(
         ("Modification time", Info::time(instance.mtime, zone)),
         ("State", Info::text(state(instance.admin_state, live))),
     ];
-    if let Some(act) = live.and_then(|live| live.local_act.as_ref()) {
-        entries.push(("Done without the master", Info::text(local_act(act, zone))));
+    if let Some(action) = live.and_then(|live| live.local_act.as_ref()) {
+        entries.push(("Done without the master", Info::text(local_act(action, zone))));
     }
     let events = live.and_then(|live| live.events.as_deref()).unwrap_or_default();
     if !events.is_empty() {
@@ -189,25 +189,25 @@ fn state(admin_state: AdminState, live: Option<&LiveState>) -> String {
         (Some(false), _) => "down",
         (None, _) => "unknown",
     };
-    let why = match (&live.fault, live.status) {
+    let reason = match (&live.fault, live.status) {
         (Some(fault), _) => format!(" ({fault})"),
         // The node has not reported, and the status explains why.
         (None, Some(status)) if live.runs.is_none() => format!(" ({status})"),
         (None, _) => String::new(),
     };
-    format!("{configured}, actual state is {actual}{why}")
+    format!("{configured}, actual state is {actual}{reason}")
 }
 
 /// Describes an action that was performed on the node with `gantry local`.
-fn local_act(act: &ListedAct, zone: &TimeZone) -> String {
-    let ListedAct { node, epoch, run_epoch, .. } = act;
-    let at = format_time(act.at, zone);
-    let (kind, done) = match act.kind {
+fn local_act(action: &ListedAct, zone: &TimeZone) -> String {
+    let ListedAct { node, epoch, run_epoch, .. } = action;
+    let at = format_time(action.at, zone);
+    let (kind, done) = match action.kind {
         LocalActKind::Start => ("start", "started"),
         LocalActKind::Stop => ("stop", "stopped"),
     };
-    let text = match &act.end {
-        LocalActEnd::Failed(why) => format!("{kind} on {node} at {at} failed: {why}"),
+    let text = match &action.end {
+        LocalActEnd::Failed(reason) => format!("{kind} on {node} at {at} failed: {reason}"),
         LocalActEnd::Open => format!("{kind} on {node} begun at {at}"),
         LocalActEnd::Done => format!("{done} on {node} at {at}"),
     };
@@ -220,11 +220,11 @@ fn local_act(act: &ListedAct, zone: &TimeZone) -> String {
 
 fn event_line(event: &GuestEvent, zone: &TimeZone) -> Info {
     let node = event.node.as_ref().map_or("a node that was removed", NodeName::as_str);
-    let what = match TransitionCause::deserialize(&event.cause) {
+    let description = match TransitionCause::deserialize(&event.cause) {
         Ok(cause) => guest_event(cause, event.signal, node),
         Err(_) => format!("{} on {node}", event.cause),
     };
-    Info::text(format!("{} {what}", format_time(event.at, zone)))
+    Info::text(format!("{} {description}", format_time(event.at, zone)))
 }
 
 /// Describes how to reach the instance's console, if it has one.
@@ -254,9 +254,9 @@ fn nodes(instance: &Configuration) -> Info {
 
 /// Returns the hypervisor parameters that can be set per instance.
 fn hypervisor_parameters(instance: &Configuration) -> Info {
-    let mut all = instance.hvparams.clone();
-    all.retain(|name, _| !OF_THE_CLUSTER.contains(&name.as_str()));
-    filled(&all, &instance.custom_hvparams)
+    let mut parameters = instance.hvparams.clone();
+    parameters.retain(|name, _| !OF_THE_CLUSTER.contains(&name.as_str()));
+    filled(&parameters, &instance.custom_hvparams)
 }
 
 /// Hypervisor parameters that only exist at cluster level. As in Ganeti, instances omit them.
@@ -264,11 +264,11 @@ const OF_THE_CLUSTER: [&str; 3] = ["migration_bandwidth", "migration_mode", "mig
 
 /// Returns all backend parameters, plus `memory`, which Ganeti shows as an alias of `maxmem`.
 fn backend_parameters(instance: &Configuration) -> Info {
-    let mut all = instance.beparams.clone();
+    let mut parameters = instance.beparams.clone();
     if let Some(memory) = instance.beparams.get("maxmem") {
-        all.insert("memory".to_owned(), memory.clone());
+        parameters.insert("memory".to_owned(), memory.clone());
     }
-    filled(&all, &instance.custom_beparams)
+    filled(&parameters, &instance.custom_beparams)
 }
 
 /// Returns the item at `index` if it exists and is set.
@@ -309,15 +309,16 @@ fn disk(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Inf
     rows.push(("access mode", or_none(instance.disk_modes.get(index).map(|mode| mode.as_str()))));
     if let Some(id) = item(&instance.disk_logical_ids, index) {
         rows.push(("logical_id", python(&json!(id))));
-        let of_drbd = |at: usize| id.get(at).filter(|_| template == DiskTemplate::Drbd);
-        if let Some(port) = of_drbd(DRBD_PORT_AT) {
+        let drbd_field =
+            |position: usize| id.get(position).filter(|_| template == DiskTemplate::Drbd);
+        if let Some(port) = drbd_field(DRBD_PORT_AT) {
             rows.push(("port", port.clone()));
         }
         // The device exists as long as the guest runs.
         if is_running(live)
             && let Some(path) = path(template, id)
         {
-            let minor = of_drbd(DRBD_MINOR_AT);
+            let minor = drbd_field(DRBD_MINOR_AT);
             let numbers = minor.map_or("N/A:N/A".to_owned(), |minor| format!("147:{minor}"));
             rows.push(("on primary", format!("{path} ({numbers})")));
         }
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_guest_is_said_with_its_state() {
+    fn the_state_includes_the_guests_fault() {
         let unreadable =
             LiveState { fault: Some("process 17 runs it".into()), ..LiveState::default() };
         let misplaced = LiveState {
@@ -363,11 +364,11 @@ mod tests {
             runs: Some(false),
             ..LiveState::default()
         };
-        let said = [unreadable, misplaced].map(|live| state(AdminState::Up, Some(&live)));
+        let states = [unreadable, misplaced].map(|live| state(AdminState::Up, Some(&live)));
         let expected = [
             "configured to be up, actual state is unknown (process 17 runs it)",
             "configured to be up, actual state is down (it runs on node3)",
         ];
-        assert_eq!(said, expected);
+        assert_eq!(states, expected);
     }
 }

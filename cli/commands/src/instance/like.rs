@@ -131,11 +131,13 @@ impl Original {
                 pairs.push("ip=pool".to_owned());
             }
         } else {
-            let own = self.custom_nicparams.get(index)?;
-            if let Some(mode) = own.mode {
+            let overrides = self.custom_nicparams.get(index)?;
+            if let Some(mode) = overrides.mode {
                 pairs.push(format!("mode={mode}"));
             }
-            for (key, value) in [("link", own.link.as_deref()), ("vlan", own.vlan.as_deref())] {
+            for (key, value) in
+                [("link", overrides.link.as_deref()), ("vlan", overrides.vlan.as_deref())]
+            {
                 if let Some(value) = value.filter(|value| !value.is_empty()) {
                     pairs.push(format!("{key}={value}"));
                 }

@@ -42,29 +42,32 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let names: Vec<_> = args.instance_names.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &names);
     let instances: Vec<InstanceSnapshots> = ctx.client().await?.list(&names).await?;
-    let mut all = Vec::new();
+    let mut documents = Vec::new();
     for instance in &instances {
         for snapshot in &instance.snapshots {
             let mut document = json!(snapshot);
             document["instance"] = json!(instance.name);
-            all.push(document);
+            documents.push(document);
         }
     }
     if ctx.json() {
-        ctx.set_document(all.into());
+        ctx.set_document(documents.into());
         return Ok(());
     }
     let zone = (ctx.io.time_zone)();
-    let row = |it: &Value| {
-        let text = |key: &str| it[key].as_str().unwrap_or("-").to_owned();
-        let time = format_time(Timestamp(it["ctime"].as_u64().unwrap_or_default()), &zone);
-        let n_disks = it["disks"].as_array().map_or(0, Vec::len).to_string();
+    let row = |snapshot: &Value| {
+        let text = |key: &str| snapshot[key].as_str().unwrap_or("-").to_owned();
+        let time = format_time(Timestamp(snapshot["ctime"].as_u64().unwrap_or_default()), &zone);
+        let n_disks = snapshot["disks"].as_array().map_or(0, Vec::len).to_string();
         vec![text("instance"), text("name"), time, n_disks, text("capture"), text("state")]
     };
     let mut columns = ["Instance", "Snapshot", "Time", "Disks", "Guest", "State"].map(Column::left);
     columns[3].align_right = true;
     let headers = !args.headers.no_headers;
     let separator = args.headers.separator.as_deref();
-    let rows: Vec<_> = all.iter().map(row).collect();
-    format_table(&columns, &rows, headers, separator).iter().try_for_each(|line| ctx.say(line))
+    let rows: Vec<_> = documents.iter().map(row).collect();
+    for line in &format_table(&columns, &rows, headers, separator) {
+        ctx.say(line)?;
+    }
+    Ok(())
 }

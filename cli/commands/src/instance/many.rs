@@ -17,26 +17,27 @@ pub(crate) async fn on_each(
     job: JobArgs,
     op: impl Fn(&Target) -> Result<OpCode, CommandError>,
 ) -> Result<(), CommandError> {
-    let chosen = instances.choose(ctx).await?;
-    if chosen.targets.is_empty() && chosen.all {
+    let selected = instances.choose(ctx).await?;
+    if selected.targets.is_empty() && selected.all {
         return ctx.say(&format!("Cluster is empty, no instances to {verb}"));
     }
     // Build the opcodes first, so that invalid options are reported before the prompt.
-    let ops = chosen.targets.iter().map(op).collect::<Result<Vec<_>, _>>()?;
-    if chosen.several && !instances.force_multiple && job.takes_effect() {
-        confirm_all(ctx, verb, &chosen, "").await?;
+    let ops = selected.targets.iter().map(op).collect::<Result<Vec<_>, _>>()?;
+    if selected.several && !instances.force_multiple && job.takes_effect() {
+        confirm_all(ctx, verb, &selected, "").await?;
     }
-    submit_all(ctx, &chosen, ops, job).await
+    submit_all(ctx, &selected, ops, job).await
 }
 
 /// Lists the instances and asks for confirmation. `extra` is printed with the prompt.
 pub(super) async fn confirm_all(
     ctx: &mut Context<'_>,
     verb: &str,
-    chosen: &Chosen,
+    selected: &Chosen,
     extra: &str,
 ) -> Result<(), CommandError> {
-    let names: Vec<String> = chosen.targets.iter().map(|target| target.name.to_string()).collect();
+    let names: Vec<String> =
+        selected.targets.iter().map(|target| target.name.to_string()).collect();
     if confirm_listed(ctx, verb, "instances", &names, extra).await? {
         return Ok(());
     }
@@ -46,12 +47,12 @@ pub(super) async fn confirm_all(
 
 pub(super) async fn submit_all(
     ctx: &mut Context<'_>,
-    chosen: &Chosen,
+    selected: &Chosen,
     ops: Vec<OpCode>,
     job: JobArgs,
 ) -> Result<(), CommandError> {
-    let names = chosen.targets.iter().map(|target| target.name.to_string());
+    let names = selected.targets.iter().map(|target| target.name.to_string());
     let requests = names.zip(ops).map(|(name, op)| (name, ctx.request(op, &job.op())));
     let requests = requests.collect();
-    run_many(ctx, requests, job.submit, chosen.several).await
+    run_many(ctx, requests, job.submit, selected.several).await
 }

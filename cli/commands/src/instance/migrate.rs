@@ -69,10 +69,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "Only one of the --non-live and --migration-mode options can be passed";
         return Err(CommandError::argument(text));
     }
-    let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
-    let name = found.pop().unwrap_or(args.instance_name);
+    let mut resolved = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let name = resolved.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
-        let what = if args.cleanup {
+        let introduction = if args.cleanup {
             format!(
                 "Instance {name} will be recovered from a failed migration. Note that the \
                  migration procedure (including cleanup)"
@@ -81,8 +81,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             format!("Instance {name} will be migrated. Note that migration")
         };
         let question = format!(
-            "{what} might impact the instance if anything goes wrong (e.g. due to bugs in the \
-             hypervisor). Continue?"
+            "{introduction} might impact the instance if anything goes wrong (e.g. due to bugs \
+             in the hypervisor). Continue?"
         );
         ask(ctx, &question, &format!("Migrate instance {name}")).await?;
     }
@@ -90,7 +90,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         mode: if args.non_live {
             Some(MigrationMode::NonLive)
         } else {
-            args.migration_mode.as_deref().and_then(MigrationMode::from_word)
+            args.migration_mode.as_deref().and_then(MigrationMode::from_name)
         },
         cleanup: args.cleanup,
         target_node: args.target_node,

@@ -111,7 +111,8 @@ pub(crate) struct Args {
     #[arg(long, hide = true, conflicts_with = "no_hotplug")]
     hotplug: bool,
     /// Memory that the running guest uses from now on, between minmem and maxmem (default unit MiB)
-    #[arg(short = 'm', long, value_name = "SIZE", value_parser = gantry_framework::parse::size::parse_size)]
+    #[arg(short = 'm', long, value_name = "SIZE",
+        value_parser = gantry_framework::parse::size::parse_size)]
     runtime_memory: Option<gantry_model::units::MiB>,
     /// Convert the disks to this template; a KVM guest can keep running
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
@@ -129,16 +130,20 @@ pub(crate) struct Args {
 
 fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
     Ok(InstanceSetParams {
-        beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
-        hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
-        osparams: Some(os_changes(args.os_parameters.as_ref())?).filter(|all| !all.is_empty()),
+        beparams: args.backend_parameters.map(|pairs| backend_changes(&pairs.0)).transpose()?,
+        hvparams: args
+            .hypervisor_parameters
+            .map(|pairs| hypervisor_changes(&pairs.0))
+            .transpose()?,
+        osparams: Some(os_changes(args.os_parameters.as_ref())?)
+            .filter(|changes| !changes.is_empty()),
         osparams_private: private_changes(args.os_parameters_private.as_deref())?,
         instance_name,
         hotplug: !args.no_hotplug,
         runtime_mem: args.runtime_memory,
         instance_communication: args
             .communication
-            .map(|it| it == gantry_framework::options::Choice::Yes),
+            .map(|choice| choice == gantry_framework::options::Choice::Yes),
         nics: args.net,
         disks: args.disk,
         os_name: args.os_type,
@@ -169,18 +174,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(CommandError::argument("disks are removed from one instance at a time"));
         }
         names => {
-            let many =
-                ChosenArgs::of(names.to_vec(), (args.tags, args.filter), args.force_multiple);
-            let each = |target: &Target| opcode(target.name.clone()).map(Into::into);
-            return on_each(ctx, "modify", &many, job, each).await;
+            let selection =
+                ChosenArgs::of(names.to_vec(), args.tags, args.filter, args.force_multiple);
+            let target_op = |target: &Target| opcode(target.name.clone()).map(Into::into);
+            return on_each(ctx, "modify", &selection, job, target_op).await;
         }
     };
-    let valid = InstanceName::new(&name).map_err(|error| CommandError::argument(error.to_string()));
-    let op = opcode(valid?)?;
+    let instance_name =
+        InstanceName::new(&name).map_err(|error| CommandError::argument(error.to_string()));
+    let op = opcode(instance_name?)?;
     ctx.typed(Resource::Instance, std::slice::from_ref(&name));
-    let removes = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
+    let removes_disk = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
     // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
-    if removes && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
+    if removes_disk && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
         let question =
             format!("This deletes a disk of instance {name} with all its data. Continue?");
         ask(ctx, &question, "Delete the disk").await?;

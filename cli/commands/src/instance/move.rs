@@ -49,23 +49,23 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, node, live, compress, force, ignore_ipolicy, job, .. } = args;
     let (target_node, snode) = match &node[..] {
-        [one] => (one.clone(), None),
+        [primary] => (primary.clone(), None),
         [_, _] if ignore_ipolicy || compress != "none" => {
             let text = "--ignore-ipolicy and --compress only work with one node";
             return Err(CommandError::argument(text));
         }
-        [one, other] => (one.clone(), Some(other.clone())),
+        [primary, secondary] => (primary.clone(), Some(secondary.clone())),
         _ => {
             return Err(CommandError::argument("--node takes one node, or two for mirrored disks"));
         }
     };
     if !force && job.takes_effect() {
-        let how = if live || snode.is_some() {
+        let consequence = if live || snode.is_some() {
             "Its disks are copied while it runs"
         } else {
             "This requires a shutdown of the instance"
         };
-        let question = format!("Instance {instance_name} will be moved. {how}. Continue?");
+        let question = format!("Instance {instance_name} will be moved. {consequence}. Continue?");
         ask(ctx, &question, &format!("Move instance {instance_name}")).await?;
     }
     if let Some(snode) = snode {

@@ -34,7 +34,8 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, disks, nodes, iallocator, job } = args;
-    let iallocator = iallocator.map(|it| it.named().unwrap_or_else(|| ".".to_owned()));
+    let iallocator =
+        iallocator.map(|allocator| allocator.named().unwrap_or_else(|| ".".to_owned()));
     let op = InstanceRecreateDisks { instance_name, disks, nodes, iallocator };
     let request = ctx.request(op, &job.op());
     run_one(ctx, request, job.submit).await.map(drop)

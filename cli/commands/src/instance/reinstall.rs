@@ -62,15 +62,15 @@ async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
     if names.is_empty() {
         return Err(CommandError::argument("the cluster has no OS definition and no image"));
     }
-    let chosen = select(ctx, "Enter OS template number (or x to abort): ", &names).await?;
-    chosen.ok_or_else(|| CommandError::new(CommandErrorKind::Declined, Failure::Declined))
+    let selected = select(ctx, "Enter OS template number (or x to abort): ", &names).await?;
+    selected.ok_or_else(|| CommandError::new(CommandErrorKind::Declined, Failure::Declined))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     let mut osparams = os_parameters(args.os_parameters.as_ref())?;
     args.cloud_init.add_to(&mut osparams)?;
     let (osparams_private, osparams_secret) = args.hidden.read(ctx).await?;
-    let chosen = args.instances.choose(ctx).await?;
+    let selected = args.instances.choose(ctx).await?;
     if args.select_os {
         args.os_type = Some(select_os(ctx).await?);
     }
@@ -78,15 +78,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         Some(os) => format!("change the OS to '{os}'"),
         None => "keep the same OS".to_owned(),
     };
-    let asks = !args.instances.force_multiple && args.job.takes_effect();
-    if chosen.several && asks {
+    let may_prompt = !args.instances.force_multiple && args.job.takes_effect();
+    if selected.several && may_prompt {
         let extra = format!(
             "Note: this will remove *all* data for the below instances! It will {os_text}.\n"
         );
-        confirm_all(ctx, "reinstall", &chosen, &extra).await?;
+        confirm_all(ctx, "reinstall", &selected, &extra).await?;
     }
-    if !chosen.several && !args.force && asks {
-        let name = chosen.targets.first().map(|target| target.name.to_string());
+    if !selected.several && !args.force && may_prompt {
+        let name = selected.targets.first().map(|target| target.name.to_string());
         let question = format!(
             "This will reinstall the instance '{}' (and {os_text}) which removes all data. \
              Continue?",
@@ -109,6 +109,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         }
         .into()
     };
-    let ops = chosen.targets.iter().map(op).collect();
-    submit_all(ctx, &chosen, ops, args.job).await
+    let ops = selected.targets.iter().map(op).collect();
+    submit_all(ctx, &selected, ops, args.job).await
 }

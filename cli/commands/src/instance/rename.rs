@@ -35,11 +35,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     checks.warn(ctx)?;
     let NameCheckArgs { name_check, ip_check, .. } = checks;
     ctx.typed(Resource::Instance, &[instance_name.to_string()]);
-    let done = format!("Instance '{instance_name}' renamed to '{new_name}'");
+    let message = format!("Instance '{instance_name}' renamed to '{new_name}'");
     let request =
         ctx.request(InstanceRename { instance_name, new_name, name_check, ip_check }, &job.op());
     match run_one(ctx, request, job.submit).await? {
-        Some(_) if job.takes_effect() => ctx.say(&done),
+        Some(_) if job.takes_effect() => ctx.say(&message),
         _ => Ok(()),
     }
 }

@@ -35,7 +35,8 @@ pub(crate) struct Args {
     iallocator: Option<Allocator>,
     /// Numbers of the disks for -p and -s; the default is all
     #[arg(long, value_name = "N,...", value_delimiter = ',',
-        value_parser = gantry_framework::parse::number::whole_number::<u32>(0, 15, "a number from 0 to 15"))]
+        value_parser = gantry_framework::parse::number::whole_number::<u32>(
+            0, 15, "a number from 0 to 15"))]
     disks: Vec<u32>,
     /// Remove the old storage before the copy, for example because there is no room for both
     #[arg(long)]

@@ -39,9 +39,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         );
         ask(ctx, &question, &format!("Revert instance {instance_name}")).await?;
     }
-    let done = format!("Instance {instance_name} was reverted to snapshot {snapshot_name}");
+    let message = format!("Instance {instance_name} was reverted to snapshot {snapshot_name}");
     let request = ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op());
     let takes_effect = job.takes_effect();
     let end = run_one(ctx, request, job.submit).await?;
-    if end.is_some() && takes_effect { ctx.say(&done) } else { Ok(()) }
+    if end.is_some() && takes_effect { ctx.say(&message) } else { Ok(()) }
 }

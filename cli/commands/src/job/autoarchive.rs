@@ -37,10 +37,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), Comman
         Age::All => None,
         Age::Since(age) => Some(age),
     };
-    let done = client.auto_archive(age).await?;
+    let result = client.auto_archive(age).await?;
     if ctx.json() {
-        ctx.set_document(json!({ "archived": done.archived, "left": done.left }));
+        ctx.set_document(json!({ "archived": result.archived, "left": result.left }));
         return Ok(());
     }
-    ctx.say(&format!("Archived {} jobs, {} unchecked left", done.archived, done.left))
+    ctx.say(&format!("Archived {} jobs, {} unchecked left", result.archived, result.left))
 }

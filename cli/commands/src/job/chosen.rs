@@ -84,8 +84,8 @@ impl ChosenArgs {
         let jobs = JobView::from_table(&table)?;
         let ids: Vec<JobId> =
             jobs.iter().filter(|job| states.contains(&job.status)).map(|job| job.id).collect();
-        let mut of_rows = jobs.iter();
-        table.rows.retain(|_| of_rows.next().is_some_and(|job| states.contains(&job.status)));
+        let mut row_jobs = jobs.iter();
+        table.rows.retain(|_| row_jobs.next().is_some_and(|job| states.contains(&job.status)));
         if ids.is_empty() {
             let text = "No jobs with the requested status have been found";
             return Err(Fault::new(FaultCode::WrongState, text).into());
@@ -113,19 +113,19 @@ impl ChosenArgs {
 /// `Failure::SomeJobs` if the action did not succeed for every job.
 pub(super) async fn on_chosen(
     ctx: &mut Context<'_>,
-    chosen: &ChosenArgs,
+    selection: &ChosenArgs,
     question: &str,
-    act: impl Fn(Client, JobId) -> BoxFuture<'static, Result<Said, ClientError>>,
+    action: impl Fn(Client, JobId) -> BoxFuture<'static, Result<Said, ClientError>>,
 ) -> Result<(), CommandError> {
-    let jobs = chosen.jobs(ctx, question).await?;
+    let jobs = selection.jobs(ctx, question).await?;
     let client = ctx.client().await?;
     let n_jobs = jobs.len();
     let mut documents = Vec::new();
     let mut n_failed = 0;
     for job in jobs {
-        let (success, text) = match act(client.clone(), job).await {
+        let (success, text) = match action(client.clone(), job).await {
             Err(error) if is_unknown(&error) => (false, Canceled::Over.text(job)),
-            said => said?,
+            outcome => outcome?,
         };
         n_failed += usize::from(!success);
         ctx.say(&text)?;

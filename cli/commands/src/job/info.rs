@@ -31,7 +31,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let jobs = find(&client, args.jobs).await?;
     if ctx.json() {
-        let documents = jobs.iter().map(|found| match found {
+        let documents = jobs.iter().map(|lookup| match lookup {
             Ok(job) => document(job),
             Err(unknown) => json!({ "id": unknown, "status": null }),
         });
@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Lock holders are only a detail, so show the jobs even if this query fails.
     let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
     let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
-    let trees = jobs.iter().map(|found| match found {
+    let trees = jobs.iter().map(|lookup| match lookup {
         Ok(job) => tree(job, blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
     });
@@ -82,12 +82,12 @@ fn moment(title: &str, value: &str) -> (String, Info) {
 }
 
 fn tree(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
-    let at = |at: Option<Timestamp>, before: Option<Timestamp>| match (at, before) {
-        (Some(at), Some(before)) => {
-            let time = format_time_exact(at, zone);
-            format!("{time} (delta {}s)", seconds(at.micros_since(before)))
+    let timestamp = |time: Option<Timestamp>, previous: Option<Timestamp>| match (time, previous) {
+        (Some(time), Some(previous)) => {
+            let text = format_time_exact(time, zone);
+            format!("{text} (delta {}s)", seconds(time.micros_since(previous)))
         }
-        (Some(at), None) => format_time_exact(at, zone),
+        (Some(time), None) => format_time_exact(time, zone),
         (None, _) => "unknown (None)".to_owned(),
     };
     let total = match job.end {
@@ -98,13 +98,13 @@ fn tree(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
     let mut lines = vec![
         ("Job ID".to_owned(), Info::text(job.id)),
         ("Status".to_owned(), Info::text(job.status())),
-        moment("Received", &at(Some(job.received), None)),
-        moment("Processing start", &at(job.start, Some(job.received))),
-        moment("Processing end", &at(job.end, job.start)),
+        moment("Received", &timestamp(Some(job.received), None)),
+        moment("Processing start", &timestamp(job.start, Some(job.received))),
+        moment("Processing end", &timestamp(job.end, job.start)),
         ("Total processing time".to_owned(), Info::Text(total)),
         ("Opcodes".to_owned(), Info::List(ops.collect())),
     ];
-    lines.splice(2..2, waits_for.map(|what| ("Waiting for".to_owned(), Info::Text(what))));
+    lines.splice(2..2, waits_for.map(|text| ("Waiting for".to_owned(), Info::Text(text))));
     Info::Map(lines)
 }
 
@@ -113,16 +113,16 @@ fn seconds(micros: u64) -> String {
 }
 
 fn op_tree(op: &OpRecord, input: &Value, zone: &TimeZone) -> Info {
-    let at = |at: Option<Timestamp>| {
-        at.map_or_else(|| "N/A".to_owned(), |at| format_time_exact(at, zone))
+    let timestamp = |time: Option<Timestamp>| {
+        time.map_or_else(|| "N/A".to_owned(), |time| format_time_exact(time, zone))
     };
     let log = op.log.iter().map(|line| log_tree(line, zone)).collect();
     Info::Map(vec![
         ("Opcode".to_owned(), Info::text(op.input.op.op_id())),
         ("Status".to_owned(), Info::text(op.status)),
-        moment("Processing start", &at(op.start)),
-        moment("Execution start", &at(op.exec)),
-        moment("Processing end", &at(op.end)),
+        moment("Processing start", &timestamp(op.start)),
+        moment("Execution start", &timestamp(op.exec)),
+        moment("Processing end", &timestamp(op.end)),
         ("Input fields".to_owned(), Info::json(input)),
         ("Result".to_owned(), Info::json(&op.shown_result())),
         ("Execution log".to_owned(), Info::List(log)),

@@ -51,10 +51,10 @@ struct StatusArgs {
 impl StatusArgs {
     /// Returns a filter for the selected statuses, or `None` if no option was given.
     fn filter(self) -> Option<Filter> {
-        let given = self.pending || self.running || self.error || self.finished;
-        let wanted = JobStatus::ALL.into_iter().filter(|status| self.wants(*status));
-        let words = wanted.map(|status| FilterValue::Text(status.as_str().to_owned()));
-        given.then(|| Filter::one_of("status", words))
+        let is_given = self.pending || self.running || self.error || self.finished;
+        let statuses = JobStatus::ALL.into_iter().filter(|status| self.wants(*status));
+        let words = statuses.map(|status| FilterValue::Text(status.as_str().to_owned()));
+        is_given.then(|| Filter::one_of("status", words))
     }
 
     fn wants(self, status: JobStatus) -> bool {
@@ -88,18 +88,18 @@ mod tests {
 
     // covers: C85
     #[test]
-    fn filters_add_up() {
+    fn status_options_can_be_combined() {
         let none = StatusArgs { pending: false, running: false, error: false, finished: false };
-        let wanted = |args: StatusArgs| {
-            let wanted = JobStatus::ALL.into_iter().filter(move |status| args.wants(*status));
-            wanted.map(JobStatus::as_str).collect::<Vec<_>>()
+        let statuses = |args: StatusArgs| {
+            let statuses = JobStatus::ALL.into_iter().filter(move |status| args.wants(*status));
+            statuses.map(JobStatus::as_str).collect::<Vec<_>>()
         };
         let pending = StatusArgs { pending: true, ..none };
-        assert_eq!(wanted(pending), ["queued", "waiting", "canceling"]);
+        assert_eq!(statuses(pending), ["queued", "waiting", "canceling"]);
         let finished = StatusArgs { finished: true, ..none };
-        assert_eq!(wanted(finished), ["canceled", "success", "error"]);
+        assert_eq!(statuses(finished), ["canceled", "success", "error"]);
         let two = StatusArgs { running: true, error: true, ..none };
-        assert_eq!(wanted(two), ["running", "error"]);
-        assert_eq!(wanted(none), Vec::<&str>::new());
+        assert_eq!(statuses(two), ["running", "error"]);
+        assert_eq!(statuses(none), Vec::<&str>::new());
     }
 }

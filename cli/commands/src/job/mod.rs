@@ -64,7 +64,7 @@ fn is_unknown(error: &ClientError) -> bool {
 async fn follow_to_end(ctx: &mut Context<'_>, job: JobId, quiet: bool) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let is_unknown = |fault: &Fault| fault.code == FaultCode::UnknownEntity;
-    match follow(ctx, &client, (job, Place::ALONE), quiet).await {
+    match follow(ctx, &client, job, Place::ALONE, quiet).await {
         Ok(end) => tell_end(ctx, end),
         Err(error) if error.fault().is_some_and(is_unknown) => {
             // This is Ganeti's message. Ganeti stores each job in a file.

@@ -23,6 +23,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument("--json cannot be used with a console"));
     }
     let guest = named(&guests(ctx, false).await?, &args.name)?;
-    let line = Line::here(ctx.client().await?, guest.instance);
-    connect(ctx, &line, &guest.name, &format!("gantry local start {}", guest.name)).await
+    let console = Line::here(ctx.client().await?, guest.instance);
+    connect(ctx, &console, &guest.name, &format!("gantry local start {}", guest.name)).await
 }

@@ -13,8 +13,8 @@ use serde_json::json;
 /// The daemon's systemd unit. It replaces all Ganeti daemons except those in [`GATEWAY_NAMES`].
 const UNIT: &str = "gantry";
 const GATEWAY: &str = "gantry-gateway";
-const OF_GATEWAY: [&str; 4] = [GATEWAY, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
-const OF_DAEMON: [&str; 6] =
+const GATEWAY_NAMES: [&str; 4] = [GATEWAY, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
+const DAEMON_NAMES: [&str; 6] =
     [UNIT, "ganeti-noded", "ganeti-wconfd", "ganeti-luxid", "ganeti-kvmd", "ganeti-metad"];
 
 /// The timeout for `systemctl`. It is longer than systemd's own timeouts for the unit.
@@ -34,7 +34,7 @@ pub(crate) struct Args {
     /// The daemon
     #[arg(
         value_name = "DAEMON", hide_possible_values = true,
-        value_parser = PossibleValuesParser::new(OF_DAEMON.into_iter().chain(OF_GATEWAY))
+        value_parser = PossibleValuesParser::new(DAEMON_NAMES.into_iter().chain(GATEWAY_NAMES))
     )]
     daemon: Option<String>,
 }
@@ -60,7 +60,7 @@ enum Action {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let is_gateway = args.daemon.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name));
+    let is_gateway = args.daemon.as_deref().is_some_and(|name| GATEWAY_NAMES.contains(&name));
     let unit = if is_gateway { GATEWAY } else { UNIT };
     ctx.set_document(json!({ "unit": unit }));
     let verb = match args.action {

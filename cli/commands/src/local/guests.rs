@@ -22,32 +22,34 @@ pub(super) async fn guests(
 /// # Errors
 /// Returns `FaultCode::UnknownEntity` if no guest matches, and `FaultCode::WrongInput` if several
 /// do.
-pub(super) fn named(all: &LocalGuests, name: &str) -> Result<LocalGuest, CommandError> {
+pub(super) fn named(local: &LocalGuests, name: &str) -> Result<LocalGuest, CommandError> {
     let is_short = |full: &str| full.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
-    let that = |is_it: &dyn Fn(&LocalGuest) -> bool| -> Vec<&LocalGuest> {
-        all.guests.iter().filter(|guest| is_it(guest)).collect()
+    let matching = |predicate: &dyn Fn(&LocalGuest) -> bool| -> Vec<&LocalGuest> {
+        local.guests.iter().filter(|guest| predicate(guest)).collect()
     };
-    let mut found =
-        that(&|guest| guest.name.as_str() == name || guest.instance.to_string() == name);
-    if found.is_empty() {
-        found = that(&|guest| is_short(guest.name.as_str()));
+    let mut candidates =
+        matching(&|guest| guest.name.as_str() == name || guest.instance.to_string() == name);
+    if candidates.is_empty() {
+        candidates = matching(&|guest| is_short(guest.name.as_str()));
     }
-    match found.as_slice() {
+    match candidates.as_slice() {
         [guest] => Ok((*guest).clone()),
         [] => {
-            let text = format!("node {} has no guest '{name}'", all.node);
+            let text = format!("node {} has no guest '{name}'", local.node);
             let error = refusal(FaultCode::UnknownEntity, text);
             Err(error.hint("`gantry local list` shows the guests of this node"))
         }
         // One of the guests may be left over from a removed instance.
-        [one, other, ..] if one.name == other.name => {
-            let uuids: Vec<String> = found.iter().map(|it| it.instance.to_string()).collect();
-            let text = format!("several guests here are named {}: {}", one.name, uuids.join(", "));
+        [first, second, ..] if first.name == second.name => {
+            let uuids: Vec<String> =
+                candidates.iter().map(|guest| guest.instance.to_string()).collect();
+            let text =
+                format!("several guests here are named {}: {}", first.name, uuids.join(", "));
             let error = refusal(FaultCode::WrongInput, text);
             Err(error.hint("give the UUID; `gantry local list -o +uuid` shows which is which"))
         }
-        [one, other, ..] => {
-            let text = format!("'{name}' is ambiguous: {}, {}", one.name, other.name);
+        [first, second, ..] => {
+            let text = format!("'{name}' is ambiguous: {}, {}", first.name, second.name);
             Err(refusal(FaultCode::WrongInput, text))
         }
     }
@@ -58,15 +60,15 @@ pub(super) fn named(all: &LocalGuests, name: &str) -> Result<LocalGuest, Command
 /// # Errors
 /// Returns `FaultCode::WrongState` if a master is reachable. The hint suggests `job_command`.
 pub(super) fn without_master(
-    all: &LocalGuests,
+    local: &LocalGuests,
     force: bool,
-    by_job: &str,
+    job_command: &str,
 ) -> Result<(), CommandError> {
-    match &all.master {
+    match &local.master {
         MasterSeen::Reachable { master } if !force => {
             let text = format!("master {master} is reachable, and can do this as a job");
             let error = refusal(FaultCode::WrongState, text);
-            Err(error.hint(format!("use `{by_job}`; --force does it without the master")))
+            Err(error.hint(format!("use `{job_command}`; --force does it without the master")))
         }
         MasterSeen::Reachable { .. } | MasterSeen::Unreachable { .. } | MasterSeen::NotAsked => {
             Ok(())
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_two_guests_with_the_same_name_is_named_by_its_uuid() {
+    fn guests_with_the_same_name_are_told_apart_by_uuid() {
         let guest = |number: u128| LocalGuest {
             instance: InstanceUuid(Uuid::from_u128(number)),
             name: InstanceName::new("web1").expect("valid"),
@@ -104,11 +106,11 @@ mod tests {
             startable: true,
         };
         let node = NodeName::new("node1").expect("valid");
-        let all =
+        let local =
             LocalGuests { node, master: MasterSeen::NotAsked, guests: vec![guest(1), guest(2)] };
-        named(&all, "web1").expect_err("which one?");
+        named(&local, "web1").expect_err("the name is ambiguous");
         let second = guest(2);
-        let found = named(&all, &second.instance.to_string()).expect("there is one");
+        let found = named(&local, &second.instance.to_string()).expect("the UUID is unique");
         assert_eq!(found, second);
     }
 }

@@ -40,14 +40,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let all = guests(ctx, true).await?;
+    let local = guests(ctx, true).await?;
     if ctx.json() {
-        ctx.set_document(json!(all));
+        ctx.set_document(json!(local));
         return Ok(());
     }
-    show_usual_rows(ctx, COLUMNS, &USUAL, &all.guests, &args.list)?;
-    let node = &all.node;
-    let master = &all.master;
+    show_usual_rows(ctx, COLUMNS, &USUAL, &local.guests, &args.list)?;
+    let node = &local.node;
+    let master = &local.master;
     ctx.warn(&match master {
         MasterSeen::Reachable { master } => format!("{node} reaches master {master}."),
         MasterSeen::Unreachable { reason } => format!("{node} cannot reach a master: {reason}"),

@@ -35,32 +35,32 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let all = guests(ctx, true).await?;
-    let guest = named(&all, &args.name)?;
-    let by_job = format!("gantry instance startup {}", guest.name);
-    without_master(&all, args.force, &by_job)?;
+    let local = guests(ctx, true).await?;
+    let guest = named(&local, &args.name)?;
+    let job_command = format!("gantry instance startup {}", guest.name);
+    without_master(&local, args.force, &job_command)?;
     if !guest.startable {
-        let text = format!("node {} has no record of how to start {}", all.node, guest.name);
+        let text = format!("node {} has no record of how to start {}", local.node, guest.name);
         return Err(refusal(FaultCode::WrongState, text));
     }
     if !args.yes_do_it {
-        let risk = risk(ctx, &all, &guest);
-        if !confirm_typed(ctx, &risk, "instance", guest.name.as_str()).await? {
+        let warning = risk(ctx, &local, &guest);
+        if !confirm_typed(ctx, &warning, "instance", guest.name.as_str()).await? {
             return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
         }
     }
     let notes = ctx.client().await?.start_locally(guest.instance, args.force).await?;
-    ctx.set_document(json!({"instance": guest.name, "node": all.node, "notes": notes}));
+    ctx.set_document(json!({"instance": guest.name, "node": local.node, "notes": notes}));
     for note in &notes {
         ctx.warn(note)?;
     }
-    ctx.say(&format!("Instance {} was started on {}.", guest.name, all.node))?;
+    ctx.say(&format!("Instance {} was started on {}.", guest.name, local.node))?;
     ctx.say(TOLD_LATER)
 }
 
-fn risk(ctx: &Context<'_>, all: &LocalGuests, guest: &LocalGuest) -> String {
+fn risk(ctx: &Context<'_>, local: &LocalGuests, guest: &LocalGuest) -> String {
     let name = &guest.name;
-    let node = &all.node;
+    let node = &local.node;
     let epoch = guest.epoch;
     let since = guest.since.map(|since| format_time(since, &(ctx.io.time_zone)()));
     let at = since.map_or_else(String::new, |since| format!(" at {since}"));

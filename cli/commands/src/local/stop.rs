@@ -31,10 +31,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let all = guests(ctx, true).await?;
-    let guest = named(&all, &args.name)?;
-    let by_job = format!("gantry instance shutdown {}", guest.name);
-    without_master(&all, args.force, &by_job)?;
+    let local = guests(ctx, true).await?;
+    let guest = named(&local, &args.name)?;
+    let job_command = format!("gantry instance shutdown {}", guest.name);
+    without_master(&local, args.force, &job_command)?;
     if args.timeout.0 > 0 {
         let name = &guest.name;
         let seconds = args.timeout.0 / 1000;
@@ -44,10 +44,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let client = ctx.client().await?;
     let notes = client.stop_locally(guest.instance, args.timeout, args.force).await?;
-    ctx.set_document(json!({"instance": guest.name, "node": all.node, "notes": notes}));
+    ctx.set_document(json!({"instance": guest.name, "node": local.node, "notes": notes}));
     for note in &notes {
         ctx.warn(note)?;
     }
-    ctx.say(&format!("Instance {} was stopped on {}.", guest.name, all.node))?;
+    ctx.say(&format!("Instance {} was stopped on {}.", guest.name, local.node))?;
     ctx.say(TOLD_LATER)
 }

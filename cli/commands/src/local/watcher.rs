@@ -108,10 +108,10 @@ async fn groups(
     info: &ClusterInfo,
     args: &Args,
 ) -> Result<Vec<GroupName>, CommandError> {
-    let Some(typed) = &args.node_group else {
+    let Some(group_name) = &args.node_group else {
         return Ok(info.groups.iter().map(|group| group.name.clone()).collect());
     };
-    Ok(ctx.client().await?.column(Resource::Group, "name", &[typed.to_string()]).await?)
+    Ok(ctx.client().await?.column(Resource::Group, "name", &[group_name.to_string()]).await?)
 }
 
 #[derive(Deserialize)]

@@ -47,8 +47,8 @@ pub(crate) struct Args {
 }
 
 fn group_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = |_| ParseError::new("volume group", text, "a name that LVM accepts");
-    check_group_name(text).map(|()| text.to_owned()).map_err(refuse)
+    let invalid = |_| ParseError::new("volume group", text, "a name that LVM accepts");
+    check_group_name(text).map(|()| text.to_owned()).map_err(invalid)
 }
 
 /// Why the options select no usable disks.
@@ -65,22 +65,23 @@ enum SelectionError {
 }
 
 /// Returns the disks that the options select, or the reason why one of them cannot be used.
-fn chosen(args: &Args, all: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
-    let fits = |disk: &MachineDisk| args.allow_removable || !disk.removable;
+fn chosen(args: &Args, disks: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
+    let is_allowed = |disk: &MachineDisk| args.allow_removable || !disk.removable;
     if args.alldisks {
-        let is_free =
-            |disk: &MachineDisk| fits(disk) && disk.used == DiskUse::Empty && disk.size >= SIZE_MIN;
-        let free: Vec<MachineDisk> = all.into_iter().filter(is_free).collect();
+        let is_free = |disk: &MachineDisk| {
+            is_allowed(disk) && disk.used == DiskUse::Empty && disk.size >= SIZE_MIN
+        };
+        let free: Vec<MachineDisk> = disks.into_iter().filter(is_free).collect();
         return if free.is_empty() { Err(SelectionError::NoEmptyDisk) } else { Ok(free) };
     }
     let find = |name: &String| {
         let path = if name.starts_with('/') { name.clone() } else { format!("/dev/{name}") };
-        let Some(disk) = all.iter().find(|disk| disk.path == path) else {
+        let Some(disk) = disks.iter().find(|disk| disk.path == path) else {
             return Err(SelectionError::NotFound { path });
         };
         match &disk.used {
             DiskUse::Used(usage) => Err(SelectionError::InUse { path, usage: usage.clone() }),
-            _ if !fits(disk) => Err(SelectionError::Removable { path }),
+            _ if !is_allowed(disk) => Err(SelectionError::Removable { path }),
             _ => Ok(disk.clone()),
         }
     };
@@ -92,7 +93,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let disks = chosen(&args, machine.disks().await?)
         .map_err(|error| CommandError::argument(error.to_string()))?;
     let with_data = disks.iter().filter_map(|disk| match &disk.used {
-        DiskUse::Data(what) => Some(format!("{} ({what})", disk.path)),
+        DiskUse::Data(content) => Some(format!("{} ({content})", disk.path)),
         _ => None,
     });
     let with_data: Vec<String> = with_data.collect();
@@ -143,21 +144,21 @@ mod tests {
 
     // covers: S239 C254
     #[test]
-    fn all_disks_are_the_empty_ones_and_data_must_be_named() {
+    fn alldisks_selects_only_empty_disks() {
         assert_eq!(paths(true, &[], false), Ok(vec!["/dev/sdb".into()]));
         assert_eq!(paths(true, &[], true), Ok(vec!["/dev/sdb".into(), "/dev/sdd".into()]));
-        assert_eq!(paths(false, &["sdc", "/dev/sde"], false).map(|all| all.len()), Ok(2));
+        assert_eq!(paths(false, &["sdc", "/dev/sde"], false).map(|selected| selected.len()), Ok(2));
     }
 
     // covers: S239 C254
     #[test]
-    fn what_is_used_is_never_taken() {
-        for (name, why) in [
+    fn unusable_disks_are_rejected() {
+        for (name, message) in [
             ("sda", "disk /dev/sda is in use: mounted at /"),
             ("sdd", "disk /dev/sdd is removable; allow it with -r"),
             ("sdx", "there is no disk /dev/sdx on this machine"),
         ] {
-            assert_eq!(paths(false, &[name], false), Err(why.to_owned()));
+            assert_eq!(paths(false, &[name], false), Err(message.to_owned()));
         }
     }
 }

@@ -23,8 +23,8 @@ pub(crate) struct Args {
 fn status(disk: &MachineDisk) -> String {
     match &disk.used {
         DiskUse::Empty => "empty".to_owned(),
-        DiskUse::Data(what) => format!("has data ({what})"),
-        DiskUse::Used(how) => format!("in use ({how})"),
+        DiskUse::Data(content) => format!("has data ({content})"),
+        DiskUse::Used(usage) => format!("in use ({usage})"),
     }
 }
 

@@ -34,13 +34,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
-    let mut given = nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
-    if given.mode == Some(NicMode::Routed) {
+    let mut overrides = nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
+    if overrides.mode == Some(NicMode::Routed) {
         // In routed mode the link is a routing table, so do not inherit the cluster's bridge.
-        given.link.get_or_insert_default();
+        overrides.link.get_or_insert_default();
     }
     let info = ctx.client().await?.cluster().await?;
-    let params = given.over(&info.cluster.nicparams);
+    let params = overrides.over(&info.cluster.nicparams);
     if args.groups.is_empty() {
         args.groups.extend(info.groups.into_iter().map(|group| group.name));
     }

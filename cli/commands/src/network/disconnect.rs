@@ -25,7 +25,9 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { network_name, mut groups, job } = args;
     if groups.is_empty() {
-        groups.extend(ctx.client().await?.cluster().await?.groups.into_iter().map(|it| it.name));
+        groups.extend(
+            ctx.client().await?.cluster().await?.groups.into_iter().map(|group| group.name),
+        );
     }
     let disconnect = |group_name| {
         ctx.request(NetworkDisconnect { group_name, network_name: network_name.clone() }, &job.op())

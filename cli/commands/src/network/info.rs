@@ -94,7 +94,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let instances: Vec<InstanceNics> = client.list(&[]).await?;
     for network in NetworkDetails::from_table(&table)? {
         let lines = [addresses(&network), groups(&network), users(&network, &instances)].concat();
-        lines.iter().try_for_each(|line| ctx.say(line))?;
+        for line in &lines {
+            ctx.say(line)?;
+        }
     }
     Ok(())
 }
@@ -125,8 +127,10 @@ fn addresses(network: &NetworkDetails) -> Vec<String> {
         lines.push("         (X) used    (.) free".into());
     }
     let reserved: Vec<&str> = network.external_reservations.split_inclusive(", ").collect();
-    lines.extend((!reserved.is_empty()).then(|| "  externally reserved IPs:".to_owned()));
-    lines.extend(reserved.chunks(4).map(|some| format!("    {}", some.concat().trim_end())));
+    if !reserved.is_empty() {
+        lines.push("  externally reserved IPs:".to_owned());
+    }
+    lines.extend(reserved.chunks(4).map(|chunk| format!("    {}", chunk.concat().trim_end())));
     lines
 }
 
@@ -148,7 +152,7 @@ fn users(network: &NetworkDetails, instances: &[InstanceNics]) -> Vec<String> {
         let nics = instance.ips.iter().zip(&instance.networks).enumerate();
         let nics = nics.filter(|(_, (_, id))| **id == Some(network.uuid));
         let nics: Vec<String> =
-            nics.map(|(at, (ip, _))| format!("{at}:{}", or_none(*ip))).collect();
+            nics.map(|(index, (ip, _))| format!("{index}:{}", or_none(*ip))).collect();
         (!nics.is_empty()).then(|| format!("    {}: {}", instance.name, nics.join(", ")))
     };
     let mut lines: Vec<String> = instances.iter().filter_map(line).collect();

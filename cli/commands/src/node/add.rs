@@ -91,23 +91,24 @@ pub(crate) struct Args {
 
 /// Parses `--valid`. Zero is rejected, because the token would already have expired when printed.
 fn valid_argument(text: &str) -> Result<Millis, ParseError> {
-    let refuse = || ParseError::time(text, "more than 0");
-    parse_duration(text).and_then(|time| if time.0 > 0 { Ok(time) } else { Err(refuse()) })
+    let invalid = || ParseError::time(text, "more than 0");
+    parse_duration(text).and_then(|time| if time.0 > 0 { Ok(time) } else { Err(invalid()) })
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if args.no_ssh_key_check || args.no_node_setup {
         ctx.warn("Note: ssh options are ignored, because nodes use certificates.")?;
     }
-    let (terms, change) =
+    let (options, change) =
         if args.readd { readd_terms(ctx, &args).await? } else { (terms(ctx, &args).await?, None) };
     let readd = change.map(Box::new);
     let reason = ctx.reason();
     let name = args.node_name;
     let valid = args.valid;
     let priority = args.priority.number();
-    let wanted = TokenIssue { node_name: name.clone(), valid, terms, readd, priority, reason };
-    let issued = ctx.client().await?.issue_token(&wanted).await;
+    let request =
+        TokenIssue { node_name: name.clone(), valid, terms: options, readd, priority, reason };
+    let issued = ctx.client().await?.issue_token(&request).await;
     let issued = issued.map_err(|error| match error.fault().map(|fault| fault.code) {
         Some(FaultCode::AlreadyExists) => already(&name),
         Some(FaultCode::UnknownEntity) if args.readd => {
@@ -116,7 +117,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         _ => error.into(),
     })?;
     // Without an address, the node detects its own. Its name often resolves to 127.0.1.1 locally.
-    let address = issued.address.map(|it| format!("--address {it} ")).unwrap_or_default();
+    let address = issued.address.map(|address| format!("--address {address} ")).unwrap_or_default();
     let join = format!("gantry join {address}{}", issued.token);
     if ctx.json() {
         ctx.set_document(json!({
@@ -182,38 +183,40 @@ async fn readd_terms(
         disk_state: (!disk_state.is_empty()).then_some(disk_state),
         ..NodeChange::default()
     };
-    let group = args.node_group.as_deref().map(|typed| find_group(&info.groups, typed));
+    let group = args.node_group.as_deref().map(|name| find_group(&info.groups, name));
     Ok((NodeTerms { group: group.transpose()?, ..NodeTerms::default() }, Some(change)))
 }
 
 async fn terms(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, CommandError> {
-    let is_so = |choice: Option<Choice>| choice.map_or(!args.witness, |c| c == Choice::Yes);
-    let terms = NodeTerms {
+    let is_capable =
+        |choice: Option<Choice>| choice.map_or(!args.witness, |choice| choice == Choice::Yes);
+    let options = NodeTerms {
         group: None,
-        master_capable: is_so(args.master_capable),
-        vm_capable: is_so(args.vm_capable),
+        master_capable: is_capable(args.master_capable),
+        vm_capable: is_capable(args.vm_capable),
         witness: args.witness,
         secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
         ndparams: own_node_parameters(args.node_parameters.as_ref())?,
         hv_state: hypervisor_states(&args.hypervisor_state)?,
         disk_state: disk_states(&args.disk_state)?,
     };
-    let Some(typed) = &args.node_group else { return Ok(terms) };
+    let Some(name) = &args.node_group else { return Ok(options) };
     let groups = ctx.client().await?.cluster().await?.groups;
-    Ok(NodeTerms { group: Some(find_group(&groups, typed)?), ..terms })
+    Ok(NodeTerms { group: Some(find_group(&groups, name)?), ..options })
 }
 
-fn find_group(groups: &[NodeGroup], typed: &str) -> Result<GroupUuid, CommandError> {
-    let meant =
-        |group: &&NodeGroup| group.name.as_str() == typed || group.uuid.to_string() == typed;
-    if let Some(group) = groups.iter().find(meant) {
+fn find_group(groups: &[NodeGroup], name_or_uuid: &str) -> Result<GroupUuid, CommandError> {
+    let is_match = |group: &&NodeGroup| {
+        group.name.as_str() == name_or_uuid || group.uuid.to_string() == name_or_uuid
+    };
+    if let Some(group) = groups.iter().find(is_match) {
         return Ok(group.uuid);
     }
-    let text = format!("Node group '{typed}' not found");
+    let text = format!("Node group '{name_or_uuid}' not found");
     let error = CommandError::from(Fault::new(FaultCode::UnknownEntity, text));
     let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
-    Err(match nearest(typed, &names) {
-        Some(near) => error.hint(format!("did you mean '{near}'?")),
+    Err(match nearest(name_or_uuid, &names) {
+        Some(suggestion) => error.hint(format!("did you mean '{suggestion}'?")),
         None => error.hint(format!("there are: {}", names.join(", "))),
     })
 }

@@ -78,8 +78,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 /// Returns the node parameters. Values inherited from the group are marked as such; all other
 /// defaults come from the cluster.
 fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
-    let mut all = filled(&node.ndparams, &node.custom_ndparams);
-    if let (Info::Map(entries), Some(group)) = (&mut all, group) {
+    let mut parameters = filled(&node.ndparams, &node.custom_ndparams);
+    if let (Info::Map(entries), Some(group)) = (&mut parameters, group) {
         for (_, value) in entries
             .iter_mut()
             .filter(|(name, _)| group.settings.ndparams.to_texts().contains_key(name))
@@ -89,7 +89,7 @@ fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
             }
         }
     }
-    all
+    parameters
 }
 
 fn tree(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {

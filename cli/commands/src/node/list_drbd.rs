@@ -47,10 +47,10 @@ impl View for InstanceDisks {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let typed = [args.node_name.to_string()];
+    let names = [args.node_name.to_string()];
     let client = ctx.client().await?;
-    ctx.typed(Resource::Node, &typed);
-    let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &typed).await?;
+    ctx.typed(Resource::Node, &names);
+    let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &names).await?;
     let node = full_names.first().unwrap_or(&args.node_name);
     let instances: Vec<InstanceDisks> = client.list(&[]).await?;
     let mut rows = Vec::new();
@@ -94,5 +94,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     columns[1].align_right = true;
     let headers = !args.headers.no_headers;
     let separator = args.headers.separator.as_deref();
-    format_table(&columns, &rows, headers, separator).iter().try_for_each(|line| ctx.say(line))
+    for line in &format_table(&columns, &rows, headers, separator) {
+        ctx.say(line)?;
+    }
+    Ok(())
 }

@@ -27,8 +27,8 @@ pub(crate) struct Args {
 
 /// Parses a storage type for clap.
 pub(super) fn storage_kind_argument(text: &str) -> Result<StorageKind, ParseError> {
-    let refuse = || ParseError::new("storage type", text, "file, sharedfile, lvm-vg or lvm-pv");
-    StorageKind::from_word(text).ok_or_else(refuse)
+    let invalid = || ParseError::new("storage type", text, "file, sharedfile, lvm-vg or lvm-pv");
+    StorageKind::from_word(text).ok_or_else(invalid)
 }
 
 fn cell(row: &[Value], idx: usize) -> Cell {

@@ -83,10 +83,10 @@ impl View for Guest {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     ctx.typed(Resource::Node, &[args.node_name.to_string()]);
-    let found: NodeView = client.get(args.node_name.as_str()).await?;
-    let is_master = found.role == ListedRole::Master;
-    let node = found.name;
-    if found.offline {
+    let view: NodeView = client.get(args.node_name.as_str()).await?;
+    let is_master = view.role == ListedRole::Master;
+    let node = view.name;
+    if view.offline {
         let error = CommandError::argument(format!("node {node} is marked offline"));
         return Err(error.hint(format!("first run `gantry node modify --offline no {node}`")));
     }
@@ -103,7 +103,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ways_out(ctx, &client, &node).await?
     };
     // The allocator only checks capacity, so also check that each guest can actually be migrated.
-    for op in moves.iter().filter(|_| !args.revert).filter_map(|it| it.op.clone()) {
+    for op in
+        moves.iter().filter(|_| !args.revert).filter_map(|planned_move| planned_move.op.clone())
+    {
         let planned =
             client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await;
         planned.map_err(|error| CommandError::from(error).hint("nothing was moved"))?;
@@ -120,8 +122,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let op = NodeSetParams { drained, auto_promote: true, ..NodeSetParams::new(node.clone()) };
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
     }
-    let names: Vec<String> = moves.iter().map(|it| it.instance.to_string()).collect();
-    let jobs = moves.into_iter().map(|it| job(ctx, it, &instances, &node, args.revert)).collect();
+    let names: Vec<String> =
+        moves.iter().map(|planned_move| planned_move.instance.to_string()).collect();
+    let jobs = moves
+        .into_iter()
+        .map(|planned_move| job(ctx, planned_move, &instances, &node, args.revert))
+        .collect();
     let answers = if names.is_empty() { Vec::new() } else { client.submit(jobs).await? };
     end_many(ctx, names.into_iter().zip(answers).collect(), SubmitArgs::default(), true).await?;
     if args.revert {
@@ -129,11 +135,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     // An instance may have been created there before the node was drained.
     match super::evacuate::primary_instances(ctx, &node).await? {
-        left if left.is_empty() => ctx.say(&format!(
+        remaining if remaining.is_empty() => ctx.say(&format!(
             "Node {node} runs no instances. Afterwards, run `gnt-node maintain --revert {node}`."
         )),
-        left => Err(CommandError::argument(format!("{node} still has {}", left.join(", ")))
-            .hint("run the command again")),
+        remaining => {
+            Err(CommandError::argument(format!("{node} still has {}", remaining.join(", ")))
+                .hint("run the command again"))
+        }
     }
 }
 
@@ -193,17 +201,18 @@ fn way_back(guest: &Guest, node: &NodeName) -> Option<Move> {
 /// returns. An instance that already has a home tag keeps it.
 fn job(
     ctx: &Context<'_>,
-    Move { instance, op, .. }: Move,
+    planned_move: Move,
     instances: &BTreeMap<InstanceName, Guest>,
     node: &NodeName,
-    is_back: bool,
+    is_revert: bool,
 ) -> NewJob {
+    let Move { instance, op, .. } = planned_move;
     let guest = instances.get(&instance);
     let has_home =
         guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG)));
     let object = TagObject::Instance(instance);
     let tags = vec![format!("{HOME_TAG}{node}")];
-    let ops = if is_back {
+    let ops = if is_revert {
         [op, Some(TagsDel { object, tags }.into())]
     } else {
         [(!has_home).then(|| TagsSet { object, tags }.into()), op]
@@ -228,7 +237,7 @@ fn show(
             let limit = guest.bandwidth.filter(|limit| *limit > 0);
             guest.memory.0.div_ceil(limit.unwrap_or(ASSUMED_BANDWIDTH))
         });
-        let (how, seconds) = match op {
+        let (method, seconds) = match op {
             Some(OpCode::InstanceMigrate(_)) => ("live migration", copy_seconds + 1),
             Some(_) => ("stopped, nothing to copy", 1),
             None => ("already there", 0),
@@ -237,11 +246,12 @@ fn show(
         rows.push(vec![
             instance.to_string(),
             target.to_string(),
-            how.into(),
+            method.into(),
             format!("{seconds} s"),
         ]);
-        documents
-            .push(json!({ "instance": instance, "node": target, "how": how, "seconds": seconds }));
+        documents.push(
+            json!({ "instance": instance, "node": target, "how": method, "seconds": seconds }),
+        );
     }
     ctx.set_document(json!({ "moves": documents, "seconds": total }));
     if moves.is_empty() {
@@ -249,7 +259,9 @@ fn show(
     }
     let columns =
         [Column::left("Instance"), Column::left("To"), Column::left("How"), Column::right("Time")];
-    format_table(&columns, &rows, true, None).iter().try_for_each(|line| ctx.say(line))?;
+    for line in &format_table(&columns, &rows, true, None) {
+        ctx.say(line)?;
+    }
     ctx.say(&format!(
         "This takes about {} min {} s: less for guests with unused memory, more for busy ones.",
         total / 60,

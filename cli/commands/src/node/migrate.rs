@@ -61,7 +61,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         mode: if args.non_live {
             Some(MigrationMode::NonLive)
         } else {
-            args.migration_mode.as_deref().and_then(MigrationMode::from_word)
+            args.migration_mode.as_deref().and_then(MigrationMode::from_name)
         },
         live: None,
         target_node: args.target_node,

@@ -85,33 +85,33 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.typed(Resource::Node, &[args.node_name.to_string()]);
     let op = opcode(&args)?;
     if op.changes_nothing() {
-        let nothing = Failure::Sentence(NOTHING.to_owned());
-        return Err(CommandError::new(CommandErrorKind::Failed, nothing));
+        let failure = Failure::Sentence(NOTHING.to_owned());
+        return Err(CommandError::new(CommandErrorKind::Failed, failure));
     }
-    let what = format!("node {}", op.node_name);
+    let subject = format!("node {}", op.node_name);
     let request = ctx.request(op, &args.job.op());
-    run_modify(ctx, &what, request, args.job.submit).await
+    run_modify(ctx, &subject, request, args.job.submit).await
 }
 
 fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
-    let is = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-    let some =
+    let is_yes = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
+    let non_empty =
         |states: gantry_framework::inherited_params::States| (!states.is_empty()).then_some(states);
     Ok(NodeSetParams {
         node_name: args.node_name.clone(),
         force: args.force,
-        master_candidate: is(args.master_candidate),
-        offline: is(args.offline),
-        drained: is(args.drained),
+        master_candidate: is_yes(args.master_candidate),
+        offline: is_yes(args.offline),
+        drained: is_yes(args.drained),
         auto_promote: args.auto_promote,
-        master_capable: is(args.master_capable),
-        vm_capable: is(args.vm_capable),
+        master_capable: is_yes(args.master_capable),
+        vm_capable: is_yes(args.vm_capable),
         secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
         ndparams: args.node_parameters.as_ref().map(changed_node_parameters).transpose()?,
-        powered: is(args.node_powered),
-        hv_state: some(hypervisor_states(&args.hypervisor_state)?),
-        disk_state: some(disk_states(&args.disk_state)?),
-        witness: is(args.witness),
+        powered: is_yes(args.node_powered),
+        hv_state: non_empty(hypervisor_states(&args.hypervisor_state)?),
+        disk_state: non_empty(disk_states(&args.disk_state)?),
+        witness: is_yes(args.witness),
         address: args.address.clone(),
     })
 }

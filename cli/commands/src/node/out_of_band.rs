@@ -15,14 +15,14 @@ pub(crate) fn show(
     ctx: &mut Context<'_>,
     headers: &HeaderArgs,
     reports: &[OobReport],
-    texts: impl Fn(Option<&OobAnswer>) -> Vec<String>,
+    format_answer: impl Fn(Option<&OobAnswer>) -> Vec<String>,
 ) -> Result<(), CommandError> {
     let mut rows = Vec::new();
     for report in reports {
         let name = report.node.as_str();
         // Lists use the same markers with --verbose.
         let lines = match &report.outcome {
-            OobOutcome::Done(answer) => texts(answer.as_ref()),
+            OobOutcome::Done(answer) => format_answer(answer.as_ref()),
             OobOutcome::Unavailable => vec!["(unavail)".to_owned()],
             OobOutcome::Failed => vec!["(nodata)".to_owned()],
         };

@@ -56,7 +56,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = parse_duration)]
     oob_timeout: Millis,
     /// Number of seconds to wait after switching on a node
-    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = pause)]
+    #[arg(long, value_name = "SECONDS", default_value = "2.0", value_parser = delay_argument)]
     power_delay: Millis,
     #[command(flatten)]
     headers: HeaderArgs,
@@ -67,7 +67,7 @@ pub(crate) struct Args {
 }
 
 /// Parses a delay in seconds, which may be fractional or zero.
-pub(crate) fn pause(text: &str) -> Result<Millis, ParseError> {
+pub(crate) fn delay_argument(text: &str) -> Result<Millis, ParseError> {
     if text.parse() == Ok(0.0) { Ok(Millis(0)) } else { parse_seconds(text) }
 }
 
@@ -86,8 +86,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)));
         }
         let verb = if args.power == Power::Off { "power off" } else { "power cycle" };
-        let asks = !args.force && !args.submit.plan;
-        if asks && !confirm_listed(ctx, verb, "nodes", &names, "").await? {
+        let needs_confirmation = !args.force && !args.submit.plan;
+        if needs_confirmation && !confirm_listed(ctx, verb, "nodes", &names, "").await? {
             let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
             return Err(declined.hint("use --force to skip the question"));
         }
@@ -133,9 +133,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_may_be_none() {
-        assert_eq!(pause("0"), Ok(Millis(0)));
-        assert_eq!(pause("0.5"), Ok(Millis(500)));
-        assert!(pause("soon").is_err());
+    fn the_delay_may_be_zero() {
+        assert_eq!(delay_argument("0"), Ok(Millis(0)));
+        assert_eq!(delay_argument("0.5"), Ok(Millis(500)));
+        assert!(delay_argument("soon").is_err());
     }
 }

@@ -36,12 +36,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.typed(Resource::Node, &[node_name.to_string()]);
     if !yes && !force && job.takes_effect() {
         let question = format!("Are you sure you want to hard powercycle node {node_name}?");
-        let asked = ask(ctx, &question, &format!("Reset node {node_name}")).await;
-        asked.map_err(|error| CommandError {
+        let confirmation = ask(ctx, &question, &format!("Reset node {node_name}")).await;
+        confirmation.map_err(|error| CommandError {
             hints: vec!["use --yes to skip the question".into()],
             ..error
         })?;
     }
     let message = run_op(ctx, NodePowercycle { node_name, force }, &job.op(), job.submit).await?;
-    message.map_or(Ok(()), |message| ctx.warn(&message))
+    if let Some(message) = message {
+        ctx.warn(&message)?;
+    }
+    Ok(())
 }

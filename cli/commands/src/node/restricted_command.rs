@@ -40,8 +40,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let found = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
-    let nodes: Vec<NodeName> = found.into_iter().map(|node| node.name).collect();
+    let targets = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
+    let nodes: Vec<NodeName> = targets.into_iter().map(|node| node.name).collect();
     let op =
         RestrictedCommand { nodes: nodes.clone(), command: args.command, use_locking: args.sync };
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };

@@ -22,50 +22,59 @@ pub(crate) struct Args {
 
 /// Describes whether an OS directory is valid. `directory` is a list of: path, validity, error
 /// message, variants, parameters, API versions, and whether the OS is trusted.
-fn validity(found: &Value) -> String {
-    if found[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&found[2])) }
+fn validity(directory: &Value) -> String {
+    if directory[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&directory[2])) }
 }
 
-fn status(found: &Value) -> String {
-    let list = |what: &str, all: Vec<String>| {
-        if all.is_empty() {
-            format!(" [no {what}]")
+fn status(directory: &Value) -> String {
+    let list = |title: &str, values: Vec<String>| {
+        if values.is_empty() {
+            format!(" [no {title}]")
         } else {
-            format!(" [{what}: {}]", all.join(", "))
+            format!(" [{title}: {}]", values.join(", "))
         }
     };
-    let has = |version: u32| items(&found[5]).iter().any(|it| it.as_u64() >= Some(version.into()));
-    let mut text = format!("{} (path: {})", validity(found), leaf(&found[0]));
-    text += &list("API versions", words(&found[5]));
-    if has(API_WITH_VARIANTS) {
-        text += &list("variants", words(&found[3]));
+    let supports =
+        |version: u32| items(&directory[5]).iter().any(|api| api.as_u64() >= Some(version.into()));
+    let mut text = format!("{} (path: {})", validity(directory), leaf(&directory[0]));
+    text += &list("API versions", words(&directory[5]));
+    if supports(API_WITH_VARIANTS) {
+        text += &list("variants", words(&directory[3]));
     }
-    if has(API_WITH_PARAMETERS) {
-        text += &list("parameters", items(&found[4]).iter().map(|it| leaf(&it[0])).collect());
+    if supports(API_WITH_PARAMETERS) {
+        text += &list(
+            "parameters",
+            items(&directory[4]).iter().map(|parameter| leaf(&parameter[0])).collect(),
+        );
     }
-    text + if found[6] == true { " [trusted]" } else { " [untrusted]" }
+    text + if directory[6] == true { " [trusted]" } else { " [untrusted]" }
 }
 
 fn diagnosis(os: &Value) -> Vec<String> {
     let nodes = || entries(&os["node_status"]);
-    let global = match nodes().any(|(_, all)| all[0][1] == true) {
-        true if os["valid"] == true => "valid",
-        true => "partial valid",
-        false => "invalid",
+    let is_valid_anywhere = nodes().any(|(_, directories)| directories[0][1] == true);
+    let global = if !is_valid_anywhere {
+        "invalid"
+    } else if os["valid"] == true {
+        "valid"
+    } else {
+        "partial valid"
     };
     let marks = ["hidden", "blacklisted"].into_iter().filter(|mark| os[mark] == true);
     let marks = marks.map(|mark| format!(" [{mark}]")).collect::<Vec<_>>().concat();
     let mut lines = vec![format!("OS: {} [global status: {global}]{marks}", leaf(&os["name"]))];
     let variants = words(&os["variants"]);
-    lines.extend((!variants.is_empty()).then(|| format!("  Variants: [{}]", variants.join(", "))));
-    for (node, all) in nodes() {
-        let first = items(all).first().map_or("OS not found".into(), status);
+    if !variants.is_empty() {
+        lines.push(format!("  Variants: [{}]", variants.join(", ")));
+    }
+    for (node, directories) in nodes() {
+        let first = items(directories).first().map_or("OS not found".into(), status);
         lines.push(format!("  Node: {node}, status: {first}"));
-        for other in items(all).iter().skip(1) {
+        for shadowed in items(directories).iter().skip(1) {
             lines.push(format!(
                 "    [hidden] path: {}, status: {}",
-                leaf(&other[0]),
-                validity(other)
+                leaf(&shadowed[0]),
+                validity(shadowed)
             ));
         }
     }

@@ -40,23 +40,23 @@ impl HiddenParameters {
         &self,
         ctx: &mut Context<'_>,
     ) -> Result<(PrivateParams, PrivateParams), CommandError> {
-        let from = [&self.os_parameters_private_from, &self.os_parameters_secret_from];
-        if from.iter().all(|file| file.as_deref() == Some(Path::new("-"))) {
+        let files = [&self.os_parameters_private_from, &self.os_parameters_secret_from];
+        if files.iter().all(|file| file.as_deref() == Some(Path::new("-"))) {
             let text = "--os-parameters-private-from and --os-parameters-secret-from cannot both \
                         be standard input";
             return Err(CommandError::argument(text));
         }
         let given =
             [("private", &self.os_parameters_private), ("secret", &self.os_parameters_secret)];
-        let mut both = [PrivateParams::default(), PrivateParams::default()];
-        for (((kind, given), file), all) in given.into_iter().zip(from).zip(&mut both) {
+        let mut results = [PrivateParams::default(), PrivateParams::default()];
+        for (((kind, given), file), result) in given.into_iter().zip(files).zip(&mut results) {
             let mut parameters = parse(kind, given.as_deref(), os_parameters)?;
             if let Some(file) = file {
                 parameters.extend(read_file(ctx, file).await?);
             }
-            *all = parameters.into_iter().collect();
+            *result = parameters.into_iter().collect();
         }
-        let [private, secret] = both;
+        let [private, secret] = results;
         Ok((private, secret))
     }
 }
@@ -85,18 +85,18 @@ async fn read_file(
     ctx: &mut Context<'_>,
     path: &Path,
 ) -> Result<BTreeMap<String, String>, CommandError> {
-    let cannot = |error: std::io::Error| {
+    let read_error = |error: std::io::Error| {
         CommandError::argument(format!("cannot read {}: {error}", path.display()))
     };
     let mut file;
     let input: &mut (dyn AsyncRead + Send + Unpin) = if path == Path::new("-") {
         &mut ctx.io.stdin
     } else {
-        file = tokio::fs::File::open(path).await.map_err(cannot)?;
+        file = tokio::fs::File::open(path).await.map_err(read_error)?;
         &mut file
     };
     let mut text = String::new();
-    input.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(cannot)?;
+    input.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(read_error)?;
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let pairs = lines.map(|(number, line)| match line.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {

@@ -38,19 +38,20 @@ fn description(os: &Value) -> Vec<String> {
         |name: &str| format!("  - {name}: {}", if os[name] == true { "True" } else { "False" });
     let mut lines = vec![format!("{}:", leaf(&os["name"]))];
     lines.extend(["valid", "hidden", "blacklisted"].map(flag));
-    let mut list = |title: &str, all: Vec<String>| {
+    let mut list = |title: &str, values: Vec<String>| {
         lines.push(format!("  - {title}:"));
-        lines.extend(all.iter().map(|entry| format!("    - {entry}")));
+        lines.extend(values.iter().map(|entry| format!("    - {entry}")));
     };
     if os["valid"] == true {
-        let parameter = |it: &Value| format!("{}: {}", leaf(&it[0]), leaf(&it[1]));
+        let parameter =
+            |parameter: &Value| format!("{}: {}", leaf(&parameter[0]), leaf(&parameter[1]));
         list("API versions", words(&os["api_versions"]));
         list("variants", words(&os["variants"]));
         list("parameters", items(&os["parameters"]).iter().map(parameter).collect());
     }
     for (name, defaults) in entries(&os["osparams"]) {
-        let all = entries(defaults).map(|(key, value)| format!("{key}: {}", leaf(value)));
-        list(&format!("defaults of {name}"), all.collect());
+        let values = entries(defaults).map(|(key, value)| format!("{key}: {}", leaf(value)));
+        list(&format!("defaults of {name}"), values.collect());
     }
     lines.push(flag("trusted"));
     lines
@@ -58,12 +59,12 @@ fn description(os: &Value) -> Vec<String> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut systems = ask(ctx, &FIELDS, args.priority).await?;
-    let is = |os: &Value, name: &String| os["name"] == split_variant(name).0;
-    for name in args.names.iter().filter(|name| !systems.iter().any(|os| is(os, name))) {
+    let has_name = |os: &Value, name: &String| os["name"] == split_variant(name).0;
+    for name in args.names.iter().filter(|name| !systems.iter().any(|os| has_name(os, name))) {
         // As in Ganeti, this is not an error.
         ctx.warn(&format!("No node has OS {name}; `gantry os diagnose` lists all definitions."))?;
     }
-    systems.retain(|os| args.names.is_empty() || args.names.iter().any(|name| is(os, name)));
+    systems.retain(|os| args.names.is_empty() || args.names.iter().any(|name| has_name(os, name)));
     if systems.is_empty() && !args.names.is_empty() && !ctx.json() {
         return Ok(());
     }

@@ -32,14 +32,19 @@ pub(crate) async fn names(
         let name = leaf(&os["name"]);
         let variants = words(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
-        names.extend(variants.is_empty().then_some(name));
+        if variants.is_empty() {
+            names.push(name);
+        }
     }
     let cluster = ctx.client().await?.cluster().await?.cluster;
     let settings = &cluster.settings.os;
     let is_shown = |os: &String| {
-        !settings.forbids(os) && !settings.hidden.iter().any(|it| it == os || it == IMAGE_OS)
+        !settings.forbids(os)
+            && !settings.hidden.iter().any(|hidden| hidden == os || hidden == IMAGE_OS)
     };
-    names.extend(cluster.images.iter().map(|it| format!("{IMAGE_OS}{}", it.name)).filter(is_shown));
+    names.extend(
+        cluster.images.iter().map(|image| format!("{IMAGE_OS}{}", image.name)).filter(is_shown),
+    );
     Ok(names)
 }
 
@@ -49,6 +54,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(names.into());
         return Ok(());
     }
-    let heading = (!args.no_headers).then(|| "Name".to_owned());
-    heading.iter().chain(&names).try_for_each(|line| ctx.say(line))
+    if !args.no_headers {
+        ctx.say("Name")?;
+    }
+    for name in &names {
+        ctx.say(name)?;
+    }
+    Ok(())
 }

@@ -66,5 +66,8 @@ fn show(
     if systems.is_empty() {
         return ctx.warn("No node has an OS definition; `gnt-cluster info` shows the search path.");
     }
-    systems.iter().try_for_each(|os| ctx.say(&format!("{}\n", lines(os).join("\n"))))
+    for os in systems {
+        ctx.say(&format!("{}\n", lines(os).join("\n")))?;
+    }
+    Ok(())
 }

@@ -56,7 +56,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         KeyValue::Removed => Ok((name.clone(), PARAMETER_DEFAULT.to_owned())),
         value => text_of(name, value).map(|text| (name.clone(), text)),
     };
-    let given = args.os_parameters.iter().flat_map(|it| &it.0);
+    let given = args.os_parameters.iter().flat_map(|pairs| &pairs.0);
     let mut parameters: BTreeMap<_, _> = given.map(parameter).collect::<Result<_, _>>()?;
     args.cloud_init.add_to(&mut parameters)?;
     let mut hvparams = BTreeMap::<_, BTreeMap<_, _>>::new();

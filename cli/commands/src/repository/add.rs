@@ -90,14 +90,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             let hint = format!("the key file {} does not exist", path.display());
             return Err(if is_typo { error.hint(hint) } else { error });
         }
-        ended => ended?,
+        result => result?,
     };
     // Print this for an existing file too, because a failed attempt may have created it.
     if args.job.takes_effect() {
-        let what = if is_new { "The new key" } else { "The key" };
+        let subject = if is_new { "The new key" } else { "The key" };
         let path = path.display();
         ctx.prompt(&format!(
-            "{what} is in {path}. Keep a copy outside the cluster: a restore needs it.\n"
+            "{subject} is in {path}. Keep a copy outside the cluster: a restore needs it.\n"
         ))?;
     }
     Ok(())

@@ -50,8 +50,8 @@ pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandEr
 pub(crate) fn s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandError> {
     let Some(path) = path else { return Ok(PrivateParams::default()) };
     let text = read_secret("--s3-credentials", path)?;
-    let form = "--s3-credentials: the file must contain ACCESS_KEY:SECRET_KEY";
-    let (access, secret) = text.split_once(':').ok_or_else(|| CommandError::argument(form))?;
+    let message = "--s3-credentials: the file must contain ACCESS_KEY:SECRET_KEY";
+    let (access, secret) = text.split_once(':').ok_or_else(|| CommandError::argument(message))?;
     Ok([(ACCESS_KEY.into(), access.into()), (SECRET_KEY.into(), secret.into())]
         .into_iter()
         .collect())

@@ -40,12 +40,12 @@ const ATTEMPTS: usize = 5;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let document = match &args.cluster_key {
-        Some(copy) => with_key(ctx, copy).await?,
+        Some(key_file) => with_key(ctx, key_file).await?,
         None => state(ctx).await?,
     };
     save(&args.file, &document)?;
-    let first = document.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let about = String::from_utf8_lossy(first).into_owned();
+    let first_line = document.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let about = String::from_utf8_lossy(first_line).into_owned();
     ctx.set_document(json!({
         "file": args.file,
         "cluster_key": args.cluster_key,
@@ -55,7 +55,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.say(&about)?;
     ctx.say(&format!("Wrote {} bytes to {}", document.len(), args.file.display()))?;
     match args.cluster_key {
-        Some(copy) => ctx.say(&format!("Wrote its key to {}", copy.display())),
+        Some(key_file) => ctx.say(&format!("Wrote its key to {}", key_file.display())),
         None => {
             ctx.say("Its key is in the file cluster.key of the master candidates: save it, too")
         }
@@ -63,7 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Returns the state, and saves the key that decrypts its secrets to `key_file`.
-async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, CommandError> {
+async fn with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u8>, CommandError> {
     let file = ctx.state_dir().join("cluster.key");
     let read = || {
         std::fs::read(&file).map_err(|error| {
@@ -77,7 +77,7 @@ async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, Command
         let document = state(ctx).await?;
         // Try again if the key was replaced while the state was being read.
         if read()? == key {
-            save(copy, &key)?;
+            save(key_file, &key)?;
             return Ok(document);
         }
     }
@@ -133,18 +133,18 @@ pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
-    let new = PathBuf::from(name);
+    let temporary = PathBuf::from(name);
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(FILE_MODE);
-    drop(std::fs::remove_file(&new));
-    let written = options.open(&new).and_then(|mut file| {
+    drop(std::fs::remove_file(&temporary));
+    let written = options.open(&temporary).and_then(|mut file| {
         file.write_all(bytes)?;
         file.sync_all()
     });
-    match written.and_then(|()| std::fs::rename(&new, path)) {
+    match written.and_then(|()| std::fs::rename(&temporary, path)) {
         Ok(()) => Ok(()),
         Err(error) => {
-            drop(std::fs::remove_file(&new));
+            drop(std::fs::remove_file(&temporary));
             Err(error)
         }
     }

@@ -43,8 +43,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { cluster_key, node_name, address, file } = args;
     let state_dir = ctx.state_dir();
     let machine = ctx.machine.clone();
-    let wanted = ImportArgs { state_dir: state_dir.clone(), file, cluster_key, node_name, address };
-    let imported = machine.import_state(wanted).await?;
+    let request =
+        ImportArgs { state_dir: state_dir.clone(), file, cluster_key, node_name, address };
+    let imported = machine.import_state(request).await?;
     ctx.set_document(json!({
         "cluster_name": imported.cluster_name,
         "node_name": imported.node_name,

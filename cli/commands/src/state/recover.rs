@@ -34,48 +34,48 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
     let machine = ctx.machine.clone();
-    let kept = machine.kept_state(state_dir.clone()).await?;
-    for line in lines(ctx, &kept) {
+    let local = machine.kept_state(state_dir.clone()).await?;
+    for line in lines(ctx, &local) {
         ctx.say(&line)?;
     }
     let question = "To accept this loss, type the name of the cluster: ";
-    if !args.yes_do_it && !typed_name(ctx, question, kept.cluster_name.as_str()).await? {
+    if !args.yes_do_it && !typed_name(ctx, question, local.cluster_name.as_str()).await? {
         ctx.warn("Nothing was changed.")?;
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
-    let aside = machine.recover_state(state_dir.clone()).await?;
+    let old_log = machine.recover_state(state_dir.clone()).await?;
     ctx.set_document(json!({
-        "cluster_name": kept.cluster_name,
-        "node_name": kept.node_name,
-        "last_entry": kept.last,
-        "last_time_us": kept.at.0,
-        "voters": kept.voters,
-        "old_log": aside,
+        "cluster_name": local.cluster_name,
+        "node_name": local.node_name,
+        "last_entry": local.last,
+        "last_time_us": local.at.0,
+        "voters": local.voters,
+        "old_log": old_log,
     }));
-    ctx.say(&format!("Node {} is now the only voting node.", kept.node_name))?;
-    ctx.say(&format!("Its old log was moved to {}", aside.display()))?;
+    ctx.say(&format!("Node {} is now the only voting node.", local.node_name))?;
+    ctx.say(&format!("Its old log was moved to {}", old_log.display()))?;
     print_start_hint(ctx, &state_dir)?;
     ctx.say(LOOK_FIRST)?;
     ctx.say(NEW_KEY)?;
     ctx.say(super::MORE_CANDIDATES)
 }
 
-fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {
-    let at = format_time(kept.at, &(ctx.io.time_zone)());
-    let others: Vec<&str> = kept
+fn lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
+    let at = format_time(local.at, &(ctx.io.time_zone)());
+    let others: Vec<&str> = local
         .voters
         .iter()
         .map(String::as_str)
-        .filter(|voter| *voter != kept.node_name.as_str())
+        .filter(|voter| *voter != local.node_name.as_str())
         .collect();
     let mut lines = vec![
         format!(
             "Node {} has the log of cluster {} up to entry {} of {at}:",
-            kept.node_name, kept.cluster_name, kept.last.0
+            local.node_name, local.cluster_name, local.last.0
         ),
         format!(
             "Nodes: {}, instances: {}, unfinished jobs: {}.",
-            kept.n_nodes, kept.n_instances, kept.n_unfinished
+            local.n_nodes, local.n_instances, local.n_unfinished
         ),
         match others.as_slice() {
             [] => "No other node had a vote.".to_owned(),
@@ -83,8 +83,8 @@ fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {
         },
         "Everything recorded after that entry will be lost: jobs, new instances, changes.".into(),
     ];
-    match kept.known {
-        Some(known) if known > kept.last => lines
+    match local.known {
+        Some(known) if known > local.last => lines
             .push(format!("Entries are missing: this node has already acted on entry {known}.",)),
         Some(_) => {}
         None => lines.push(
@@ -93,7 +93,7 @@ fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {
                 .into(),
         ),
     }
-    if !kept.has_cluster_key {
+    if !local.has_cluster_key {
         lines.push(
             "This node does not have the cluster key for this log: no node can join and no \
              certificate can be renewed until you copy the file cluster.key to its state \

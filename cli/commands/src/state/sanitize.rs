@@ -71,49 +71,53 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 fn sanitized(mut config: Value, args: &Args) -> Value {
-    let is = |choice| choice == Choice::Yes && !args.no_randomization;
-    let mut new = Replacements { replaces_ips: is(args.sanitize_ips), ..Replacements::default() };
+    let is_enabled = |choice| choice == Choice::Yes && !args.no_randomization;
+    let mut replacements =
+        Replacements { replaces_ips: is_enabled(args.sanitize_ips), ..Replacements::default() };
     let domain = format!(".{}", args.base_domain);
     let instances = || entries(&config["instances"]).map(|(_, instance)| instance);
-    if is(args.sanitize_names) {
-        new.number("cluster", &domain, config["cluster"]["name"].as_str());
+    if is_enabled(args.sanitize_names) {
+        replacements.number("cluster", &domain, config["cluster"]["name"].as_str());
         let kinds = [("node", &*domain), ("instance", &domain), ("group", ""), ("network", "")];
         for (kind, suffix) in kinds {
             let names = entries(&config[format!("{kind}s")]).map(|(name, _)| name.as_str());
             // Keep "default": every cluster has such a group, and it is also a parameter value.
-            new.number(kind, suffix, names.filter(|name| *name != "default"));
+            replacements.number(kind, suffix, names.filter(|name| *name != "default"));
         }
         let owners = entries(&config["disks"]).filter_map(|(_, disk)| disk["owner"].as_str());
-        new.number("former", &domain, owners);
-        let addresses = entries(&config["nodes"]).filter_map(|(_, it)| it["address"].as_str());
+        replacements.number("former", &domain, owners);
+        let addresses = entries(&config["nodes"]).filter_map(|(_, node)| node["address"].as_str());
         let hosts = addresses.map(gantry_model::config::host_of);
-        new.number("host", &domain, hosts.filter(|host| host.parse::<IpAddr>().is_err()));
+        replacements.number("host", &domain, hosts.filter(|host| host.parse::<IpAddr>().is_err()));
     }
-    if is(args.sanitize_os_names) {
+    if is_enabled(args.sanitize_os_names) {
         let settings = &config["cluster"]["settings"]["os"];
         let listed = ["hidden", "blacklisted"].into_iter().flat_map(|list| items(&settings[list]));
-        let used = instances().map(|it| &it["os"]).chain(listed).filter_map(Value::as_str);
-        let keyed = [OS_PARAMETERS, OS_HVPARAMS].into_iter().filter_map(|it| config.pointer(it));
+        let used =
+            instances().map(|instance| &instance["os"]).chain(listed).filter_map(Value::as_str);
+        let keyed =
+            [OS_PARAMETERS, OS_HVPARAMS].into_iter().filter_map(|path| config.pointer(path));
         let systems = used.chain(keyed.flat_map(entries).map(|(name, _)| name.as_str()));
         let systems = systems.filter_map(|os| os.trim_start_matches("image:").split('+').next());
-        new.number("os", "", systems);
+        replacements.number("os", "", systems);
         let images = items(&config["cluster"]["images"]);
-        new.number("image", "", images.iter().filter_map(|image| image["name"].as_str()));
+        replacements.number("image", "", images.iter().filter_map(|image| image["name"].as_str()));
     }
-    if is(args.sanitize_lvs) {
-        let disks = instances().flat_map(|it| items(&it["disks"]));
-        let places = disks.flat_map(|disk| entries(&disk["location"])).map(|(_, place)| place);
-        let volumes = places.filter(|place| place.get("group").is_some());
-        let names = volumes.flat_map(|it| [&it["name"], &it["meta_name"]]);
-        new.number("volume", "", names.filter_map(Value::as_str));
+    if is_enabled(args.sanitize_lvs) {
+        let disks = instances().flat_map(|instance| items(&instance["disks"]));
+        let locations =
+            disks.flat_map(|disk| entries(&disk["location"])).map(|(_, location)| location);
+        let volumes = locations.filter(|location| location.get("group").is_some());
+        let names = volumes.flat_map(|volume| [&volume["name"], &volume["meta_name"]]);
+        replacements.number("volume", "", names.filter_map(Value::as_str));
     }
     // The certificate contains the cluster's name.
     config["cluster"]["ca_certificate"] = json!("");
-    new.apply(&mut config);
+    replacements.apply(&mut config);
     for path in BY_NAME {
         if let Some(Value::Object(objects)) = config.pointer_mut(path) {
             let renamed = std::mem::take(objects).into_iter();
-            objects.extend(renamed.map(|(name, object)| (new.text(&name), object)));
+            objects.extend(renamed.map(|(name, object)| (replacements.text(&name), object)));
         }
     }
     config
@@ -157,10 +161,12 @@ impl Replacements {
     /// Replaces names and addresses in a text. At each word start, the longest match that ends at a
     /// word boundary wins.
     fn text(&mut self, mut rest: &str) -> String {
-        let mut new = String::new();
+        let mut output = String::new();
         while let Some(first) = rest.chars().next() {
-            let breaks = rest.char_indices().filter(|(at, c)| *at > 0 && !c.is_alphanumeric());
-            let ends = breaks.map(|(at, _)| at).chain([rest.len()]);
+            let breaks = rest
+                .char_indices()
+                .filter(|(index, character)| *index > 0 && !character.is_alphanumeric());
+            let ends = breaks.map(|(index, _)| index).chain([rest.len()]);
             let ends: Vec<usize> = ends.take_while(|end| *end <= NAME_BYTES_MAX).collect();
             let found = ends.iter().rev().find_map(|&end| Some((end, self.word(&rest[..end])?)));
             let (end, word) = found.unwrap_or_else(|| {
@@ -168,10 +174,10 @@ impl Replacements {
                 let end = end.copied().unwrap_or(first.len_utf8());
                 (end, rest[..end].to_owned())
             });
-            new.push_str(&word);
+            output.push_str(&word);
             rest = &rest[end..];
         }
-        new
+        output
     }
 
     fn word(&mut self, word: &str) -> Option<String> {
@@ -205,8 +211,8 @@ mod tests {
 
     #[test]
     fn names_and_addresses_are_replaced_inside_other_texts() {
-        let mut new = Replacements { replaces_ips: true, ..Replacements::default() };
-        new.number("node", ".example.com", ["a-1.corp", "b.corp"]);
+        let mut replacements = Replacements { replaces_ips: true, ..Replacements::default() };
+        replacements.number("node", ".example.com", ["a-1.corp", "b.corp"]);
         for (old, expected) in [
             ("/srv/b.corp/disk", "/srv/node2.example.com/disk"),
             ("home:a-1.corp", "home:node1.example.com"),
@@ -220,7 +226,7 @@ mod tests {
             ("aa:00:00:12:34:56", "aa:00:00:12:34:56"),
             ("127.0.0.1", "127.0.0.1"),
         ] {
-            assert_eq!(new.text(old), expected);
+            assert_eq!(replacements.text(old), expected);
         }
     }
 }

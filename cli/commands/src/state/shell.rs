@@ -60,7 +60,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         if let Err(error) = shell.carry_out(ctx, verb, argument.trim()).await {
             has_failed = true;
-            error_lines(&error, false).iter().try_for_each(|line| ctx.warn(line))?;
+            for line in &error_lines(&error, false) {
+                ctx.warn(line)?;
+            }
         }
     }
     // An interactive user has seen the errors, but a script needs the exit code.
@@ -108,12 +110,12 @@ impl Shell {
             "ls" => {
                 let (_, directory) = self.find(path)?;
                 let numbered = directory.as_array().into_iter().flatten().enumerate();
-                let named = entries(directory).map(|(name, it)| (name.clone(), it));
-                named.chain(numbered.map(|(at, it)| (at.to_string(), it))).try_for_each(
-                    |(name, it)| {
-                        ctx.say(&format!("{name}{}", if is_directory(it) { "/" } else { "" }))
-                    },
-                )
+                let named = entries(directory).map(|(name, value)| (name.clone(), value));
+                let numbered = numbered.map(|(index, value)| (index.to_string(), value));
+                for (name, value) in named.chain(numbered) {
+                    ctx.say(&format!("{name}{}", if is_directory(value) { "/" } else { "" }))?;
+                }
+                Ok(())
             }
             "cd" => match self.find(if path.is_empty() { "/" } else { path })? {
                 (parts, found) if is_directory(found) => {
@@ -140,12 +142,12 @@ impl Shell {
 
     async fn remove(&mut self, ctx: &mut Context<'_>, path: &str) -> Result<(), CommandError> {
         let (parts, _) = self.find(path)?;
-        let wrong = || CommandError::argument("only instances and nodes can be removed");
-        let [kind, name] = parts.as_slice() else { return Err(wrong()) };
+        let not_removable = || CommandError::argument("only instances and nodes can be removed");
+        let [kind, name] = parts.as_slice() else { return Err(not_removable()) };
         let (op, question): (OpRequest, _) = match kind.as_str() {
             "instances" => {
                 let op = InstanceRemove {
-                    instance_name: InstanceName::new(name).map_err(|_| wrong())?,
+                    instance_name: InstanceName::new(name).map_err(|_| not_removable())?,
                     shutdown_timeout: SHUTDOWN_TIMEOUT,
                     ignore_failures: true,
                     serial: None,
@@ -153,10 +155,11 @@ impl Shell {
                 (op.into(), format!("This stops {name} and deletes its disks too. Continue?"))
             }
             "nodes" => {
-                let op = NodeRemove { node_name: NodeName::new(name).map_err(|_| wrong())? };
+                let op =
+                    NodeRemove { node_name: NodeName::new(name).map_err(|_| not_removable())? };
                 (op.into(), format!("Remove node {name} from the cluster?"))
             }
-            _ => return Err(wrong()),
+            _ => return Err(not_removable()),
         };
         if !confirm(ctx, &question, "Remove it").await? {
             return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
@@ -170,8 +173,11 @@ impl Shell {
 async fn verify(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let verdict = ctx.client().await?.health(None).await?;
     let parts = verdict.parts.iter().filter(|part| part.group.is_none());
-    let problems: Vec<_> = parts.flat_map(|part| &part.findings).map(|it| &it.problem).collect();
-    problems.iter().try_for_each(|it| ctx.say(&format!("{}; {}", it.text, it.fix)))?;
+    let problems: Vec<_> =
+        parts.flat_map(|part| &part.findings).map(|finding| &finding.problem).collect();
+    for problem in &problems {
+        ctx.say(&format!("{}; {}", problem.text, problem.fix))?;
+    }
     if problems.iter().any(|problem| problem.is_error) {
         Err(CommandError::failure("the configuration has errors"))
     } else {

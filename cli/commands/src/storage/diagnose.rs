@@ -18,27 +18,31 @@ pub(crate) struct Args {
 }
 
 /// Describes a provider directory, which is a list of: path, validity, error message, parameters.
-fn status(found: &Value) -> String {
-    let names: Vec<_> = items(&found[3]).iter().map(|it| leaf(&it[0])).collect();
+fn status(directory: &Value) -> String {
+    let names: Vec<_> = items(&directory[3]).iter().map(|parameter| leaf(&parameter[0])).collect();
     let parameters = if names.is_empty() {
         "no parameters".to_owned()
     } else {
         format!("parameters: {}", names.join(", "))
     };
-    let state =
-        if found[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&found[2])) };
-    format!("{state} (path: {}) [{parameters}]", leaf(&found[0]))
+    let state = if directory[1] == true {
+        "valid".into()
+    } else {
+        format!("invalid - {}", leaf(&directory[2]))
+    };
+    format!("{state} (path: {}) [{parameters}]", leaf(&directory[0]))
 }
 
 fn diagnosis(row: &Value) -> Vec<String> {
     let mut lines = vec![format!("Provider: {}", leaf(&row[0])), "---".to_owned()];
-    for (node, found) in entries(&row[1]) {
-        let status = items(found).first().map_or("ExtStorage provider not found".into(), status);
+    for (node, directories) in entries(&row[1]) {
+        let status =
+            items(directories).first().map_or("ExtStorage provider not found".into(), status);
         lines.push(format!("  Node: {node}, status: {status}"));
     }
     lines.push("  --".to_owned());
-    for (group, works) in entries(&row[2]) {
-        let word = if works == true { "valid" } else { "invalid" };
+    for (group, is_valid) in entries(&row[2]) {
+        let word = if is_valid == true { "valid" } else { "invalid" };
         lines.push(format!("  For nodegroup: {group} --> {word}"));
     }
     lines

@@ -21,7 +21,7 @@ pub(crate) struct Args {
 }
 
 fn details(row: &Value) -> Vec<String> {
-    let valid = entries(&row[2]).filter(|(_, works)| *works == true);
+    let valid = entries(&row[2]).filter(|(_, is_valid)| *is_valid == true);
     let groups: Vec<_> = valid.map(|(group, _)| format!("      {group}")).collect();
     let mut lines = vec![format!("{}:", leaf(&row[0]))];
     if groups.is_empty() {
@@ -31,7 +31,9 @@ fn details(row: &Value) -> Vec<String> {
     lines.push("  - Valid for nodegroups:".to_owned());
     lines.extend(groups.into_iter().chain(["  - Supported parameters:".to_owned()]));
     lines.extend(
-        items(&row[3]).iter().map(|it| format!("      {}: {}", leaf(&it[0]), leaf(&it[1]))),
+        items(&row[3])
+            .iter()
+            .map(|parameter| format!("      {}: {}", leaf(&parameter[0]), leaf(&parameter[1]))),
     );
     lines
 }

@@ -55,5 +55,8 @@ async fn show_providers(
     if blocks.is_empty() {
         return ctx.say("No node has an external storage provider");
     }
-    blocks.iter().try_for_each(|lines| ctx.say(&format!("{}\n", lines.join("\n"))))
+    for lines in &blocks {
+        ctx.say(&format!("{}\n", lines.join("\n")))?;
+    }
+    Ok(())
 }

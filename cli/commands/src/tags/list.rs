@@ -27,7 +27,10 @@ pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<()
         ctx.set_document(json!({ "tags": tags }));
         return Ok(());
     }
-    tags.iter().try_for_each(|tag| ctx.say(tag))
+    for tag in &tags {
+        ctx.say(tag)?;
+    }
+    Ok(())
 }
 
 async fn column(

@@ -59,14 +59,14 @@ pub(crate) async fn run(
     command_of: fn(Program) -> Command,
 ) -> Result<(), CommandError> {
     let Some((program, words)) = args.words.split_first() else { return Ok(()) };
-    let (given, current) = match words.split_last() {
+    let (previous, current) = match words.split_last() {
         // Bash passes `=` as a separate word, and the value begins after it.
-        Some((current, given)) if current == "=" => (given, ""),
-        Some((current, given)) => (given, current.as_str()),
+        Some((current, previous)) if current == "=" => (previous, ""),
+        Some((current, previous)) => (previous, current.as_str()),
         None => (words, ""),
     };
     let program = Program::of_path(program.as_ref());
-    let expected = expected(program, command_of(program), given, current);
+    let expected = expected(program, command_of(program), previous, current);
     let mut candidates = expected.words;
     if let Some(objects) = &expected.objects {
         let names = async {
@@ -93,15 +93,15 @@ pub(crate) async fn run(
 /// Returns the completed part of a field list: `name,` in `name,st`, including the leading `+` that
 /// extends the default fields.
 fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
-    let begun = usize::from(value.starts_with('+'));
+    let sign_len = usize::from(value.starts_with('+'));
     match objects {
-        "FIELDS" => &value[..value.rfind(',').map_or(begun, |at| at + 1)],
+        "FIELDS" => &value[..value.rfind(',').map_or(sign_len, |index| index + 1)],
         _ => "",
     }
 }
 
 /// Works out from the clap definitions what can follow the `previous` words.
-fn expected(program: Program, definition: Command, given: &[String], current: &str) -> Expected {
+fn expected(program: Program, definition: Command, previous: &[String], current: &str) -> Expected {
     let mut root = definition.disable_help_subcommand(true);
     root.build();
     let mut command = &root;
@@ -109,7 +109,7 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
     let mut wants_value: Option<&Arg> = None;
     let mut n_positionals = 0;
     let mut only_positionals = false;
-    for word in given {
+    for word in previous {
         if word == "=" {
             // Bash splits words at `=`.
             continue;
@@ -119,11 +119,11 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
         }
         if only_positionals || word == "-" || !word.starts_with('-') {
             match command.find_subcommand(word).filter(|_| !only_positionals) {
-                Some(inner) => {
+                Some(subcommand) => {
                     if program == Program::Gantry && std::ptr::eq(command, &root) {
                         noun = word.clone();
                     }
-                    command = inner;
+                    command = subcommand;
                     n_positionals = 0;
                 }
                 None => n_positionals += 1,
@@ -150,14 +150,15 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
         expected.words =
             options.filter_map(Arg::get_long).map(|name| format!("--{name}")).collect();
     } else {
-        let inner = command.get_subcommands().filter(|inner| !inner.is_hide_set());
-        expected.words = inner.map(|inner| inner.get_name().to_owned()).collect();
+        let subcommands = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+        expected.words = subcommands.map(|subcommand| subcommand.get_name().to_owned()).collect();
         let positionals: Vec<&Arg> = command.get_positionals().collect();
-        let many = |arg: &&Arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1);
+        let is_repeatable =
+            |arg: &&Arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1);
         let next = positionals.get(n_positionals).copied();
-        if let Some(arg) = next.or_else(|| positionals.last().copied().filter(many)) {
+        if let Some(arg) = next.or_else(|| positionals.last().copied().filter(is_repeatable)) {
             expected.take_values(arg, verb, current);
-            let flags = given.iter().filter(|word| option(command, word).is_none());
+            let flags = previous.iter().filter(|word| option(command, word).is_none());
             let selected = flags.rev().find_map(|flag| values::selected_by(flag));
             let unfinished = matches!(verb, "cancel" | "change-priority").then_some(UNFINISHED);
             expected.objects = selected.or(unfinished).map(str::to_owned).or(expected.objects);
@@ -168,8 +169,8 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
 
 /// Returns the option that `word` names, if that option takes a value.
 fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
-    let takes = |arg: &&Arg| matches!(arg.get_action(), ArgAction::Set | ArgAction::Append);
-    let mut options = command.get_arguments().filter(takes);
+    let takes_value = |arg: &&Arg| matches!(arg.get_action(), ArgAction::Set | ArgAction::Append);
+    let mut options = command.get_arguments().filter(takes_value);
     match word.strip_prefix("--") {
         Some(name) => options.find(|arg| {
             let aliases = arg.get_all_aliases().unwrap_or_default();
@@ -226,8 +227,8 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
         UNFINISHED => {
             let jobs: Vec<JobProgress> = client.list(&[]).await.ok()?;
-            let open = jobs.iter().filter(|job| !job.status.is_final());
-            return Some(open.map(|job| job.id.to_string()).collect());
+            let unfinished = jobs.iter().filter(|job| !job.status.is_final());
+            return Some(unfinished.map(|job| job.id.to_string()).collect());
         }
         "TAG" | "TAGS" => {
             let mut tags = column(Resource::Instance, "tags").await.unwrap_or_default();
@@ -235,7 +236,7 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
             tags
         }
         "FIELD" | "FIELDS" => {
-            let resource = Resource::ALL.into_iter().find(|of| of.as_str() == noun)?;
+            let resource = Resource::ALL.into_iter().find(|resource| resource.as_str() == noun)?;
             let fields = client.fields(resource, &[]).await.ok()?.fields;
             return Some(fields.into_iter().map(|field| field.name).collect());
         }
@@ -269,9 +270,9 @@ mod tests {
     fn at(line: &str) -> Expected {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (program, words) = words.split_first().expect("a program");
-        let (current, given) = words.split_last().expect("a word, perhaps empty");
+        let (current, previous) = words.split_last().expect("a word, perhaps empty");
         let program = Program::of_path(program.as_ref());
-        expected(program, command_of(program), given, current)
+        expected(program, command_of(program), previous, current)
     }
 
     // covers: C217
@@ -285,7 +286,7 @@ mod tests {
 
     // covers: C217
     #[test]
-    fn values_are_what_their_definition_says() {
+    fn the_value_name_selects_the_kind_of_object() {
         for (line, objects, noun) in [
             ("gnt-instance startup ", "INSTANCE", "instance"),
             ("gnt-instance startup web1 ", "INSTANCE", "instance"),
@@ -304,7 +305,7 @@ mod tests {
 
     // covers: C217
     #[test]
-    fn a_list_of_fields_goes_on_behind_its_last_comma() {
+    fn a_field_list_is_completed_after_its_last_comma() {
         for (value, before) in
             [("na", ""), ("name,st", "name,"), ("name,", "name,"), ("+na", "+"), ("+a,b", "+a,")]
         {
@@ -315,7 +316,7 @@ mod tests {
 
     // covers: C217
     #[test]
-    fn an_option_is_not_taken_for_a_value_nor_its_value_for_a_name() {
+    fn options_their_values_and_positionals_are_told_apart() {
         assert!(at("gnt-instance startup --").words.contains(&"--submit".to_owned()));
         assert_eq!(at("gnt-instance startup --reason because --").objects, None);
         let after = at("gnt-instance startup --reason because ");

@@ -33,6 +33,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let machine = ctx.machine.clone();
     let out = if ctx.json() { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
     // Ignore write errors and keep going, because the demo's cluster may be in use.
-    let mut say = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
-    Ok(machine.demo(demo, &mut say).await?)
+    let mut print = |line: &str| drop(writeln!(out, "{line}").and_then(|()| out.flush()));
+    Ok(machine.demo(demo, &mut print).await?)
 }

@@ -30,7 +30,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut findings = Vec::new();
     let out = if json { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
     // Print each finding at once, because some checks take a while.
-    let mut say = |finding: Finding| {
+    let mut report = |finding: Finding| {
         let is_hidden = json || (args.quiet && finding.verdict == Verdict::Ok);
         if !is_hidden {
             // If the output is closed, the exit code still reports the result.
@@ -38,8 +38,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         findings.push(finding);
     };
-    machine.doctor(state_dir, &mut say).await?;
-    let count = |verdict| findings.iter().filter(|f| f.verdict == verdict).count();
+    machine.doctor(state_dir, &mut report).await?;
+    let count = |verdict| findings.iter().filter(|finding| finding.verdict == verdict).count();
     let n_failed = count(Verdict::Failed);
     let n_warnings = count(Verdict::Warning);
     let rows: Vec<_> = findings

@@ -40,5 +40,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return ctx.warn("The history has no such events.");
     }
     let zone = (ctx.io.time_zone)();
-    events.iter().flat_map(|event| event_lines(event, &zone)).try_for_each(|line| ctx.say(&line))
+    for event in &events {
+        for line in event_lines(event, &zone) {
+            ctx.say(&line)?;
+        }
+    }
+    Ok(())
 }

@@ -49,11 +49,11 @@ pub(crate) fn run(
         directories: missing_directories(&layout)?.union(&old.directories).cloned().collect(),
     };
     // Written before the files, so that an interrupted installation can be repeated or removed.
-    let both = Record { files: new.files.union(&old.files).cloned().collect(), ..new.clone() };
+    let combined = Record { files: new.files.union(&old.files).cloned().collect(), ..new.clone() };
     for directory in &new.directories {
         create_dir(&layout.on_disk(directory))?;
     }
-    both.write(&layout)?;
+    combined.write(&layout)?;
     for file in &files {
         put(&layout.on_disk(&file.path), &file.content, &program)?;
     }
@@ -79,18 +79,18 @@ fn check_free(
 ) -> Result<(), CommandError> {
     let program = program.canonicalize().map_err(failed("find", program))?;
     let new = files.iter().filter(|file| !old.files.contains(&file.path));
-    let mut taken = new.filter_map(|file| {
+    let mut conflicts = new.filter_map(|file| {
         let path = layout.on_disk(&file.path);
         let is_own = file.content == Content::Program
             && path.canonicalize().is_ok_and(|existing| existing == program);
         (path.symlink_metadata().is_ok() && !is_own).then_some(path)
     });
-    let Some(first) = taken.next() else { return Ok(()) };
+    let Some(first) = conflicts.next() else { return Ok(()) };
     let first = first.display();
-    let text = match 1 + taken.count() {
+    let text = match 1 + conflicts.count() {
         1 => format!("{first} already exists and was not installed by `gantry install`"),
-        n_taken => format!(
-            "{first} is one of {n_taken} files that already exist and were not installed by \
+        n_conflicts => format!(
+            "{first} is one of {n_conflicts} files that already exist and were not installed by \
              `gantry install`"
         ),
     };

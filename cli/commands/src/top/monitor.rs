@@ -55,21 +55,24 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut cursor = client.news(None).await?.cursor;
     // With --json, each event is printed as its own line, so no document is printed at the end.
     let as_json = std::mem::take(&mut ctx.globals.json);
-    let begun = Instant::now();
+    let started = Instant::now();
     let zone = (ctx.io.time_zone)();
-    while args.time.is_none_or(|time| begun.elapsed() < Duration::from(time)) {
+    while args.time.is_none_or(|time| started.elapsed() < Duration::from(time)) {
         tokio::time::sleep(PAUSE).await;
-        let news = client.news(Some(cursor)).await?;
-        if news.is_cut {
+        let batch = client.news(Some(cursor)).await?;
+        if batch.is_cut {
             ctx.warn("Note: too much has happened at once; older events are left out.")?;
         }
-        let is_wanted = |it: &&Event| args.kinds.is_empty() || args.kinds.contains(&kind_of(it));
-        for event in news.events.iter().filter(is_wanted) {
+        let is_selected =
+            |event: &&Event| args.kinds.is_empty() || args.kinds.contains(&kind_of(event));
+        for event in batch.events.iter().filter(is_selected) {
             let lines =
                 if as_json { vec![json!(event).to_string()] } else { event_lines(event, &zone) };
-            lines.iter().try_for_each(|line| ctx.say(line))?;
+            for line in &lines {
+                ctx.say(line)?;
+            }
         }
-        cursor = news.cursor;
+        cursor = batch.cursor;
     }
     Ok(())
 }

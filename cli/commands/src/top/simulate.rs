@@ -102,21 +102,24 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let verb = if failing.len() == 1 { "fails" } else { "fail" };
     ctx.say(&format!("If {} {verb} now:", listed(failing.iter().map(NodeName::as_str))))?;
-    report(&forecast).iter().try_for_each(|line| ctx.say(line))
+    for line in &report(&forecast) {
+        ctx.say(line)?;
+    }
+    Ok(())
 }
 
 fn seconds(time: Millis) -> String {
     format!("{} s", time.0.div_ceil(1000))
 }
 
-fn row(it: &Stopped) -> Vec<String> {
-    let time = match (&it.new_node, it.after) {
+fn row(instance: &Stopped) -> Vec<String> {
+    let time = match (&instance.new_node, instance.after) {
         (Some(_), Some(after)) => seconds(after),
         (Some(_), None) => "until you fail it over".to_owned(),
         (None, _) => "until its node is back".to_owned(),
     };
-    let new_node = it.new_node.as_ref().map_or("-", NodeName::as_str);
-    vec![it.name.to_string(), it.node.to_string(), time, new_node.to_owned()]
+    let new_node = instance.new_node.as_ref().map_or("-", NodeName::as_str);
+    vec![instance.name.to_string(), instance.node.to_string(), time, new_node.to_owned()]
 }
 
 fn report(forecast: &Forecast) -> Vec<String> {
@@ -140,15 +143,17 @@ fn report(forecast: &Forecast) -> Vec<String> {
         lines.push("No instance stops.".to_owned());
         return lines;
     }
-    let n_automatic = stopped.iter().filter(|it| it.after.is_some()).count();
+    let n_automatic = stopped.iter().filter(|instance| instance.after.is_some()).count();
     let n_stopped = stopped.len();
     lines.push(format!("{n_stopped} instance(s) stop, and {n_automatic} restart automatically."));
     lines.push(String::new());
     let columns = ["Instance", "Node", "Down", "Then on"].map(Column::left);
     lines.extend(format_table(&columns, &Vec::from_iter(stopped.iter().map(row)), true, None));
     let mut by_obstacle: BTreeMap<&Obstacle, Vec<&str>> = BTreeMap::new();
-    for (obstacle, it) in stopped.iter().filter_map(|it| Some((it.obstacle.as_ref()?, it))) {
-        by_obstacle.entry(obstacle).or_default().push(it.name.as_str());
+    for instance in stopped {
+        if let Some(obstacle) = &instance.obstacle {
+            by_obstacle.entry(obstacle).or_default().push(instance.name.as_str());
+        }
     }
     for (Obstacle { why, advice }, names) in by_obstacle {
         lines.extend([String::new(), format!("{}: {why}", listed(names))]);

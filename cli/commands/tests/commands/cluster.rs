@@ -26,7 +26,7 @@ async fn destroy() {
     let session = Session::new();
     let lines = ["gnt-cluster destroy", "gnt-cluster destroy --yes-do-it"];
     session.check("cluster-destroy", &lines).await;
-    assert_eq!(session.cluster.submitted().len(), 1, "only with the option");
+    assert_eq!(session.cluster.submitted().len(), 1, "only --yes-do-it submits a job");
 }
 
 // covers: C27 S187
@@ -45,7 +45,7 @@ async fn renew_crypto() {
         "gnt-cluster renew-crypto --new-cluster-certificate --new-node-certificates -f -v",
     ];
     session.check("cluster-renew-crypto", &lines).await;
-    let [job] = session.cluster.submitted().try_into().expect("only the last");
+    let [job] = session.cluster.submitted().try_into().expect("only the last line submits a job");
     let OpCode::ClusterRenewCrypto(op) = &job.op else { panic!("{job:?}") };
     assert!(op.cluster_certificate && op.node_certificates && op.verbose);
 }
@@ -77,21 +77,21 @@ async fn init() {
                 --file-storage-dir /srv/disks --shared-file-storage-dir /srv/shared \
                 -m 02:00:00 -C 3 -H kvm:acpi=false \
                 -B memory=2G,vcpus=2 c1";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     compare("cluster-init-args", &unusual(&session.machine.last()).await);
 }
 
 /// Returns the values in the debug-printed `InitArgs` that differ from the defaults, one per line.
-async fn unusual(asked: &str) -> String {
+async fn unusual(printed_args: &str) -> String {
     let session = Session::new();
-    let ran = session.run("gnt-cluster init cluster.example").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    let mut usual = values(&session.machine.last());
+    let output = session.run("gnt-cluster init cluster.example").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    let mut defaults = values(&session.machine.last());
     let mut text = String::new();
-    for value in values(asked) {
-        match usual.iter().position(|other| *other == value) {
-            Some(at) => drop(usual.remove(at)),
+    for value in values(printed_args) {
+        match defaults.iter().position(|other| *other == value) {
+            Some(index) => drop(defaults.remove(index)),
             None => text += &format!("{value}\n"),
         }
     }
@@ -117,7 +117,7 @@ fn values(printed: &str) -> Vec<String> {
 
 // covers: C6 P1 P8 P12 P15 P16 P50 P53 P54 P56 P57
 #[tokio::test(start_paused = true)]
-async fn init_takes_all_of_ganetis_options() {
+async fn init_accepts_all_of_ganetis_options() {
     let session = Session::new();
     let line = "gnt-cluster init --node-name n1 --master-netdev eth0 --master-netmask 24 \
                 --use-external-mip-script yes -s 192.0.2.7 --primary-ip-version 4 --vg-name vg0 \
@@ -136,22 +136,22 @@ nic-count=1,spindle-use=1/max:cpu-count=4,disk-count=4,disk-size=1T,memory-size=
 spindle-use=4//min:cpu-count=4,disk-count=1,disk-size=1G,memory-size=8G,nic-count=1,\
 spindle-use=1/max:cpu-count=32,disk-count=16,disk-size=4T,memory-size=64G,nic-count=8,\
 spindle-use=8 --ipolicy-std-specs cpu-count=2,memory-size=512 c1";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    let asked = unusual(&session.machine.last()).await;
-    compare("cluster-init-settings", &format!("{}{asked}", ran.stderr));
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    let values = unusual(&session.machine.last()).await;
+    compare("cluster-init-settings", &format!("{}{values}", output.stderr));
     // The instance policy can also be set with one --specs-* option per limit.
     let line = "gnt-cluster init --node-name n1 --specs-cpu-count min=1,max=4,std=2 \
                 --specs-mem-size min=256,max=8G,std=512 --specs-disk-size max=2T \
                 --specs-disk-count min=0 --specs-nic-count min=0,std=0 c1";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     compare("cluster-init-specs", &unusual(&session.machine.last()).await);
 }
 
 // covers: C200
 #[tokio::test(start_paused = true)]
-async fn failures_of_the_machine_have_their_exit_codes() {
+async fn each_machine_error_kind_has_its_exit_code() {
     for (kind, code) in [
         (MachineErrorKind::Failed, 1),
         (MachineErrorKind::WrongInput, 1),
@@ -161,20 +161,21 @@ async fn failures_of_the_machine_have_their_exit_codes() {
     ] {
         let session = Session::new();
         *session.machine.fail.lock().expect("not poisoned") = Some(kind);
-        let ran = session.run("gantry daemon").await;
-        assert_eq!(ran.code.0, code, "{kind:?}");
+        let output = session.run("gantry daemon").await;
+        assert_eq!(output.code.0, code, "{kind:?}");
         for part in ["use /srv/state", "it is full of eels", "Hint: empty it"] {
-            assert!(ran.stderr.contains(part), "{}", ran.stderr);
+            assert!(output.stderr.contains(part), "{}", output.stderr);
         }
     }
 }
 
 // covers: C26 O12
 #[tokio::test(start_paused = true)]
-async fn the_numbers_of_jobs_are_changed() {
+async fn modify_changes_the_job_limits() {
     let session = Session::new();
-    let ran = session.run("gnt-cluster modify --max-running-jobs 50 --max-tracked-jobs=60").await;
-    assert_eq!((ran.code.0, ran.stdout.as_str()), (0, ""), "{}", ran.stderr);
+    let output =
+        session.run("gnt-cluster modify --max-running-jobs 50 --max-tracked-jobs=60").await;
+    assert_eq!((output.code.0, output.stdout.as_str()), (0, ""), "{}", output.stderr);
     let submitted = session.cluster.submitted();
     let [OpRequest { op: OpCode::ClusterSetParams(op), .. }] = &submitted[..] else {
         panic!("{submitted:?}")
@@ -195,8 +196,8 @@ async fn modify_changes_the_size_of_the_candidate_pool() {
         "gnt-cluster modify -I ''",
     ];
     for line in lines {
-        let ran = session.run(line).await;
-        assert_eq!((ran.code.0, ran.stdout.as_str()), (0, ""), "{line}: {}", ran.stderr);
+        let output = session.run(line).await;
+        assert_eq!((output.code.0, output.stdout.as_str()), (0, ""), "{line}: {}", output.stderr);
     }
     let submitted = session.cluster.submitted();
     let sizes = submitted.iter().map(|request| match &request.op {
@@ -210,7 +211,7 @@ async fn modify_changes_the_size_of_the_candidate_pool() {
 
 // covers: C26 C29 C30 O12 O14 O15 P63
 #[tokio::test(start_paused = true)]
-async fn the_address_of_the_master_is_changed_and_switched() {
+async fn master_ip_can_be_changed_activated_and_deactivated() {
     let lines = [
         "gnt-cluster modify --master-ip 192.0.2.9 --master-netdev br1 --master-netmask 24",
         "gnt-cluster modify --use-external-mip-script no --master-ip none",
@@ -234,7 +235,7 @@ async fn the_address_of_the_master_is_changed_and_switched() {
 
 // covers: C13 P81
 #[tokio::test(start_paused = true)]
-async fn master_failover_is_to_this_node_or_to_another() {
+async fn master_failover_targets_this_node_or_a_named_node() {
     let lines = [
         "gnt-cluster master-failover",
         "gnt-cluster master-failover --to node2 --json",

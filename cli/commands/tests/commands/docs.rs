@@ -20,12 +20,12 @@ fn commands(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_command_in_the_documentation_can_be_read() {
+fn every_command_in_the_documentation_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let pages = std::fs::read_dir(root.join("docs")).expect("the manual");
     let pages = pages.map(|page| page.expect("a page").path()).chain([root.join("README.md")]);
     let mut n_commands = 0;
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for path in pages {
         let page = std::fs::read_to_string(&path).expect("text");
         for line in commands(&page) {
@@ -34,12 +34,12 @@ fn every_command_in_the_documentation_can_be_read() {
             let program = Program::of_path(OsStr::new(&words[0]));
             match command_of(program).try_get_matches_from(&words) {
                 Err(error) if error.kind() != ErrorKind::DisplayHelp => {
-                    wrong.push(format!("{}: {line}: {error}", path.display()));
+                    failures.push(format!("{}: {line}: {error}", path.display()));
                 }
                 _ => {}
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(n_commands > 60, "{n_commands}");
 }

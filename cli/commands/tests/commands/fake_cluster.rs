@@ -108,11 +108,11 @@ fn name(text: &str) -> InstanceName {
     InstanceName::new(text).expect("valid")
 }
 
-fn search(asked: &SearchTags) -> Result<Bytes, AskError> {
-    let all = [("/cluster", "env:test"), ("/instances/web1", "owner:user2")];
-    let found = all.into_iter().filter(|(_, tag)| asked.pattern.is_in(tag));
-    let found = found.map(|(path, tag)| FoundTag { path: path.into(), tag: tag.into() });
-    reply::<SearchTags>(&Ok(found.collect()))
+fn search(request: &SearchTags) -> Result<Bytes, AskError> {
+    let tags = [("/cluster", "env:test"), ("/instances/web1", "owner:user2")];
+    let matching = tags.into_iter().filter(|(_, tag)| request.pattern.is_in(tag));
+    let matching = matching.map(|(path, tag)| FoundTag { path: path.into(), tag: tag.into() });
+    reply::<SearchTags>(&Ok(matching.collect()))
 }
 
 /// Encodes the reply of `M`.
@@ -120,8 +120,8 @@ pub(crate) fn reply<M: Message>(reply: &M::Reply) -> Result<Bytes, AskError> {
     Ok(encode(reply).expect("encodes").into())
 }
 
-fn change(status: JobStatus, log: &[(LogKind, &str)], first: u64) -> JobChange {
-    let lines = (first..).zip(log).map(|(serial, (kind, text))| LogLine {
+fn change(status: JobStatus, log: &[(LogKind, &str)], first_serial: u64) -> JobChange {
+    let lines = (first_serial..).zip(log).map(|(serial, (kind, text))| LogLine {
         serial,
         at: Timestamp(NOW.0 + serial * 1_000_000),
         kind: *kind,
@@ -150,8 +150,8 @@ fn answers(result: Value) -> JobChange {
 
 /// The scripted updates of a job that runs `op`.
 fn script(op: &OpRequest) -> VecDeque<JobChange> {
-    let unknown = |what: &str, name: &str| {
-        refused(Fault::new(FaultCode::UnknownEntity, format!("{what} '{name}' not known")))
+    let unknown = |kind: &str, name: &str| {
+        refused(Fault::new(FaultCode::UnknownEntity, format!("{kind} '{name}' not known")))
     };
     let changes = match &op.op {
         OpCode::InstanceCreate(InstanceCreate { pnode: Some(node), .. })
@@ -226,9 +226,9 @@ impl FakeCluster {
         let cluster = self.clone();
         let transport = InProcess::new("fake", move |envelope| {
             let answer = cluster.uneven_answer(&envelope).or_else(|| cluster.answer(&envelope));
-            let pause = cluster.pause_before(&envelope);
+            let delay = cluster.pause_before(&envelope);
             async move {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(delay).await;
                 match answer {
                     Some(answer) => answer,
                     None => std::future::pending().await,
@@ -254,8 +254,8 @@ impl FakeCluster {
     }
 
     /// Makes all further messages fail with `failure`.
-    pub(crate) fn trouble(&self, trouble: Trouble) {
-        self.0.lock().expect("not poisoned").trouble = Some(trouble);
+    pub(crate) fn trouble(&self, failure: Trouble) {
+        self.0.lock().expect("not poisoned").trouble = Some(failure);
     }
 
     /// Whether a command tried to connect.
@@ -328,8 +328,8 @@ impl FakeCluster {
         let mut state = self.0.lock().expect("not poisoned");
         let body = &envelope.body;
         let path = envelope.to.as_str();
-        if let Some(trouble) = state.trouble {
-            return Some(trouble.answer(envelope));
+        if let Some(failure) = state.trouble {
+            return Some(failure.answer(envelope));
         }
         if envelope.to == local_path() {
             let State { has_master, console, typed, .. } = &mut *state;
@@ -341,11 +341,11 @@ impl FakeCluster {
             WaitJob::WIRE_NAME => return state.wait(&decode(body).expect("decodes")),
             CancelJob::WIRE_NAME => reply::<CancelJob>(&cancel(&decode(body).expect("decodes"))),
             ChangeJobPriority::WIRE_NAME => {
-                let asked: ChangeJobPriority = decode(body).expect("decodes");
-                reply::<ChangeJobPriority>(&Ok(match asked.job.0 {
+                let request: ChangeJobPriority = decode(body).expect("decodes");
+                reply::<ChangeJobPriority>(&Ok(match request.job.0 {
                     7 => PriorityChanged::Finished,
                     8 => PriorityChanged::NothingPending,
-                    _ => PriorityChanged::Done { priority: asked.priority },
+                    _ => PriorityChanged::Done { priority: request.priority },
                 }))
             }
             ArchiveJobs::WIRE_NAME => archive(&decode(body).expect("decodes")),
@@ -357,11 +357,10 @@ impl FakeCluster {
                 let archived = false;
                 let filter = None;
                 let from = None;
-                let asked =
+                let request =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
-                reply::<QueryFields>(&table_of(&asked, state.unknown_fields).map(|table| Fields {
-                    fields: table.fields,
-                    unknown_fields: table.unknown_fields,
+                reply::<QueryFields>(&table_of(&request, state.unknown_fields).map(|table| {
+                    Fields { fields: table.fields, unknown_fields: table.unknown_fields }
                 }))
             }
             QueryTable::WIRE_NAME => state.table(&decode(body).expect("decodes")),
@@ -381,8 +380,8 @@ impl FakeCluster {
             QueryLinks::WIRE_NAME => reply::<QueryLinks>(&Ok(links())),
             ExportState::WIRE_NAME => piece_of_state(&decode(body).expect("decodes")),
             TokenIssue::WIRE_NAME => {
-                let asked: TokenIssue = decode(body).expect("decodes");
-                reply::<TokenIssue>(&issue(&mut state, &asked))
+                let request: TokenIssue = decode(body).expect("decodes");
+                reply::<TokenIssue>(&issue(&mut state, &request))
             }
             ReadConsole::WIRE_NAME if path == format!("/instance/{WEB1}") => {
                 return state.console.pop_front().map(|chunk| reply::<ReadConsole>(&Ok(chunk)));
@@ -400,17 +399,17 @@ impl FakeCluster {
     }
 }
 
-fn auto_archive(asked: &AutoArchiveJobs) -> Result<Bytes, AskError> {
-    let archived = asked.age.map_or(5, |age| age.0 / 3_600_000);
+fn auto_archive(request: &AutoArchiveJobs) -> Result<Bytes, AskError> {
+    let archived = request.age.map_or(5, |age| age.0 / 3_600_000);
     reply::<AutoArchiveJobs>(&Ok(AutoArchived { archived, left: 0 }))
 }
 
-fn pause_watcher(asked: &PauseWatcher) -> Result<Bytes, AskError> {
-    reply::<PauseWatcher>(&Ok(asked.pause.map(|pause| Timestamp(NOW.0 + pause.0 * 1000))))
+fn pause_watcher(request: &PauseWatcher) -> Result<Bytes, AskError> {
+    reply::<PauseWatcher>(&Ok(request.pause.map(|pause| Timestamp(NOW.0 + pause.0 * 1000))))
 }
 
 /// Returns the same plan for every opcode: start a guest.
-fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
+fn plan(request: &PlanJob) -> Result<Bytes, AskError> {
     let lock = |name: &str, mode| PlannedLock { name: name.to_owned(), mode };
     let step = |name: &str, act: &str, node: Option<&str>, undo: Option<&str>| PlannedStep {
         name: name.to_owned(),
@@ -419,8 +418,8 @@ fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
         undo: undo.map(str::to_owned),
         may_fail: node.is_some(),
     };
-    let ops = asked.job.ops.iter().map(|request| OpPlan {
-        summary: request.op.summary(),
+    let ops = request.job.ops.iter().map(|op_request| OpPlan {
+        summary: op_request.op.summary(),
         submits: Vec::new(),
         locks: vec![
             vec![lock("cluster/BGL", LockMode::Shared), lock("instance/web1", LockMode::Exclusive)],
@@ -447,23 +446,23 @@ fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
 }
 
 /// Job 10 is still running; all other jobs have finished.
-fn archive(asked: &ArchiveJobs) -> Result<Bytes, AskError> {
+fn archive(request: &ArchiveJobs) -> Result<Bytes, AskError> {
     let running = Fault::new(FaultCode::WrongState, "job 10 has not ended, it is running");
-    let one = |job: &JobId| if job.0 == 10 { Err(running.clone()) } else { Ok(()) };
-    reply::<ArchiveJobs>(&Ok(asked.jobs.iter().map(one).collect()))
+    let archive_job = |job: &JobId| if job.0 == 10 { Err(running.clone()) } else { Ok(()) };
+    reply::<ArchiveJobs>(&Ok(request.jobs.iter().map(archive_job).collect()))
 }
 
 impl State {
-    fn submit(&mut self, asked: &SubmitJobs) -> Result<Bytes, AskError> {
+    fn submit(&mut self, request: &SubmitJobs) -> Result<Bytes, AskError> {
         if self.queue_is_full {
             let full = Fault::new(FaultCode::QueueFull, "it holds 5000 jobs");
-            return reply::<SubmitJobs>(&Ok(asked
+            return reply::<SubmitJobs>(&Ok(request
                 .jobs
                 .iter()
                 .map(|_| Err(full.clone()))
                 .collect()));
         }
-        let ids = asked.jobs.iter().map(|job| self.add(job)).collect();
+        let ids = request.jobs.iter().map(|job| self.add(job)).collect();
         reply::<SubmitJobs>(&Ok(ids))
     }
 
@@ -478,7 +477,8 @@ impl State {
         let op = job.ops.iter().find(is_power).unwrap_or(&job.ops[0]).clone();
         self.opcodes.extend(job.ops.iter().cloned());
         let mut changes = script(&op);
-        let fails = |it: &JobChange| it.fault.is_some() || it.status == JobStatus::Canceled;
+        let fails =
+            |change: &JobChange| change.fault.is_some() || change.status == JobStatus::Canceled;
         if self.jobs_succeed && changes.iter().any(fails) {
             changes = [success()].into();
         }
@@ -487,35 +487,35 @@ impl State {
         Ok(JobId(id))
     }
 
-    fn wait(&mut self, asked: &WaitJob) -> Option<Result<Bytes, AskError>> {
-        if asked.job == JobId(7) {
+    fn wait(&mut self, request: &WaitJob) -> Option<Result<Bytes, AskError>> {
+        if request.job == JobId(7) {
             let done = change(JobStatus::Success, &[(LogKind::Message, "done long ago")], 1);
             return Some(reply::<WaitJob>(&Ok(done)));
         }
-        let Some(changes) = self.changes.get_mut(&asked.job.0) else {
-            let text = format!("job {} does not exist", asked.job);
+        let Some(changes) = self.changes.get_mut(&request.job.0) else {
+            let text = format!("job {} does not exist", request.job);
             return Some(reply::<WaitJob>(&Err(Fault::new(FaultCode::UnknownEntity, text))));
         };
         changes.pop_front().map(|change| reply::<WaitJob>(&Ok(change)))
     }
 
-    fn jobs(&self, asked: &QueryJobs) -> Result<Bytes, AskError> {
-        let one = |job: &JobId| match self.submitted.get(&job.0) {
+    fn jobs(&self, request: &QueryJobs) -> Result<Bytes, AskError> {
+        let query_job = |job: &JobId| match self.submitted.get(&job.0) {
             Some(input) => Ok(record(*job, input)),
             None => Err(Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))),
         };
-        reply::<QueryJobs>(&asked.jobs.iter().map(one).collect())
+        reply::<QueryJobs>(&request.jobs.iter().map(query_job).collect())
     }
 
-    fn table(&self, asked: &QueryTable) -> Result<Bytes, AskError> {
-        reply::<QueryTable>(&table_of(asked, self.unknown_fields))
+    fn table(&self, request: &QueryTable) -> Result<Bytes, AskError> {
+        reply::<QueryTable>(&table_of(request, self.unknown_fields))
     }
 }
 
-fn table_of(asked: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
-    match asked.resource {
-        Resource::Instance => select(&without(instances(), unknown), asked, "instance"),
-        Resource::Node => select(&without(nodes(), unknown), asked, "node"),
+fn table_of(request: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
+    match request.resource {
+        Resource::Instance => select(&without(instances(), unknown), request, "instance"),
+        Resource::Node => select(&without(nodes(), unknown), request, "node"),
         Resource::Job => {
             let value =
                 |values: Vec<Value>| values.into_iter().map(Cell::Value).collect::<Vec<Cell>>();
@@ -561,22 +561,22 @@ fn table_of(asked: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
                     value([true, false, false, false, false].map(Value::from).to_vec()),
                 ),
             ];
-            select(&fields, asked, "job")
+            select(&fields, request, "job")
         }
-        _ => crate::fake_model::of_engine(asked),
+        _ => crate::fake_model::of_engine(request),
     }
 }
 
 /// Issues a join token. Adding node1 fails because it is already a member, and re-adding node7
 /// fails because it is unknown.
-fn issue(state: &mut State, asked: &TokenIssue) -> Result<TokenIssued, Fault> {
-    match (asked.node_name.as_str(), &asked.readd) {
+fn issue(state: &mut State, request: &TokenIssue) -> Result<TokenIssued, Fault> {
+    match (request.node_name.as_str(), &request.readd) {
         ("node7.example", Some(_)) => return Err(Fault::new(FaultCode::UnknownEntity, "no node")),
         ("node1.example", None) => return Err(Fault::new(FaultCode::AlreadyExists, "a node")),
         _ => {}
     }
-    state.token = Some(asked.clone());
-    let expires = Timestamp(NOW.0 + asked.valid.0 * 1000);
+    state.token = Some(request.clone());
+    let expires = Timestamp(NOW.0 + request.valid.0 * 1000);
     let token = "gantry-join-1.0123456789abcdef".to_owned();
     Ok(TokenIssued { token, expires, address: None, replaces: false })
 }

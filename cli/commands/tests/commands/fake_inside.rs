@@ -33,8 +33,8 @@ pub(crate) fn certificates() -> Result<Bytes, AskError> {
 }
 
 /// Two flight recorder entries of `/cluster`, the only actor.
-pub(crate) fn flight(asked: &QueryFlight) -> Result<Bytes, AskError> {
-    if let Some(path) = asked.path.as_ref().filter(|path| *path != "/cluster") {
+pub(crate) fn flight(request: &QueryFlight) -> Result<Bytes, AskError> {
+    if let Some(path) = request.path.as_ref().filter(|path| *path != "/cluster") {
         let text = format!("no actor exists at {path} on this node");
         return reply::<QueryFlight>(&Err(Fault::new(FaultCode::UnknownEntity, text)));
     }
@@ -45,7 +45,7 @@ pub(crate) fn flight(asked: &QueryFlight) -> Result<Bytes, AskError> {
         took_ns,
     };
     let rows = vec![row("cluster.query-table", 1_500, 41_200), row("timer", 700_000, 0)];
-    reply::<QueryFlight>(&Ok(rows.into_iter().take(asked.limit as usize).collect()))
+    reply::<QueryFlight>(&Ok(rows.into_iter().take(request.limit as usize).collect()))
 }
 
 /// Two links: one to a node, with counters, and one to a reader, without.
@@ -124,19 +124,19 @@ pub(crate) fn at_the_desk(
         QueryLocalGuests::WIRE_NAME => reply::<QueryLocalGuests>(&Ok(local_guests(has_master))),
         ReadLocalConsole::WIRE_NAME => reply::<ReadLocalConsole>(&Ok(console.pop_front()?)),
         WriteLocalConsole::WIRE_NAME => {
-            let asked: WriteLocalConsole = decode(body).expect("decodes");
-            typed.extend(asked.write.bytes);
+            let request: WriteLocalConsole = decode(body).expect("decodes");
+            typed.extend(request.write.bytes);
             reply::<WriteLocalConsole>(&Ok(()))
         }
         StopLocally::WIRE_NAME | StartLocally::WIRE_NAME => reply::<StopLocally>(&acted(body)),
-        other => panic!("{other} is not for a desk"),
+        other => panic!("{other} is not a node-local request"),
     })
 }
 
 /// Serves the exported state in two chunks.
-pub(crate) fn piece_of_state(asked: &ExportState) -> Result<Bytes, AskError> {
+pub(crate) fn piece_of_state(request: &ExportState) -> Result<Bytes, AskError> {
     let document = b"gantry state 1: cluster cluster.example, entry 4711\n...";
-    let begin = usize::try_from(asked.offset).expect("a small number");
+    let begin = usize::try_from(request.offset).expect("a small number");
     let end = if begin == 0 { 20 } else { document.len() };
     let revision = 4711;
     let size_bytes = document.len() as u64;
@@ -149,10 +149,10 @@ pub(crate) fn piece_of_state(asked: &ExportState) -> Result<Bytes, AskError> {
 
 /// Job 7 has finished, 8 is executing, 9 does not exist, 12 is waiting, and 13 is slow to cancel.
 /// All other jobs are queued.
-pub(crate) fn cancel(asked: &CancelJob) -> Result<Canceled, Fault> {
-    match asked.job.0 {
+pub(crate) fn cancel(request: &CancelJob) -> Result<Canceled, Fault> {
+    match request.job.0 {
         7 => Ok(Canceled::Over),
-        8 if asked.kill => Err(Fault::new(FaultCode::WrongState, "job 8 acts")),
+        8 if request.kill => Err(Fault::new(FaultCode::WrongState, "job 8 acts")),
         8 => Ok(Canceled::Acts),
         9 => Err(Fault::new(FaultCode::UnknownEntity, "job 9 does not exist")),
         12 => Ok(Canceled::Stopped),

@@ -35,12 +35,12 @@ pub(crate) struct FakeMachine {
 impl FakeMachine {
     fn note<T: Send + 'static>(
         &self,
-        asked: String,
-        done: T,
+        call: String,
+        value: T,
     ) -> BoxFuture<'static, Result<T, MachineError>> {
-        self.asked.lock().expect("not poisoned").push(asked);
+        self.asked.lock().expect("not poisoned").push(call);
         let result = match self.fail.lock().expect("not poisoned").take() {
-            None => Ok(done),
+            None => Ok(value),
             Some(kind) => Err(MachineError {
                 kind,
                 message: "use /srv/state".to_owned(),
@@ -110,9 +110,9 @@ impl Tools for FakeMachine {
         name: &str,
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError> {
-        let user = user.map(|it| (it.password, it.rights));
-        let noted = self.note(format!("{directory:?} {name} {user:?}"), name == "ann");
-        noted.now_or_never().expect("it waits for nothing")
+        let user = user.map(|user| (user.password, user.rights));
+        let result = self.note(format!("{directory:?} {name} {user:?}"), name == "ann");
+        result.now_or_never().expect("the future is ready")
     }
 
     fn check_gateway_user(&self, _: &str, _: bool, _: &str) -> Result<(), MachineError> {
@@ -128,7 +128,7 @@ impl Tools for FakeMachine {
         }])
     }
 
-    fn gateway_key(&self, _wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {
+    fn gateway_key(&self, _key: GatewayKey) -> Result<Vec<u8>, MachineError> {
         Ok(b"key".into())
     }
 
@@ -162,7 +162,7 @@ impl Tools for FakeMachine {
         &'a self,
         directory: PathBuf,
         n_nodes: usize,
-        _say: &'a mut (dyn FnMut(&str) + Send),
+        _print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         self.note(format!("{n_nodes} nodes in {directory:?}"), ())
     }
@@ -184,7 +184,7 @@ impl Machine for FakeMachine {
         let node_name = NodeName::new("node1.example").expect("valid");
         let address = "192.0.2.1:1811".to_owned();
         let master_ip = args.master_ip.and_then(MasterIpChoice::ip);
-        let made = Initialised {
+        let initialised = Initialised {
             cluster: cluster(),
             node_name,
             address,
@@ -192,7 +192,7 @@ impl Machine for FakeMachine {
             link: "br0".into(),
             has_link: true,
         };
-        self.note(format!("{args:#?}"), made)
+        self.note(format!("{args:#?}"), initialised)
     }
 
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
@@ -210,7 +210,7 @@ impl Machine for FakeMachine {
     }
 
     fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>> {
-        let kept = KeptState {
+        let summary = KeptState {
             cluster_name: ClusterName::new("cluster.example").expect("valid"),
             node_name: NodeName::new("node2.example").expect("valid"),
             known: Some(Revision(0)),
@@ -222,7 +222,7 @@ impl Machine for FakeMachine {
             n_unfinished: 1,
             has_cluster_key: !state_dir.ends_with("keyless"),
         };
-        self.note(format!("kept state of {}", state_dir.display()), kept)
+        self.note(format!("kept state of {}", state_dir.display()), summary)
     }
 
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>> {
@@ -231,8 +231,8 @@ impl Machine for FakeMachine {
     }
 
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
-        let aside = state_dir.join("log-before-recovery-1");
-        self.note(format!("recover {}", state_dir.display()), aside)
+        let old_log_dir = state_dir.join("log-before-recovery-1");
+        self.note(format!("recover {}", state_dir.display()), old_log_dir)
     }
 
     fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>> {
@@ -249,20 +249,20 @@ impl Machine for FakeMachine {
     fn doctor<'a>(
         &'a self,
         state_dir: PathBuf,
-        say: &'a mut (dyn FnMut(Finding) + Send),
+        report: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
-        let found = |check, verdict, found: &str, advice: Option<&str>| Finding {
+        let finding = |check, verdict, text: &str, advice: Option<&str>| Finding {
             check,
             verdict,
-            found: found.to_owned(),
+            found: text.to_owned(),
             advice: advice.map(str::to_owned),
         };
-        say(found("qemu", Verdict::Ok, "QEMU emulator version 7.2.15", None));
+        report(finding("qemu", Verdict::Ok, "QEMU emulator version 7.2.15", None));
         let load = "load the kernel module with `modprobe kvm_intel`";
-        say(found("kvm", Verdict::Warning, "/dev/kvm cannot be used", Some(load)));
+        report(finding("kvm", Verdict::Warning, "/dev/kvm cannot be used", Some(load)));
         if state_dir.ends_with("broken") {
             let start = "`systemctl start gantry`";
-            say(found("daemon", Verdict::Failed, "not running", Some(start)));
+            report(finding("daemon", Verdict::Failed, "not running", Some(start)));
         }
         self.note(format!("doctor {}", state_dir.display()), ())
     }
@@ -307,9 +307,9 @@ impl Machine for FakeMachine {
     fn demo<'a>(
         &'a self,
         args: DemoArgs,
-        say: &'a mut (dyn FnMut(&str) + Send),
+        print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
-        say("3 nodes run");
+        print("3 nodes run");
         self.note(format!("{args:#?}"), ())
     }
 }

@@ -40,14 +40,20 @@ fn state() -> ClusterState {
     state
 }
 
-pub(crate) fn of_engine(asked: &QueryTable) -> Result<Table, Fault> {
-    let QueryTable { resource, fields, names, filter, .. } = asked;
-    let asked = Asked { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
-    let picture = Picture::default();
+pub(crate) fn of_engine(request: &QueryTable) -> Result<Table, Fault> {
+    let QueryTable { resource, fields, names, filter, .. } = request;
+    let query = Asked { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
+    let observed = Picture::default();
     let jobs = BTreeMap::new();
     let locks = locks();
-    let homes = &Homes::default();
-    let live =
-        Live { picture: &picture, jobs: &jobs, archived: &[], locks: &locks, cluster: None, homes };
-    table(&state(), live, asked)
+    let instances_by_node = Homes::default();
+    let live = Live {
+        picture: &observed,
+        jobs: &jobs,
+        archived: &[],
+        locks: &locks,
+        cluster: None,
+        homes: &instances_by_node,
+    };
+    table(&state(), live, query)
 }

@@ -37,16 +37,20 @@ fn uuids(first: u128, n_rows: u128) -> Vec<Cell> {
 }
 
 /// Runs a query against a table. Filters are evaluated by the real query engine.
-pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result<Table, Fault> {
-    let QueryTable { resource, fields: shown, names, filter, .. } = asked;
-    let filter_of = filter.as_ref();
-    let by_name = Asked { resource: *resource, fields: &[], names, filter: filter_of, from: None };
+pub(crate) fn select(
+    fields: &[Field],
+    request: &QueryTable,
+    kind_name: &str,
+) -> Result<Table, Fault> {
+    let QueryTable { resource, fields: selected, names, filter, .. } = request;
+    let filter_ref = filter.as_ref();
+    let by_name = Asked { resource: *resource, fields: &[], names, filter: filter_ref, from: None };
     let by_name = by_name.rows_by_name();
-    let rows = rows(fields, by_name.as_deref().unwrap_or(names), what)?;
-    let all: Vec<String> = fields.iter().map(|field| field.0.to_owned()).collect();
-    let shown = if shown.is_empty() { &all } else { shown };
-    let found = |name: &str| fields.iter().find(|field| field.0 == name);
-    let def = |name: &String| match found(name) {
+    let rows = rows(fields, by_name.as_deref().unwrap_or(names), kind_name)?;
+    let all_names: Vec<String> = fields.iter().map(|field| field.0.to_owned()).collect();
+    let selected = if selected.is_empty() { &all_names } else { selected };
+    let field_by_name = |name: &str| fields.iter().find(|field| field.0 == name);
+    let field_def = |name: &String| match field_by_name(name) {
         Some((name, title, kind, _)) => FieldDef {
             name: (*name).to_owned(),
             title: (*title).to_owned(),
@@ -66,23 +70,28 @@ pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result
         (Some(field), Err(key)) if field.0 == fields[0].0 => key.clone(),
         (Some(_), Err(_)) => Cell::Unavailable,
     };
-    let find = |name: &str| {
-        let column = found(name)?;
+    let filter_field = |name: &str| {
+        let column = field_by_name(name)?;
         Some(FilterField { column, kind: column.2, compare: CompareAs::Plain })
     };
-    let check = filter.as_ref().map(|filter| FilterCheck::new(filter, &find)).transpose()?;
+    let check =
+        filter.as_ref().map(|filter| FilterCheck::new(filter, &filter_field)).transpose()?;
     let mut table = Table {
-        fields: shown.iter().map(def).collect(),
+        fields: selected.iter().map(field_def).collect(),
         rows: Vec::new(),
         caveat: None,
-        unknown_fields: shown.iter().filter(|name| found(name).is_none()).cloned().collect(),
+        unknown_fields: selected
+            .iter()
+            .filter(|name| field_by_name(name).is_none())
+            .cloned()
+            .collect(),
         rest: None,
     };
     for row in &rows {
         if check.as_ref().is_none_or(|check| {
             check.wants(&|column| cell(Some(*column), row)).expect("values that suit")
         }) {
-            table.rows.push(shown.iter().map(|name| cell(found(name), row)).collect());
+            table.rows.push(selected.iter().map(|name| cell(field_by_name(name), row)).collect());
         }
     }
     Ok(table)
@@ -90,7 +99,11 @@ pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result
 
 /// Looks up rows by name; no names means all rows. `Ok` is a row index. A job that does not exist
 /// yields `Err` with its ID instead of failing the query.
-fn rows(fields: &[Field], names: &[String], what: &str) -> Result<Vec<Result<usize, Cell>>, Fault> {
+fn rows(
+    fields: &[Field],
+    names: &[String],
+    kind_name: &str,
+) -> Result<Vec<Result<usize, Cell>>, Fault> {
     let is_name = |cell: &Cell, name: &String| match cell {
         Cell::Value(Value::String(text)) => text
             .strip_prefix(name.as_str())
@@ -105,12 +118,12 @@ fn rows(fields: &[Field], names: &[String], what: &str) -> Result<Vec<Result<usi
     let find = |name: &String| match keys.iter().position(|cell| is_name(cell, name)) {
         Some(row) => Ok(Ok(row)),
         None => match name.parse::<u64>() {
-            Ok(id) if what == "job" => Ok(Err(Cell::Value(json!(id)))),
+            Ok(id) if kind_name == "job" => Ok(Err(Cell::Value(json!(id)))),
             _ => {
-                let text = match what {
+                let text = match kind_name {
                     "instance" => format!("Instance name {name} not found"),
                     "node" => format!("Node name {name} not found"),
-                    _ => format!("{what} {name} does not exist"),
+                    _ => format!("{kind_name} {name} does not exist"),
                 };
                 Err(Fault::new(FaultCode::UnknownEntity, text))
             }

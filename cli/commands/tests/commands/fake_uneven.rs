@@ -41,15 +41,15 @@ fn instances() -> Vec<Value> {
     ["web1", "web2", "web3", "web4"].map(instance).to_vec()
 }
 
-fn table(asked: &QueryTable) -> Table {
-    let rows = if asked.resource == Resource::Node { nodes() } else { instances() };
+fn table(request: &QueryTable) -> Table {
+    let rows = if request.resource == Resource::Node { nodes() } else { instances() };
     let cell = |row: &Value, field: &String| match row.get(field) {
         Some(value) => Cell::Value(value.clone()),
         None => Cell::NoData,
     };
-    let row = |row: &Value| asked.fields.iter().map(|field| cell(row, field)).collect();
+    let row = |row: &Value| request.fields.iter().map(|field| cell(row, field)).collect();
     Table {
-        fields: asked.fields.iter().map(|field| FieldDef::unknown(field)).collect(),
+        fields: request.fields.iter().map(|field| FieldDef::unknown(field)).collect(),
         rows: rows.iter().map(row).collect(),
         caveat: None,
         unknown_fields: Vec::new(),
@@ -58,24 +58,27 @@ fn table(asked: &QueryTable) -> Table {
 }
 
 /// Returns the reply, or `None` to fall back to the default fake cluster.
-pub(crate) fn answer(envelope: &Envelope, n_asked: &mut usize) -> Option<Result<Bytes, AskError>> {
+pub(crate) fn answer(
+    envelope: &Envelope,
+    n_cluster_queries: &mut usize,
+) -> Option<Result<Bytes, AskError>> {
     match envelope.message.as_str() {
         QueryCluster::WIRE_NAME => {
-            *n_asked += 1;
-            let is_new = *n_asked < 3;
-            let unheard = if is_new { vec!["node2.example".to_owned()] } else { Vec::new() };
+            *n_cluster_queries += 1;
+            let is_new_master = *n_cluster_queries < 3;
+            let unheard = if is_new_master { vec!["node2.example".to_owned()] } else { Vec::new() };
             Some(reply::<QueryCluster>(&Ok(ClusterInfo { unheard, ..cluster() })))
         }
         QueryTable::WIRE_NAME => {
-            let asked = decode(&envelope.body).expect("decodes");
-            Some(reply::<QueryTable>(&Ok(table(&asked))))
+            let request = decode(&envelope.body).expect("decodes");
+            Some(reply::<QueryTable>(&Ok(table(&request))))
         }
         PlanJob::WIRE_NAME => {
-            let asked: PlanJob = decode(&envelope.body).expect("decodes");
-            let OpCode::InstanceMigrate(op) = &asked.job.ops[0].op else { return None };
-            let is_refused = op.instance_name.as_str() == REFUSED;
+            let request: PlanJob = decode(&envelope.body).expect("decodes");
+            let OpCode::InstanceMigrate(op) = &request.job.ops[0].op else { return None };
+            let is_rejected = op.instance_name.as_str() == REFUSED;
             let fault = Fault::new(FaultCode::WrongState, "bridge br7 does not exist there");
-            is_refused.then(|| reply::<PlanJob>(&Err(fault)))
+            is_rejected.then(|| reply::<PlanJob>(&Err(fault)))
         }
         _ => None,
     }

@@ -4,7 +4,7 @@ use crate::harness::Session;
 
 // covers: C260 C261 C262
 #[tokio::test(start_paused = true)]
-async fn texts() {
+async fn output_matches_snapshot() {
     let lines = [
         "gantry gateway add-user bob",
         "gantry gateway add-user --oidc ann --rights write",

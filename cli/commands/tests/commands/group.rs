@@ -6,11 +6,11 @@ use crate::harness::Session;
 
 // covers: C53 O55
 #[tokio::test(start_paused = true)]
-async fn a_group_is_renamed_without_a_word() {
+async fn rename_submits_a_job_and_prints_nothing() {
     let session = Session::new();
     for line in ["gnt-group rename default rack1", "gantry group rename default rack1"] {
-        let ran = session.run(line).await;
-        assert_eq!((ran.code.0, ran.stdout.as_str()), (0, ""), "{line}: {}", ran.stderr);
+        let output = session.run(line).await;
+        assert_eq!((output.code.0, output.stdout.as_str()), (0, ""), "{line}: {}", output.stderr);
     }
     let submitted = session.cluster.submitted();
     assert_eq!(submitted.len(), 2);

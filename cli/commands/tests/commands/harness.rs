@@ -44,7 +44,7 @@ impl Written {
 
 /// The output and exit code of a command.
 #[derive(Debug)]
-#[must_use = "compare it with a file or look at the exit code"]
+#[must_use = "compare it with a snapshot or check the exit code"]
 pub(crate) struct Ran {
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -56,8 +56,8 @@ impl Ran {
     /// prefixed with `!`, and the exit code unless it is 0.
     pub(crate) fn shown(&self, line: &str) -> String {
         let mut text = format!("$ {line}\n{}", self.stdout);
-        for said in self.stderr.lines().filter(|said| !said.is_empty()) {
-            writeln!(text, "! {said}").expect("a string");
+        for message in self.stderr.lines().filter(|message| !message.is_empty()) {
+            writeln!(text, "! {message}").expect("a string");
         }
         if self.code != ExitCode::SUCCESS {
             writeln!(text, "exit {}", self.code.0).expect("a string");
@@ -109,7 +109,7 @@ impl Connect for ToFake {
         endpoint: Option<String>,
     ) -> BoxFuture<'_, Result<Client, ClientError>> {
         self.0.is_wanted_now();
-        let answer = match endpoint {
+        let result = match endpoint {
             Some(address) => Err(ClientError::NoDaemon { address, reason: "no answer".to_owned() }),
             None if state_dir == Path::new("/silent") => {
                 Err(ClientError::NoEndpoint { state_dir, missing: "endpoint".to_owned() })
@@ -123,7 +123,7 @@ impl Connect for ToFake {
             }),
             None => Ok(self.0.client()),
         };
-        std::future::ready(answer).boxed()
+        std::future::ready(result).boxed()
     }
 }
 
@@ -161,7 +161,7 @@ impl Session {
     }
 
     async fn run_to(&self, args: Vec<OsString>, stdout: Box<dyn io::Write + Send>) -> Ran {
-        let shared = Written::default();
+        let captured_stdout = Written::default();
         let stderr = Written::default();
         let stdin: Box<dyn AsyncRead + Send + Unpin> = if self.stdin_is_terminal {
             // A terminal does not reach end of file when the user stops typing.
@@ -175,7 +175,7 @@ impl Session {
             std::future::pending().boxed()
         };
         let mut io = Io {
-            stdout: Box::new(Tee { first: shared.clone(), second: stdout }),
+            stdout: Box::new(Tee { first: captured_stdout.clone(), second: stdout }),
             stderr: Box::new(stderr.clone()),
             stdin,
             stdin_is_terminal: self.stdin_is_terminal,
@@ -194,14 +194,14 @@ impl Session {
                 let stderr = stderr.clone();
                 Arc::new(move |line| {
                     let line = format!("{line}\n");
-                    io::Write::write_all(&mut stderr.clone(), line.as_bytes()).expect("takes it");
+                    io::Write::write_all(&mut stderr.clone(), line.as_bytes()).expect("in memory");
                 })
             },
             start_logging: Arc::new(|_| {}),
         };
         let connect = Arc::new(ToFake(self.cluster.clone()));
         let code = run(args, &mut io, self.machine.clone(), connect).await;
-        Ran { stdout: shared.text(), stderr: stderr.text(), code }
+        Ran { stdout: captured_stdout.text(), stderr: stderr.text(), code }
     }
 
     /// Runs the command lines in order and compares their combined output with the snapshot `name`.

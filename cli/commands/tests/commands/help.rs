@@ -18,13 +18,13 @@ fn gantry() -> Command {
 
 /// The commands that have no subcommands.
 fn leaves(gantry: &Command) -> Vec<(Vec<String>, &Command)> {
-    let all = all_commands(gantry).into_iter();
-    all.filter(|(_, command)| !command.has_subcommands()).collect()
+    let commands = all_commands(gantry).into_iter();
+    commands.filter(|(_, command)| !command.has_subcommands()).collect()
 }
 
 // covers: S1
 #[test]
-fn every_command_says_what_it_does_in_the_imperative_without_a_full_stop() {
+fn every_description_is_imperative_without_a_full_stop() {
     for (path, command) in all_commands(&gantry()) {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         let first = about.split(' ').next().unwrap_or_default();
@@ -35,12 +35,12 @@ fn every_command_says_what_it_does_in_the_imperative_without_a_full_stop() {
 }
 
 #[test]
-fn every_command_has_an_example_that_can_be_read() {
+fn every_command_has_an_example_that_parses() {
     let gantry = gantry();
     for (path, command) in leaves(&gantry) {
         let example = example_of(command).unwrap_or_else(|| panic!("{path:?} has no example"));
-        let read = gantry.clone().try_get_matches_from(&example);
-        assert!(read.is_ok(), "{example:?}: {}", read.expect_err("checked"));
+        let parsed = gantry.clone().try_get_matches_from(&example);
+        assert!(parsed.is_ok(), "{example:?}: {}", parsed.expect_err("checked"));
         assert!(example[1..].starts_with(&path), "{example:?}");
     }
 }
@@ -58,10 +58,10 @@ fn every_option_has_a_help_text_without_a_full_stop() {
 }
 
 #[test]
-fn every_tool_stands_for_a_command() {
+fn every_tool_is_an_alias_of_a_command() {
     let gantry = gantry();
     for (link, words) in LINKS.iter().filter_map(|link| Some((link, link.command()?))) {
-        let command = words.iter().try_fold(&gantry, |it, word| it.find_subcommand(word));
+        let command = words.iter().try_fold(&gantry, |parent, word| parent.find_subcommand(word));
         assert_eq!(command.and_then(Command::get_about), command_of(*link).get_about(), "{link:?}");
         assert!(command.is_some(), "{link:?}");
     }
@@ -72,11 +72,14 @@ fn every_link_has_the_commands_of_its_noun() {
     let gantry = gantry();
     let nouns = LINKS.iter().filter_map(|link| Some((link, link.noun()?)));
     for (&link, noun) in nouns {
-        let of_noun = gantry.find_subcommand(noun).expect("a noun");
+        let noun_command = gantry.find_subcommand(noun).expect("a noun");
         let names = |command: &Command| {
-            command.get_subcommands().map(|c| c.get_name().to_owned()).collect::<Vec<_>>()
+            command
+                .get_subcommands()
+                .map(|subcommand| subcommand.get_name().to_owned())
+                .collect::<Vec<_>>()
         };
-        assert_eq!(names(&command_of(link)), names(of_noun), "{noun}");
+        assert_eq!(names(&command_of(link)), names(noun_command), "{noun}");
     }
 }
 
@@ -84,10 +87,10 @@ fn every_link_has_the_commands_of_its_noun() {
 fn every_tool_is_a_command_of_placement() {
     let gantry = gantry();
     let placement = gantry.find_subcommand("placement").expect("a noun");
-    let of_noun: Vec<&str> = placement.get_subcommands().map(Command::get_name).collect();
+    let subcommands: Vec<&str> = placement.get_subcommands().map(Command::get_name).collect();
     let tools: Vec<&str> =
         LINKS.iter().filter(|link| link.is_placement_tool()).map(|link| link.name()).collect();
-    assert_eq!(tools, of_noun);
+    assert_eq!(tools, subcommands);
 }
 
 /// A command is named after the file of its logical unit, apart from the exceptions listed here.
@@ -121,18 +124,19 @@ fn every_opcode_has_a_command() {
 /// Shortens a help text for the snapshot. Drops the options that all commands have, blank lines,
 /// and the descriptions of options that are already in `seen`.
 fn condensed(help: &str, seen: &mut BTreeSet<String>) -> String {
-    let (own, _global) = help.split_once("\nGlobal options:\n").expect("every command has them");
+    let (specific, _global) =
+        help.split_once("\nGlobal options:\n").expect("every command has them");
     let mut blocks: Vec<String> = Vec::new();
-    for line in own.lines().filter(|line| !line.trim().is_empty()) {
-        let is_more = line.starts_with("          ");
-        match blocks.last_mut().filter(|block| is_more && block.starts_with("  ")) {
+    for line in specific.lines().filter(|line| !line.trim().is_empty()) {
+        let is_continuation = line.starts_with("          ");
+        match blocks.last_mut().filter(|block| is_continuation && block.starts_with("  ")) {
             Some(block) => *block += line,
             None => blocks.push(line.to_owned()),
         }
         *blocks.last_mut().expect("pushed") += "\n";
     }
-    let of_all = ["  -h, --help\n", "  -V, --version\n"];
-    blocks.retain(|block| !of_all.iter().any(|start| block.starts_with(start)));
+    let common_options = ["  -h, --help\n", "  -V, --version\n"];
+    blocks.retain(|block| !common_options.iter().any(|start| block.starts_with(start)));
     let text = blocks.into_iter().map(|block| {
         let is_option = block.starts_with("  ") && block.trim_start().starts_with('-');
         match block.split_once('\n') {
@@ -166,15 +170,16 @@ async fn usage_errors() {
 async fn help_of_every_command() {
     let mut gantry = gantry().term_width(COLUMNS);
     gantry.build();
-    let whole = gantry.clone().render_long_help().to_string();
-    let global = |help: &str| help.split_once("\nGlobal options:\n").map(|(_, all)| all.to_owned());
-    let first = format!("$ gantry --help\n{whole}\n");
+    let root_help = gantry.clone().render_long_help().to_string();
+    let global =
+        |help: &str| help.split_once("\nGlobal options:\n").map(|(_, options)| options.to_owned());
+    let first = format!("$ gantry --help\n{root_help}\n");
     let mut files = BTreeMap::from([("gantry".to_owned(), (first, BTreeSet::new()))]);
     for (path, command) in all_commands(&gantry).into_iter().skip(1) {
         let help = command.clone().term_width(COLUMNS).render_long_help().to_string();
-        assert_eq!(global(&help), global(&whole), "{path:?}");
-        let is_of_noun = path.len() > 1 || command.has_subcommands();
-        let file = if is_of_noun { &path[0] } else { "gantry" };
+        assert_eq!(global(&help), global(&root_help), "{path:?}");
+        let belongs_to_noun = path.len() > 1 || command.has_subcommands();
+        let file = if belongs_to_noun { &path[0] } else { "gantry" };
         let (text, seen) = files.entry(file.to_owned()).or_default();
         *text += &format!("$ gantry {} --help\n{}\n", path.join(" "), condensed(&help, seen));
     }
@@ -182,30 +187,30 @@ async fn help_of_every_command() {
         compare(&format!("help-{name}"), &text);
     }
     let session = Session::new();
-    assert_eq!(session.run("gantry --help").await.stdout, whole);
+    assert_eq!(session.run("gantry --help").await.stdout, root_help);
 }
 
 /// The description of each noun is covered by the help snapshots.
 // covers: C224
 #[tokio::test(start_paused = true)]
-async fn without_a_command_there_is_a_list_of_them() {
+async fn a_missing_subcommand_prints_the_list_of_subcommands() {
     let session = Session::new();
     for (path, noun) in all_commands(&gantry()).iter().filter(|(_, noun)| noun.has_subcommands()) {
         let line = format!("gantry {}", path.join(" "));
-        let alone = session.run(line.trim_end()).await;
-        assert_eq!((alone.code.0, alone.stdout.as_str()), (1, ""), "{path:?}");
-        for below in noun.get_subcommands().filter(|below| !below.is_hide_set()) {
-            assert!(alone.stderr.contains(&format!("\n  {} ", below.get_name())), "{path:?}");
+        let bare = session.run(line.trim_end()).await;
+        assert_eq!((bare.code.0, bare.stdout.as_str()), (1, ""), "{path:?}");
+        for subcommand in noun.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+            assert!(bare.stderr.contains(&format!("\n  {} ", subcommand.get_name())), "{path:?}");
         }
     }
     for link in LINKS.iter().filter(|link| !link.is_tool()) {
-        let alone = session.run(link.name()).await;
-        assert_eq!((alone.code.0, alone.stderr.as_str()), (1, ""), "{link:?}");
-        for below in command_of(*link).get_subcommands() {
-            assert!(alone.stdout.contains(&format!("\n {} ", below.get_name())), "{link:?}");
+        let bare = session.run(link.name()).await;
+        assert_eq!((bare.code.0, bare.stderr.as_str()), (1, ""), "{link:?}");
+        for subcommand in command_of(*link).get_subcommands() {
+            assert!(bare.stdout.contains(&format!("\n {} ", subcommand.get_name())), "{link:?}");
         }
         let unknown = session.run(&format!("{} lst", link.name())).await;
-        assert_eq!((unknown.code.0, unknown.stdout), (1, alone.stdout), "{link:?}");
+        assert_eq!((unknown.code.0, unknown.stdout), (1, bare.stdout), "{link:?}");
         assert!(unknown.stderr.starts_with("error: unrecognized subcommand 'lst'"), "{link:?}");
     }
 }
@@ -216,10 +221,15 @@ async fn versions() {
     let lines = ["gantry --version", "gnt-cluster --version", "gnt-instance list --version"];
     let session = Session::new();
     for line in lines {
-        let ran = session.run(line).await;
-        assert_eq!(ran.code.0, 0);
+        let output = session.run(line).await;
+        assert_eq!(output.code.0, 0);
         let version = env!("CARGO_PKG_VERSION");
-        assert!(ran.stdout.ends_with(&format!(" {version}\n")), "{}", ran.stdout);
-        assert_eq!(ran.stdout.contains("(ganeti "), line.starts_with("gnt-"), "{}", ran.stdout);
+        assert!(output.stdout.ends_with(&format!(" {version}\n")), "{}", output.stdout);
+        assert_eq!(
+            output.stdout.contains("(ganeti "),
+            line.starts_with("gnt-"),
+            "{}",
+            output.stdout
+        );
     }
 }

@@ -17,8 +17,8 @@ struct Root {
 
 impl Root {
     fn new() -> Self {
-        let place = tempfile::tempdir().expect("temporary directory");
-        Self { path: place.path().join("root"), _place: place }
+        let temp_dir = tempfile::tempdir().expect("temporary directory");
+        Self { path: temp_dir.path().join("root"), _place: temp_dir }
     }
 
     async fn run(&self, command: &str) -> Ran {
@@ -27,8 +27,8 @@ impl Root {
 
     async fn installed() -> Self {
         let root = Self::new();
-        let ran = root.run("install").await;
-        assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+        let output = root.run("install").await;
+        assert_eq!(output.code.0, 0, "{}", output.stderr);
         root
     }
 
@@ -41,13 +41,13 @@ impl Root {
 
     /// Lists all files, relative to the root.
     fn files(&self) -> Vec<String> {
-        let mut open = vec![self.path.clone()];
+        let mut pending = vec![self.path.clone()];
         let mut files = Vec::new();
-        while let Some(dir) = open.pop() {
+        while let Some(dir) = pending.pop() {
             for entry in dir.read_dir().expect("a directory") {
                 let path = entry.expect("an entry").path();
                 if path.is_dir() {
-                    open.push(path)
+                    pending.push(path)
                 } else {
                     let path = path.strip_prefix(&self.path).expect("below the root");
                     files.push(path.display().to_string());
@@ -59,28 +59,28 @@ impl Root {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_program_is_copied_and_has_links() {
+async fn install_copies_the_program_and_creates_links() {
     let root = Root::installed().await;
     let bin = root.path.join("usr/local/bin");
     assert_eq!(read(bin.join("gantry")).expect("there"), read("/bin/true").expect("there"));
     let mode = bin.join("gantry").metadata().expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o755);
     for link in ["hbal", "../sbin/gnt-instance"] {
-        let found = bin.join(link).canonicalize().expect("a link to a file");
-        assert_eq!(found, bin.join("gantry").canonicalize().expect("there"), "{link}");
+        let target = bin.join(link).canonicalize().expect("a link to a file");
+        assert_eq!(target, bin.join("gantry").canonicalize().expect("there"), "{link}");
     }
     assert_eq!(read_link(bin.join("hbal")).expect("a link"), Path::new("gantry"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_unit() {
+async fn systemd_unit_matches_snapshot() {
     let root = Root::installed().await;
     let unit = root.path.join("usr/local/lib/systemd/system/gantry.service");
     compare("unit", &read_to_string(unit).expect("there"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_command_of_every_name_has_a_page_of_the_manual() {
+async fn every_program_and_command_has_a_man_page() {
     let root = Root::installed().await;
     let page = |name: &str| {
         let text = read_to_string(root.path.join(format!("usr/local/share/man/man8/{name}.8")));
@@ -94,41 +94,41 @@ async fn every_command_of_every_name_has_a_page_of_the_manual() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_installed_is_removed_and_nothing_else() {
+async fn uninstall_removes_only_the_installed_files() {
     let root = Root::installed().await;
-    let ran = root.run("uninstall").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = root.run("uninstall").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert!(!root.path.exists());
 
     let root = Root::new();
     root.write("usr/local/bin/other", "");
     for command in ["install", "uninstall", "uninstall"] {
-        let ran = root.run(command).await;
-        assert_eq!(ran.code.0, 0, "{command}: {}", ran.stderr);
+        let output = root.run(command).await;
+        assert_eq!(output.code.0, 0, "{command}: {}", output.stderr);
     }
     assert_eq!(root.files(), ["usr/local/bin/other"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upgrade_removes_what_the_new_version_no_longer_has() {
+async fn an_upgrade_removes_obsolete_files() {
     let root = Root::installed().await;
     let before = root.files();
     let old = "usr/local/share/man/man8/gantry-old.8";
     root.write(old, "");
     let record = read_to_string(root.path.join(RECORD)).expect("there");
     root.write(RECORD, &format!("{record}/{old}\n"));
-    let ran = root.run("install").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = root.run("install").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(root.files(), before);
 }
 
 #[tokio::test(start_paused = true)]
-async fn files_of_others_are_not_replaced() {
+async fn foreign_files_are_not_overwritten() {
     let root = Root::new();
     root.write("usr/local/sbin/gnt-node", "Ganeti's");
-    let ran = root.run("install").await;
-    assert_eq!(ran.code.0, 1);
-    assert!(ran.stderr.contains("sbin/gnt-node already exists"), "{}", ran.stderr);
+    let output = root.run("install").await;
+    assert_eq!(output.code.0, 1);
+    assert!(output.stderr.contains("sbin/gnt-node already exists"), "{}", output.stderr);
     assert_eq!(root.files(), ["usr/local/sbin/gnt-node"]);
 }
 
@@ -136,9 +136,9 @@ async fn files_of_others_are_not_replaced() {
 async fn nothing_is_written_if_one_directory_cannot_be_written_to() {
     let root = Root::new();
     root.write("usr/local/share", "not a directory");
-    let ran = root.run("install").await;
-    assert_eq!(ran.code.0, 1);
-    assert!(ran.stderr.contains("cannot write to the directory"), "{}", ran.stderr);
+    let output = root.run("install").await;
+    assert_eq!(output.code.0, 1);
+    assert!(output.stderr.contains("cannot write to the directory"), "{}", output.stderr);
     assert_eq!(root.files(), ["usr/local/share"]);
 }
 
@@ -150,20 +150,25 @@ async fn an_enabled_service_is_not_removed() {
     let unit = "/usr/local/lib/systemd/system/gantry.service";
     symlink(unit, wants.join("gantry.service")).expect("a link");
     let before = root.files();
-    let ran = root.run("uninstall").await;
-    assert_eq!(ran.code.0, 1);
-    assert!(ran.stderr.contains("systemctl disable --now gantry"), "{}", ran.stderr);
+    let output = root.run("uninstall").await;
+    assert_eq!(output.code.0, 1);
+    assert!(output.stderr.contains("systemctl disable --now gantry"), "{}", output.stderr);
     assert_eq!(root.files(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_record_cannot_make_root_remove_other_files() {
-    for named in ["/etc/passwd", "/usr/local/bin/../../../etc/passwd", "/etc/"] {
+    for listed_path in ["/etc/passwd", "/usr/local/bin/../../../etc/passwd", "/etc/"] {
         let root = Root::new();
         root.write("etc/passwd", "");
-        root.write(RECORD, &format!("{named}\n"));
-        let ran = root.run("uninstall").await;
-        assert_eq!(ran.code.0, u8::from(named != "/etc/"), "{named}: {}", ran.stderr);
-        assert!(root.path.join("etc/passwd").exists(), "{named}");
+        root.write(RECORD, &format!("{listed_path}\n"));
+        let output = root.run("uninstall").await;
+        assert_eq!(
+            output.code.0,
+            u8::from(listed_path != "/etc/"),
+            "{listed_path}: {}",
+            output.stderr
+        );
+        assert!(root.path.join("etc/passwd").exists(), "{listed_path}");
     }
 }

@@ -78,7 +78,7 @@ async fn list_fields() {
 
 // covers: C208
 #[tokio::test(start_paused = true)]
-async fn names() {
+async fn abbreviated_and_misspelled_names() {
     let lines = [
         "gnt-node list node1",
         "gnt-node list nodd1",
@@ -130,18 +130,19 @@ async fn add() {
 
 // covers: C60 C201 C203 C220 O31
 #[tokio::test(start_paused = true)]
-async fn add_sends_what_was_given() {
+async fn add_passes_its_options_to_the_opcode() {
     let session = Session::new();
     let line = "gnt-instance add -t file --disk 0:size=1.5G --disk 1:size=64,mode=ro,name=logs \
                 -n node1.example -o debian -O os-image=/srv/a\\,b.raw -H kvm:acpi=false \
                 -B memory=1G,vcpus=2 --no-install --no-start --priority high --dry-run \
                 --reason why web3";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     let op = created(&session);
     assert_eq!(op.instance_name.as_str(), "web3");
     assert_eq!(op.pnode.as_ref().map(|node| node.as_str()), Some("node1.example"));
-    let disks: Vec<_> = op.disks.iter().map(|d| (d.size, d.mode, d.name.as_deref())).collect();
+    let disks: Vec<_> =
+        op.disks.iter().map(|disk| (disk.size, disk.mode, disk.name.as_deref())).collect();
     assert_eq!(disks, [(MiB(1536), DiskMode::Rw, None), (MiB(64), DiskMode::Ro, Some("logs"))]);
     assert_eq!(op.osparams.get("os-image").map(String::as_str), Some("/srv/a,b.raw"));
     assert_eq!(op.hypervisor, Some(HypervisorKind::Kvm));
@@ -154,29 +155,30 @@ async fn add_sends_what_was_given() {
         .common
         .reason
         .iter()
-        .map(|r| (r.source.as_str(), r.text.as_str(), r.at_ns))
+        .map(|reason| (reason.source.as_str(), reason.text.as_str(), reason.at_ns))
         .collect();
     let at_ns = NOW.0 * 1000;
     assert_eq!(reasons, [("gnt:user", "why", at_ns), ("gnt:client:gnt-instance", "add", at_ns)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn add_sends_a_secondary_node_with_a_template_that_has_one() {
+async fn add_sends_the_secondary_node_only_for_mirrored_templates() {
     let session = Session::new();
     for (template, expected) in [("fake-mirrored", Some("node2.example")), ("file", None)] {
         let nodes = "node1.example:node2.example";
-        let ran = session.run(&format!("gnt-instance add -t {template} -s 1G -n {nodes} w3")).await;
-        assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+        let output =
+            session.run(&format!("gnt-instance add -t {template} -s 1G -n {nodes} w3")).await;
+        assert_eq!(output.code.0, 0, "{}", output.stderr);
         let op = created(&session);
         assert_eq!(op.snode.as_ref().map(|node| node.as_str()), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn add_takes_the_clusters_first_template() {
+async fn add_defaults_to_the_clusters_first_template() {
     let session = Session::new();
-    let ran = session.run("gnt-instance add -s 1G web3").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run("gnt-instance add -s 1G web3").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(created(&session).disk_template, DiskTemplate::File);
 }
 
@@ -199,11 +201,13 @@ async fn startup_shutdown_reboot() {
 
 // covers: C74 O37
 #[tokio::test(start_paused = true)]
-async fn shutdown_sends_what_was_given() {
+async fn shutdown_passes_its_options_to_the_opcode() {
     let session = Session::new();
-    let ran = session.run("gnt-instance shutdown --timeout 2m --no-remember -f web1").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    let Some(OpCode::InstanceShutdown(op)) = session.cluster.submitted().pop().map(|r| r.op) else {
+    let output = session.run("gnt-instance shutdown --timeout 2m --no-remember -f web1").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    let Some(OpCode::InstanceShutdown(op)) =
+        session.cluster.submitted().pop().map(|request| request.op)
+    else {
         panic!("no shutdown");
     };
     let InstanceShutdown { timeout, no_remember, force, .. } = op;
@@ -234,13 +238,15 @@ async fn instances_by_node_or_tag() {
 
 // covers: C75 O36
 #[tokio::test(start_paused = true)]
-async fn startup_sends_what_was_given() {
+async fn startup_passes_its_options_to_the_opcode() {
     let session = Session::new();
     let line = "gnt-instance startup -f --ignore-offline --paused -H acpi=false \
                 -B memory=1G,vcpus=2 web1";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    let Some(OpCode::InstanceStartup(op)) = session.cluster.submitted().pop().map(|r| r.op) else {
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    let Some(OpCode::InstanceStartup(op)) =
+        session.cluster.submitted().pop().map(|request| request.op)
+    else {
         panic!("no startup");
     };
     assert!(op.force && op.ignore_offline_nodes && op.startup_paused && !op.no_remember);
@@ -252,27 +258,28 @@ async fn startup_sends_what_was_given() {
 
 // covers: C80 C203
 #[tokio::test(start_paused = true)]
-async fn grow_disk_sends_what_was_given() {
+async fn grow_disk_passes_its_options_to_the_opcode() {
     let session = Session::new();
-    let sent = async |line: &str| {
-        let ran = session.run(line).await;
-        assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-        let Some(OpCode::InstanceGrowDisk(op)) = session.cluster.submitted().pop().map(|r| r.op)
+    let submit = async |line: &str| {
+        let output = session.run(line).await;
+        assert_eq!(output.code.0, 0, "{}", output.stderr);
+        let Some(OpCode::InstanceGrowDisk(op)) =
+            session.cluster.submitted().pop().map(|request| request.op)
         else {
-            panic!("no growth");
+            panic!("no grow-disk opcode");
         };
         op
     };
-    let op = sent("gnt-instance grow-disk web1 1 10g").await;
+    let op = submit("gnt-instance grow-disk web1 1 10g").await;
     assert_eq!((op.disk, op.amount), (1, MiB(10_240)));
     assert!(!op.absolute && op.wait_for_sync && !op.ignore_ipolicy);
     let options = "--absolute --no-wait-for-sync --ignore-ipolicy --submit";
-    let op = sent(&format!("gantry instance grow-disk {options} web1 0 512m")).await;
+    let op = submit(&format!("gantry instance grow-disk {options} web1 0 512m")).await;
     assert_eq!((op.disk, op.amount), (0, MiB(512)));
     assert!(op.absolute && !op.wait_for_sync && op.ignore_ipolicy);
     for amount in ["0", "10x", "-5g"] {
-        let ran = session.run(&format!("gnt-instance grow-disk web1 0 {amount}")).await;
-        assert_ne!(ran.code.0, 0, "{amount}");
+        let output = session.run(&format!("gnt-instance grow-disk web1 0 {amount}")).await;
+        assert_ne!(output.code.0, 0, "{amount}");
     }
     assert_eq!(session.cluster.submitted().len(), 2);
 }
@@ -297,39 +304,40 @@ async fn reinstall() {
     assert_eq!(op.osparams.get("os-image").map(String::as_str), Some("/srv/new.raw"));
     let OpCode::InstanceReinstall(op) = &submitted[3].op else { panic!("no reinstall") };
     assert_eq!(op.osparams_secret.names().collect::<Vec<_>>(), ["a"]);
-    let asked = Session::typing("?\nn\n");
-    asked.check("instance-reinstall-asked", &["gnt-instance reinstall -o debian web1"]).await;
+    let interactive = Session::typing("?\nn\n");
+    interactive.check("instance-reinstall-asked", &["gnt-instance reinstall -o debian web1"]).await;
 }
 
 // covers: C69
 #[tokio::test(start_paused = true)]
-async fn the_os_of_a_reinstall_is_selected_by_its_number() {
+async fn reinstall_selects_the_os_by_number() {
     for (typed, os) in [("7\n1\n", Some("debian+13")), ("x\n", None)] {
         let session = Session::typing(typed);
-        let ran = session.run("gnt-instance reinstall -f --select-os web1").await;
-        assert_eq!(ran.code.0, u8::from(os.is_none()), "{}", ran.stderr);
-        let chosen = session.cluster.submitted().into_iter().find_map(|it| match it.op {
-            OpCode::InstanceReinstall(op) => Some(op.os_type),
-            _ => None,
-        });
-        assert_eq!(chosen, os.map(|os| Some(os.to_owned())));
+        let output = session.run("gnt-instance reinstall -f --select-os web1").await;
+        assert_eq!(output.code.0, u8::from(os.is_none()), "{}", output.stderr);
+        let selected =
+            session.cluster.submitted().into_iter().find_map(|request| match request.op {
+                OpCode::InstanceReinstall(op) => Some(op.os_type),
+                _ => None,
+            });
+        assert_eq!(selected, os.map(|os| Some(os.to_owned())));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_private_key_does_not_get_into_a_job() {
+async fn a_private_key_is_never_submitted_or_printed() {
     let session = Session::new();
     let file = tempfile::NamedTempFile::new().expect("made");
     std::fs::write(&file, "the first line of a private key\nb3BlbnNzaA\n").expect("written");
     let line = format!("gnt-instance add -o image:a --ssh-key {} web3", file.path().display());
-    let said = session.run(&line).await.stderr;
-    assert!(said.contains("must be public keys") && !said.contains("b3Bl"), "{said}");
+    let stderr = session.run(&line).await.stderr;
+    assert!(stderr.contains("must be public keys") && !stderr.contains("b3Bl"), "{stderr}");
     assert_eq!(session.cluster.submitted(), []);
 }
 
 /// Every user of a machine can see command-line arguments.
 #[tokio::test(start_paused = true)]
-async fn hidden_parameters_come_from_a_file_or_from_standard_input() {
+async fn private_and_secret_parameters_are_read_from_a_file_or_stdin() {
     let dir = tempfile::tempdir().expect("tempdir");
     let file = dir.path().join("private");
     std::fs::write(&file, "color=red\n\nshape = round=ish\n").expect("written");
@@ -339,30 +347,30 @@ async fn hidden_parameters_come_from_a_file_or_from_standard_input() {
         file.display()
     );
     let session = Session { stdin: b"password=a,b\n".to_vec(), ..Session::new() };
-    let ran = session.run(&line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(&line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     let submitted = session.cluster.submitted();
     let OpCode::InstanceReinstall(op) = &submitted[0].op else { panic!("no reinstall") };
     assert_eq!(op.osparams_private.names().collect::<Vec<_>>(), ["a", "color", "shape"]);
     assert_eq!(op.osparams_secret.names().collect::<Vec<_>>(), ["password"]);
 
     let session = Session { stdin: b"hunter2\n".to_vec(), ..Session::new() };
-    let ran = session.run("gnt-instance reinstall -f --os-parameters-secret-from - web1").await;
-    assert_eq!(ran.code.0, 1);
-    assert!(ran.stderr.contains("line 1 of - is not KEY=VALUE"), "{}", ran.stderr);
-    assert!(!ran.stderr.contains("hunter2"), "it may be a secret");
+    let output = session.run("gnt-instance reinstall -f --os-parameters-secret-from - web1").await;
+    assert_eq!(output.code.0, 1);
+    assert!(output.stderr.contains("line 1 of - is not KEY=VALUE"), "{}", output.stderr);
+    assert!(!output.stderr.contains("hunter2"), "it may be a secret");
     assert_eq!(session.cluster.submitted(), []);
 }
 
 // covers: C216
 #[tokio::test(start_paused = true)]
-async fn several_instances_are_asked_about() {
+async fn starting_several_instances_asks_for_confirmation() {
     for (answer, n_submitted, code) in
         [("y\n", 2, 0), ("n\n", 0, 1), ("\n", 0, 1), ("?\ny\n", 2, 0), ("what\nn\n", 0, 1)]
     {
         let session = Session::typing(answer);
-        let ran = session.run("gnt-instance startup web1 web2").await;
-        assert_eq!(ran.code.0, code, "{answer:?}: {}", ran.stderr);
+        let output = session.run("gnt-instance startup web1 web2").await;
+        assert_eq!(output.code.0, code, "{answer:?}: {}", output.stderr);
         assert_eq!(session.cluster.submitted().len(), n_submitted, "{answer:?}");
     }
 }
@@ -372,9 +380,9 @@ async fn several_instances_are_asked_about() {
 async fn remove() {
     let lines = ["gnt-instance remove web1", "gnt-instance remove -f web1"];
     Session::new().check("instance-remove", &lines).await;
-    let asked = Session::typing("?\nn\n");
-    asked.check("instance-remove-asked", &["gnt-instance remove web1"]).await;
-    assert_eq!(asked.cluster.submitted(), []);
+    let interactive = Session::typing("?\nn\n");
+    interactive.check("instance-remove-asked", &["gnt-instance remove web1"]).await;
+    assert_eq!(interactive.cluster.submitted(), []);
 }
 
 // covers: C63 C64 C216 C222
@@ -393,20 +401,20 @@ async fn failover_and_migrate() {
         "gnt-instance migrate -f --non-live --migration-mode live web1",
     ];
     Session::new().check("instance-moves", &lines).await;
-    let asked = Session::typing("y\nn\n");
+    let interactive = Session::typing("y\nn\n");
     let line = ["gnt-instance failover --ignore-consistency web1"];
-    asked.check("instance-failover-asked", &line).await;
-    assert_eq!(asked.cluster.submitted(), []);
+    interactive.check("instance-failover-asked", &line).await;
+    assert_eq!(interactive.cluster.submitted(), []);
 }
 
 // covers: C64 C222 O41
 #[tokio::test(start_paused = true)]
-async fn migrate_sends_what_was_given() {
+async fn migrate_passes_its_options_to_the_opcode() {
     let session = Session::new();
     let line = "gnt-instance migrate -f --non-live --allow-failover --ignore-ipolicy \
                 --ignore-hvversions --no-runtime-changes -n node2.example web1";
-    let ran = session.run(line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     let request = session.cluster.submitted().pop().expect("submitted");
     let fields = request.input_fields();
     for (field, value) in [
@@ -423,7 +431,7 @@ async fn migrate_sends_what_was_given() {
 
 // covers: C213
 #[tokio::test(start_paused = true)]
-async fn a_full_queue() {
+async fn a_full_queue_is_reported() {
     let session = Session::new();
     session.cluster.fill_queue();
     let lines = [
@@ -435,7 +443,7 @@ async fn a_full_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_is_printed_and_nothing_submitted_or_asked() {
+async fn plan_is_printed_without_submitting_or_prompting() {
     let session = Session::new();
     let lines = [
         "gnt-instance startup --plan web1",

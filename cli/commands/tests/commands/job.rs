@@ -88,7 +88,7 @@ async fn cancel() {
 
 // covers: C89 C216
 #[tokio::test(start_paused = true)]
-async fn cancel_asks_before_it_takes_all_of_a_state() {
+async fn cancel_by_status_asks_for_confirmation() {
     Session::typing("n\n").check("job-cancel-no", &["gnt-job cancel --pending"]).await;
     Session::typing("y\n").check("job-cancel-yes", &["gnt-job cancel --pending"]).await;
 }
@@ -122,11 +122,11 @@ async fn delay() {
 
 // covers: C224
 #[tokio::test(start_paused = true)]
-async fn an_interrupted_command_says_that_jobs_go_on() {
+async fn an_interrupted_command_warns_that_jobs_keep_running() {
     let session = Session { interrupted: true, ..Session::new() };
-    let ran = session.run("gnt-debug delay 9000").await;
-    assert_eq!(ran.code.0, 1);
-    assert!(ran.stderr.contains("will continue to run"), "{}", ran.stderr);
+    let output = session.run("gnt-debug delay 9000").await;
+    assert_eq!(output.code.0, 1);
+    assert!(output.stderr.contains("will continue to run"), "{}", output.stderr);
 }
 
 // covers: C38 L23 L74
@@ -155,25 +155,25 @@ async fn debug_tables() {
 
 // covers: C214 C215
 #[tokio::test(start_paused = true)]
-async fn on_a_terminal_a_job_that_takes_its_time_says_so_and_leaves_nothing_behind() {
+async fn a_slow_job_shows_a_status_line_on_a_terminal_and_clears_it() {
     let line = "gnt-debug delay -n node1.example 2.5";
     let session = Session { stderr_is_terminal: true, ..Session::new() };
-    let ran = session.run(line).await;
-    let shown: Vec<&str> = ran.stderr.split("\r\u{1b}[K").collect();
-    assert_eq!(shown, ["", "job 101: 1 s, submitted", "job 101: 2 s, submitted", ""]);
-    assert_eq!(Session::new().run(line).await.stderr, "", "nobody looks");
+    let output = session.run(line).await;
+    let status_lines: Vec<&str> = output.stderr.split("\r\u{1b}[K").collect();
+    assert_eq!(status_lines, ["", "job 101: 1 s, submitted", "job 101: 2 s, submitted", ""]);
+    assert_eq!(Session::new().run(line).await.stderr, "", "stderr is not a terminal");
     let session = Session { stderr_is_terminal: true, ..Session::new() };
     assert!(!session.run(&format!("{line} --json")).await.stderr.contains('\r'));
 }
 
 // covers: C214
 #[tokio::test(start_paused = true)]
-async fn what_is_printed_takes_the_place_of_the_status() {
+async fn output_replaces_the_status_line() {
     let session = Session { stderr_is_terminal: true, ..Session::new() };
-    let _ran = session.run("gnt-debug delay --submit -n node1.example 2.5").await;
-    let ran = session.run("gnt-instance shutdown --all --force-multiple").await;
-    let shown: Vec<&str> = ran.stderr.split("\r\u{1b}[K").collect();
-    assert!(shown.contains(&"[2/3] job 103: 1 s, submitted"), "{shown:?}");
-    let last = shown.last().copied().unwrap_or_default();
-    assert!(last.starts_with("Job 104 for db1 has failed"), "{shown:?}");
+    let _output = session.run("gnt-debug delay --submit -n node1.example 2.5").await;
+    let output = session.run("gnt-instance shutdown --all --force-multiple").await;
+    let status_lines: Vec<&str> = output.stderr.split("\r\u{1b}[K").collect();
+    assert!(status_lines.contains(&"[2/3] job 103: 1 s, submitted"), "{status_lines:?}");
+    let last = status_lines.last().copied().unwrap_or_default();
+    assert!(last.starts_with("Job 104 for db1 has failed"), "{status_lines:?}");
 }

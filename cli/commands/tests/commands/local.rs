@@ -3,7 +3,7 @@
 use crate::harness::Session;
 
 #[tokio::test(start_paused = true)]
-async fn texts() {
+async fn output_matches_snapshot() {
     let session = Session::new();
     let lines = [
         "gantry local list",
@@ -23,7 +23,7 @@ async fn texts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_master_can_do_is_left_to_it() {
+async fn start_and_stop_need_force_if_the_master_is_reachable() {
     let session = Session::new();
     session.cluster.has_master();
     let lines = [
@@ -37,22 +37,22 @@ async fn what_the_master_can_do_is_left_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_demands_the_name_and_no_yes() {
+async fn start_is_confirmed_by_typing_the_full_instance_name() {
     for (typed, code) in [("db1.example\n", 0), ("y\n", 1), ("db1\n", 1)] {
         let session = Session::typing(typed);
-        let ran = session.run("gantry local start db1").await;
-        assert_eq!(ran.code.0, code, "{typed:?}: {}", ran.stderr);
-        assert!(ran.stderr.contains("Type the name"), "{}", ran.stderr);
-        assert_eq!(ran.stdout.contains("was started on node2.example"), code == 0);
+        let output = session.run("gantry local start db1").await;
+        assert_eq!(output.code.0, code, "{typed:?}: {}", output.stderr);
+        assert!(output.stderr.contains("Type the name"), "{}", output.stderr);
+        assert_eq!(output.stdout.contains("was started on node2.example"), code == 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_console_goes_through_the_desk_of_the_node() {
+async fn console_connects_through_the_local_node() {
     let session = Session::typing("ls\r\u{1d}");
     session.cluster.console_says(0, "login: ", false);
-    let ran = session.run("gantry local console db1").await;
-    assert_eq!((ran.code.0, ran.stdout.as_str()), (0, "login: "), "{}", ran.stderr);
+    let output = session.run("gantry local console db1").await;
+    assert_eq!((output.code.0, output.stdout.as_str()), (0, "login: "), "{}", output.stderr);
     assert_eq!(session.cluster.typed(), "ls\r");
 }
 
@@ -63,7 +63,7 @@ async fn groups_are_created_only_after_a_confirmation() {
     assert_ne!(session.run("users-setup").await.code.0, 0);
     assert_eq!(session.machine.last(), "");
     assert_eq!(session.run("users-setup --yes-do-it").await.code.0, 0);
-    let asked = session.machine.asked.lock().expect("not poisoned").clone();
-    assert_eq!(asked[..3], ["gantry-admin", "gantry-rdonly", "gantry-console"]);
-    assert_eq!(asked[3..], ["gantry-gateway in gantry-admin"]);
+    let calls = session.machine.asked.lock().expect("not poisoned").clone();
+    assert_eq!(calls[..3], ["gantry-admin", "gantry-rdonly", "gantry-console"]);
+    assert_eq!(calls[3..], ["gantry-gateway in gantry-admin"]);
 }

@@ -35,7 +35,7 @@ async fn add_and_remove() {
 
 // covers: C106
 #[tokio::test(start_paused = true)]
-async fn add_takes_what_the_node_is_to_be_like() {
+async fn add_passes_the_join_options_to_the_token_request() {
     let session = Session::new();
     let lines = [
         "gnt-node add -g default --master-capable no --vm-capable=no -s 192.0.2.103 \
@@ -45,21 +45,22 @@ async fn add_takes_what_the_node_is_to_be_like() {
         "gnt-node add node1.example",
     ];
     session.check("node-add-terms", &lines).await;
-    let asked = session.cluster.token().expect("it was asked for a token");
-    let why: Vec<_> = asked.reason.iter().map(|one| (&*one.source, &*one.text)).collect();
-    assert_eq!(why, [("gnt:user", "room"), ("gnt:client:gnt-node", "add")]);
-    assert_eq!(asked.priority, 10);
-    let terms = asked.terms;
-    assert!(!terms.master_capable && !terms.vm_capable && terms.group.is_some());
-    assert_eq!(terms.secondary_ip, Some("192.0.2.103".parse().expect("an address")));
-    assert_eq!(terms.ndparams.ssh_port, Some(22));
-    assert_eq!(terms.hv_state["kvm"]["mem_node"], 512);
-    assert_eq!(terms.disk_state["plain/xenvg"]["disk_reserved"], 10);
+    let request = session.cluster.token().expect("a token was requested");
+    let reasons: Vec<_> =
+        request.reason.iter().map(|reason| (&*reason.source, &*reason.text)).collect();
+    assert_eq!(reasons, [("gnt:user", "room"), ("gnt:client:gnt-node", "add")]);
+    assert_eq!(request.priority, 10);
+    let options = request.terms;
+    assert!(!options.master_capable && !options.vm_capable && options.group.is_some());
+    assert_eq!(options.secondary_ip, Some("192.0.2.103".parse().expect("an address")));
+    assert_eq!(options.ndparams.ssh_port, Some(22));
+    assert_eq!(options.hv_state["kvm"]["mem_node"], 512);
+    assert_eq!(options.disk_state["plain/xenvg"]["disk_reserved"], 10);
 }
 
 // covers: C106 S139
 #[tokio::test(start_paused = true)]
-async fn add_takes_a_node_again() {
+async fn readd_requests_a_token_for_an_existing_node() {
     let session = Session::new();
     let lines = [
         "gnt-node add --readd node1.example",
@@ -67,14 +68,14 @@ async fn add_takes_a_node_again() {
         "gnt-node add --readd --vm-capable yes -s 192.0.2.7 node2.example",
     ];
     session.check("node-readd", &lines).await;
-    let asked = session.cluster.token().expect("it was asked for a token");
-    let change = asked.readd.expect("the node comes again");
+    let request = session.cluster.token().expect("a token was requested");
+    let change = request.readd.expect("the node is re-added");
     assert_eq!(*change, NodeChange { vm_capable: Some(true), ..NodeChange::default() });
 }
 
 // covers: C113 O27
 #[tokio::test(start_paused = true)]
-async fn modify_says_what_it_has_changed() {
+async fn modify_prints_the_changes() {
     let session = Session::new();
     let lines = [
         "gnt-node modify -D yes --vm-capable no node2",
@@ -105,8 +106,8 @@ async fn modify_says_what_it_has_changed() {
     let ndparams = ops[5].ndparams.as_ref().expect("some change");
     let changed: Vec<(&str, &str)> =
         ndparams.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let back = [("ovs_link", "default"), ("ovs_name", "default")];
-    assert_eq!(changed, [("ovs", "False"), back[0], back[1], ("ssh_port", "23")]);
+    let reset = [("ovs_link", "default"), ("ovs_name", "default")];
+    assert_eq!(changed, [("ovs", "False"), reset[0], reset[1], ("ssh_port", "23")]);
     assert_eq!(ops[5].hv_state.as_ref().expect("some")["kvm"]["mem_node"], 512);
     assert_eq!((ops[6].powered, ops[6].master_capable), (Some(true), Some(false)));
 }

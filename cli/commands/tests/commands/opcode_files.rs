@@ -29,7 +29,7 @@ async fn opcodes_from_files_become_jobs() {
 
 // covers: C34 O90 O91 O92 O93 O94
 #[tokio::test(start_paused = true)]
-async fn files_that_are_no_opcodes() {
+async fn invalid_opcode_files_are_rejected() {
     let session = Session::new();
     let files = [
         "nosuch",

@@ -13,7 +13,7 @@ const PLAIN: &str = "tests/placement/plain.data";
 
 // covers: C280
 #[tokio::test(start_paused = true)]
-async fn hbal_by_its_own_name_makes_the_moves_of_ganeti() {
+async fn hbal_alias_makes_the_same_moves_as_ganeti() {
     let lines = [
         format!("hbal --rules 3.0 -t {MIXED} -C"),
         format!("hbal --rules 3.0 -t {MIXED} -l 3 --no-disk-moves"),
@@ -33,7 +33,7 @@ async fn hbal_by_its_own_name_makes_the_moves_of_ganeti() {
 
 // covers: C281 C283 C285
 #[tokio::test(start_paused = true)]
-async fn the_other_tools_print_what_those_of_ganeti_do() {
+async fn the_other_tools_print_the_same_as_ganeti() {
     let lines = [
         format!("hspace --rules 3.0 -t {PLAIN} --machine-readable --disk-template drbd"),
         format!("hspace --rules 3.0 -t {MIXED} --tiered-alloc=100g,4g,2"),
@@ -49,7 +49,7 @@ async fn the_other_tools_print_what_those_of_ganeti_do() {
 
 // covers: C283
 #[tokio::test]
-async fn memory_that_guests_may_use_is_not_there_for_others() {
+async fn memory_that_guests_may_use_does_not_count_as_free() {
     let node = |name: &str| format!("{name}|4000|100|3800|100000|80000|8|N|g-1|1|\n");
     let instance =
         |name: &str, nodes: &str| format!("{name}|2000|10000|1|running|Y|{nodes}|drbd||1|\n");
@@ -59,9 +59,9 @@ async fn memory_that_guests_may_use_is_not_there_for_others() {
     let text = format!("default|g-1|preferred||\n\n{nodes}\n{instances}\n\n");
     std::fs::write(file.path(), text).expect("writable");
     let path = file.path().display();
-    let ran = Session::new().run(&format!("hcheck --no-capacity-checks -t {path}")).await;
-    assert_eq!(ran.code.0, 1, "{}", ran.stdout);
-    assert!(ran.stdout.contains("Nodes not N+1 happy: 2"), "{}", ran.stdout);
+    let output = Session::new().run(&format!("hcheck --no-capacity-checks -t {path}")).await;
+    assert_eq!(output.code.0, 1, "{}", output.stdout);
+    assert!(output.stdout.contains("Nodes not N+1 happy: 2"), "{}", output.stdout);
     let info = Session::new().run(&format!("hinfo -t {path}")).await;
     assert!(info.stdout.contains("Cluster is N+1 unhappy"), "{}", info.stdout);
 }
@@ -84,11 +84,12 @@ async fn a_node_with_instances_on_shared_storage_is_not_skipped_as_non_redundant
 }
 
 #[tokio::test]
-async fn every_tool_has_a_document() {
+async fn every_tool_supports_json() {
     for tool in ["hbal --algorithm hbal", "hspace", "hcheck", "hroller", "hinfo", "hsqueeze"] {
-        let ran = Session::new().run(&format!("gantry placement {tool} -t {PLAIN} --json")).await;
-        let document: Value = serde_json::from_str(&ran.stdout)
-            .unwrap_or_else(|why| panic!("{tool}: {why}: {}", ran.stdout));
+        let output =
+            Session::new().run(&format!("gantry placement {tool} -t {PLAIN} --json")).await;
+        let document: Value = serde_json::from_str(&output.stdout)
+            .unwrap_or_else(|error| panic!("{tool}: {error}: {}", output.stdout));
         assert!(
             document.as_object().is_some_and(|object| !object.is_empty()),
             "{tool}: {document}"
@@ -99,19 +100,19 @@ async fn every_tool_has_a_document() {
 /// Runs `gantry placement hbal --json` and returns the parsed output.
 async fn balanced(options: &str) -> Value {
     let line = format!("gantry placement hbal -t {MIXED} --json {options}");
-    let ran = Session::new().run(line.trim_end()).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    serde_json::from_str(&ran.stdout).expect("a document")
+    let output = Session::new().run(line.trim_end()).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    serde_json::from_str(&output.stdout).expect("a document")
 }
 
 #[tokio::test]
-async fn the_default_copies_less_for_a_score_that_is_as_good() {
-    let ours = balanced("").await;
-    let theirs = balanced("--algorithm hbal").await;
+async fn default_algorithm_copies_less_than_hbal_and_scores_no_worse() {
+    let default = balanced("").await;
+    let hbal = balanced("--algorithm hbal").await;
     let number = |document: &Value, key: &str| document[key].as_f64().expect("a number");
-    assert!(number(&ours, "score") <= number(&theirs, "score") + 1e-8);
-    assert!(number(&ours, "copied_mib") < number(&theirs, "copied_mib"), "{ours}");
-    assert!(number(&ours, "least_score") <= number(&ours, "score"));
+    assert!(number(&default, "score") <= number(&hbal, "score") + 1e-8);
+    assert!(number(&default, "copied_mib") < number(&hbal, "copied_mib"), "{default}");
+    assert!(number(&default, "least_score") <= number(&default, "score"));
 }
 
 #[tokio::test]
@@ -121,26 +122,26 @@ async fn the_same_seed_and_steps_give_the_same_moves() {
 }
 
 #[tokio::test]
-async fn a_search_that_is_interrupted_ends_with_moves() {
+async fn an_interrupted_search_returns_the_best_moves_so_far() {
     let session = Session { interrupted: true, ..Session::new() };
-    let ran = session.run(&format!("gantry placement hbal -t {MIXED}")).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-    assert!(ran.stderr.contains("best moves so far"), "{}", ran.stderr);
+    let output = session.run(&format!("gantry placement hbal -t {MIXED}")).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
+    assert!(output.stderr.contains("best moves so far"), "{}", output.stderr);
 }
 
 /// Runs `hbal` on a copy of [`PLAIN`] that `corrupt` has modified, and returns the error output.
-async fn refused(change: impl Fn(&str) -> Vec<u8>) -> String {
+async fn refused(corrupt: impl Fn(&str) -> Vec<u8>) -> String {
     let text = std::fs::read_to_string(PLAIN).expect("a file");
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), change(&text)).expect("writable");
+    std::fs::write(file.path(), corrupt(&text)).expect("writable");
     let path = file.path().display().to_string();
-    let ran = Session::new().run(&format!("gantry placement hbal -t {path}")).await;
-    assert_eq!((ran.code.0, ran.stdout.as_str()), (1, ""), "{}", ran.stderr);
-    ran.stderr.replace(&path, "FILE")
+    let output = Session::new().run(&format!("gantry placement hbal -t {path}")).await;
+    assert_eq!((output.code.0, output.stdout.as_str()), (1, ""), "{}", output.stderr);
+    output.stderr.replace(&path, "FILE")
 }
 
 #[tokio::test]
-async fn a_wrong_file_is_refused_with_line_and_field() {
+async fn an_invalid_file_is_rejected_with_the_line_number() {
     let replaced = |old: &'static str, new: &'static str| {
         move |text: &str| {
             assert!(text.contains(old), "{old}");
@@ -156,38 +157,38 @@ async fn a_wrong_file_is_refused_with_line_and_field() {
         (refused(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not valid UTF-8"),
         (refused(|_| Vec::new()).await, "line 1: "),
     ];
-    for (said, part) in cases {
-        assert!(said.starts_with("Error: ") && said.contains(part), "{part}: {said}");
+    for (stderr, part) in cases {
+        assert!(stderr.starts_with("Error: ") && stderr.contains(part), "{part}: {stderr}");
     }
 }
 
 #[tokio::test]
-async fn a_picture_has_every_node_and_every_move() {
+async fn svg_shows_every_node_and_every_move() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("cluster.svg");
     let line = format!("gantry placement hbal -t {PLAIN} --json --svg {}", file.display());
-    let ran = Session::new().run(&line).await;
-    let document: Value = serde_json::from_str(&ran.stdout).expect("a document");
-    let picture = std::fs::read_to_string(file).expect("a picture");
+    let output = Session::new().run(&line).await;
+    let document: Value = serde_json::from_str(&output.stdout).expect("a document");
+    let svg = std::fs::read_to_string(file).expect("an SVG file");
     for node in 0..6 {
-        assert!(picture.contains(&format!(">n000{node}</text>")), "{picture}");
+        assert!(svg.contains(&format!(">n000{node}</text>")), "{svg}");
     }
     let moves = document["moves"].as_array().expect("moves");
     for step in moves {
         let instance = step["instance"].as_str().expect("a name");
-        assert!(picture.contains(&format!(". {instance}</title>")), "{instance}: {picture}");
+        assert!(svg.contains(&format!(". {instance}</title>")), "{instance}: {svg}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_moves_that_the_cluster_accepts_are_carried_out_and_no_guest_is_restarted() {
+async fn exec_runs_only_accepted_moves_and_restarts_no_guest() {
     let session = Session::new();
     session.cluster.is_uneven();
-    let ran = session.run("gantry placement hbal -L -X").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run("gantry placement hbal -L -X").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     let reason = "web1 stays where it is: bridge br7 does not exist there";
-    assert!(ran.stderr.contains(reason), "{}", ran.stderr);
-    assert!(!ran.stdout.contains("1. web1"), "{}", ran.stdout);
+    assert!(output.stderr.contains(reason), "{}", output.stderr);
+    assert!(!output.stdout.contains("1. web1"), "{}", output.stdout);
     let mut moved = Vec::new();
     for request in session.cluster.submitted() {
         let OpCode::InstanceMigrate(op) = request.op else { panic!("{request:?}") };
@@ -199,7 +200,7 @@ async fn only_moves_that_the_cluster_accepts_are_carried_out_and_no_guest_is_res
 }
 
 #[tokio::test]
-async fn what_cannot_be_carried_out_is_refused_before_anything_is_looked_for() {
+async fn exec_on_a_text_file_is_rejected_before_the_search() {
     let session = Session::new();
     let from_file = session.run(&format!("gantry placement hbal -t {PLAIN} -X")).await;
     assert_eq!((from_file.code.0, from_file.stdout.as_str()), (1, ""));

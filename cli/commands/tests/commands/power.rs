@@ -10,27 +10,27 @@ use crate::harness::Session;
 /// The result of an out-of-band command for the named nodes, or for node1 and node2 if none is
 /// named. node2 has no OOB helper, and the helper of node3 fails.
 pub(crate) fn machines(op: &OobCommand) -> Value {
-    let written = match op.command {
+    let helper_output = match op.command {
         OobAction::PowerStatus => "{\"powered\": true}",
         OobAction::Health => "[[\"temp\", \"OK\"], [\"disk0\", \"CRITICAL\"]]",
         OobAction::PowerCycle | OobAction::PowerOff | OobAction::PowerOn => "",
     };
-    let data: Value = serde_json::from_str(written).unwrap_or_default();
+    let data: Value = serde_json::from_str(helper_output).unwrap_or_default();
     let mut names: Vec<&str> = op.node_names.iter().map(|name| name.as_str()).collect();
     if names.is_empty() {
         names = vec!["node1.example", "node2.example"];
     }
-    let one = |name: &str| match name {
+    let node_result = |name: &str| match name {
         "node2.example" => json!([[0, name], [3, null]]),
         "node3.example" => json!([[0, name], [2, null]]),
         _ => json!([[0, name], [0, data]]),
     };
-    names.into_iter().map(one).collect()
+    names.into_iter().map(node_result).collect()
 }
 
 // covers: C115 T69
 #[tokio::test(start_paused = true)]
-async fn power_says_of_each_machine_how_it_went() {
+async fn power_reports_the_result_for_each_node() {
     let session = Session::new();
     let lines = [
         "gnt-node power on node1.example",
@@ -53,7 +53,7 @@ async fn power_says_of_each_machine_how_it_went() {
 
 // covers: C115 C216
 #[tokio::test(start_paused = true)]
-async fn nothing_is_switched_off_by_accident() {
+async fn power_off_needs_node_names_and_confirmation() {
     let lines = ["gnt-node power off", "gnt-node power off node1.example"];
     let session = Session::new();
     session.check("node-power-refused", &lines).await;

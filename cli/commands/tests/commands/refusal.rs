@@ -35,32 +35,32 @@ const FILTER: &str = "Error while parsing query filter: ";
 
 /// Returns the error message. Fails if there is not exactly one, if it is too long, or if the exit
 /// code does not match the error class.
-pub(crate) fn sentence(ran: &Ran) -> Result<&str, String> {
-    let is_sentence = |line: &&str| {
-        let around = HEADERS.iter().chain(&HELP).any(|start| line.starts_with(start));
-        !line.trim().is_empty() && !around
+pub(crate) fn sentence(output: &Ran) -> Result<&str, String> {
+    let is_message = |line: &&str| {
+        let is_header_or_hint = HEADERS.iter().chain(&HELP).any(|prefix| line.starts_with(prefix));
+        !line.trim().is_empty() && !is_header_or_hint
     };
-    let sentences: Vec<&str> = ran.stderr.lines().filter(is_sentence).collect();
-    let sentence = match sentences[..] {
-        [sentence] => sentence,
-        [sentence, _, _, _] if sentence.starts_with(FILTER) => sentence,
-        _ => return Err(format!("{} sentences", sentences.len())),
+    let messages: Vec<&str> = output.stderr.lines().filter(is_message).collect();
+    let message = match messages[..] {
+        [message] => message,
+        [message, _, _, _] if message.starts_with(FILTER) => message,
+        _ => return Err(format!("{} messages", messages.len())),
     };
-    let first = ran.stderr.lines().next().unwrap_or_default();
+    let first = output.stderr.lines().next().unwrap_or_default();
     let code =
-        CODES.iter().find(|(start, _)| first.starts_with(start)).map_or(1, |(_, code)| *code);
-    if ran.code.0 != code {
-        return Err(format!("exit code {} in place of {code}", ran.code.0));
+        CODES.iter().find(|(prefix, _)| first.starts_with(prefix)).map_or(1, |(_, code)| *code);
+    if output.code.0 != code {
+        return Err(format!("exit code {} instead of {code}", output.code.0));
     }
-    match sentence.chars().count() {
-        0..=SENTENCE_CHARS_MAX => Ok(sentence),
+    match message.chars().count() {
+        0..=SENTENCE_CHARS_MAX => Ok(message),
         n_chars => Err(format!("{n_chars} characters")),
     }
 }
 
 /// Returns stderr without blank lines and the header lines of the error class.
-pub(crate) fn without_headers(ran: &Ran) -> String {
-    let is_own = |line: &&str| !HEADERS.iter().any(|start| line.starts_with(start));
-    let lines = ran.stderr.lines().filter(|line| !line.is_empty()).filter(is_own);
+pub(crate) fn without_headers(output: &Ran) -> String {
+    let is_specific = |line: &&str| !HEADERS.iter().any(|prefix| line.starts_with(prefix));
+    let lines = output.stderr.lines().filter(|line| !line.is_empty()).filter(is_specific);
     lines.map(|line| format!("{line}\n")).collect()
 }

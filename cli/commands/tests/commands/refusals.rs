@@ -154,14 +154,14 @@ const LISTS: &[&str] = &[
 ];
 
 #[tokio::test(start_paused = true)]
-async fn each_sentence_has_a_sample() {
+async fn error_messages_match_snapshot() {
     let session = Session::new();
     let mut text = String::new();
-    let all = [NAMES_AND_NUMBERS, DISKS, INTERFACES, PARAMETERS, SETTINGS, LISTS];
-    for line in all.concat() {
-        let ran = session.run(line).await;
-        sentence(&ran).unwrap_or_else(|why| panic!("{line}: {why}: {ran:?}"));
-        text += &format!("$ {line}\n{}", without_headers(&ran));
+    let groups = [NAMES_AND_NUMBERS, DISKS, INTERFACES, PARAMETERS, SETTINGS, LISTS];
+    for line in groups.concat() {
+        let output = session.run(line).await;
+        sentence(&output).unwrap_or_else(|problem| panic!("{line}: {problem}: {output:?}"));
+        text += &format!("$ {line}\n{}", without_headers(&output));
     }
     compare("refused", &text);
     assert!(session.cluster.submitted().is_empty(), "{:?}", session.cluster.submitted());
@@ -169,24 +169,29 @@ async fn each_sentence_has_a_sample() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_pasted_by_mistake_does_not_hide_the_error() {
+async fn a_very_long_value_does_not_hide_the_error() {
     let long = "7".repeat(5000);
-    for before in ["gnt-node add --valid", "gnt-node add", "gnt-instance startup", "gnt-job wait"] {
-        let ran = Session::new().run(&format!("{before} {long}")).await;
-        let said = sentence(&ran).unwrap_or_else(|why| panic!("{before}: {why}"));
-        assert!(said.contains("7777"), "{before}: {said}");
+    for command in ["gnt-node add --valid", "gnt-node add", "gnt-instance startup", "gnt-job wait"]
+    {
+        let output = Session::new().run(&format!("{command} {long}")).await;
+        let message = sentence(&output).unwrap_or_else(|problem| panic!("{command}: {problem}"));
+        assert!(message.contains("7777"), "{command}: {message}");
     }
 }
 
 // covers: C60 C219
 #[tokio::test(start_paused = true)]
-async fn options_of_what_comes_later_are_refused() {
+async fn unimplemented_options_are_rejected() {
     for option in ["--forthcoming", "--commit"] {
         let session = Session::new();
-        let ran = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
-        let said = sentence(&ran).unwrap_or_else(|why| panic!("{option}: {why}: {ran:?}"));
-        assert!(said.contains(" is not available yet: it needs support for "), "{option}: {said}");
-        assert_eq!(words(option)[0][..8], said[..8], "{said}");
+        let output = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
+        let message =
+            sentence(&output).unwrap_or_else(|problem| panic!("{option}: {problem}: {output:?}"));
+        assert!(
+            message.contains(" is not available yet: it needs support for "),
+            "{option}: {message}"
+        );
+        assert_eq!(words(option)[0][..8], message[..8], "{message}");
         assert!(session.cluster.submitted().is_empty());
     }
 }
@@ -196,7 +201,7 @@ async fn options_of_what_comes_later_are_refused() {
 async fn defaults_from_the_environment() {
     let mut session = Session::new();
     session.env.insert("GNT_INSTANCE_LIST".into(), "-o 'name,colour".into());
-    let ran = session.run("gnt-instance list").await;
-    let said = "error: GNT_INSTANCE_LIST cannot be read as options: a quote is not closed";
-    assert_eq!(sentence(&ran), Ok(said));
+    let output = session.run("gnt-instance list").await;
+    let message = "error: GNT_INSTANCE_LIST cannot be read as options: a quote is not closed";
+    assert_eq!(sentence(&output), Ok(message));
 }

@@ -35,10 +35,10 @@ const FAILS_LATE: [(&str, &str); 9] = [
 ];
 
 /// Whether the command got as far as it can against the fake cluster.
-pub(crate) fn got_through(sample: &Sample, ran: &Ran) -> bool {
+pub(crate) fn got_through(sample: &Sample, output: &Ran) -> bool {
     match FAILS_LATE.iter().find(|(name, _)| *name == sample.name()) {
-        Some((_, words)) => ran.code.0 == 1 && ran.stderr.contains(words),
-        None => ran.code.0 == 0,
+        Some((_, message)) => output.code.0 == 1 && output.stderr.contains(message),
+        None => output.code.0 == 0,
     }
 }
 
@@ -56,14 +56,14 @@ pub(crate) struct Sample {
 
 /// Returns `command` and all its descendants, each with its path of subcommand names.
 pub(crate) fn all_commands(command: &Command) -> Vec<(Vec<String>, &Command)> {
-    let below = command.get_subcommands().filter(|below| below.get_name() != "help");
-    let below = below.flat_map(|below| {
-        all_commands(below).into_iter().map(|(mut path, command)| {
-            path.insert(0, below.get_name().to_owned());
+    let children = command.get_subcommands().filter(|child| child.get_name() != "help");
+    let descendants = children.flat_map(|child| {
+        all_commands(child).into_iter().map(|(mut path, command)| {
+            path.insert(0, child.get_name().to_owned());
             (path, command)
         })
     });
-    std::iter::once((Vec::new(), command)).chain(below).collect()
+    std::iter::once((Vec::new(), command)).chain(descendants).collect()
 }
 
 /// Returns the example from a command's help, split into words.
@@ -86,7 +86,7 @@ pub(crate) fn samples() -> Vec<Sample> {
 
 fn sample(path: &[String], command: &Command) -> Sample {
     let example = example_of(command).unwrap_or_else(|| panic!("{path:?} has no example"));
-    let (names, given) = example.split_at(1 + path.len());
+    let (names, arguments) = example.split_at(1 + path.len());
     let link = format!("gnt-{}", path[0]);
     let mut words = if LINKS.iter().any(|program| program.name() == link) {
         [&[link], &names[2..]].concat()
@@ -94,9 +94,9 @@ fn sample(path: &[String], command: &Command) -> Sample {
         names.to_vec()
     };
     let n_names = words.len();
-    let has = |name: &str| command.get_arguments().any(|arg| arg.get_long() == Some(name));
-    words.extend(ANSWERS.iter().filter(|name| has(name)).map(|name| format!("--{name}")));
-    words.extend(given.iter().map(|word| harmless(word)));
+    let has_option = |name: &str| command.get_arguments().any(|arg| arg.get_long() == Some(name));
+    words.extend(ANSWERS.iter().filter(|name| has_option(name)).map(|name| format!("--{name}")));
+    words.extend(arguments.iter().map(|word| harmless(word)));
     Sample { command: command.clone(), words, n_names }
 }
 
@@ -121,12 +121,13 @@ impl Sample {
     }
 
     /// Returns the command line with `extra` arguments added.
-    pub(crate) fn with(&self, more: &[&str]) -> Vec<OsString> {
+    pub(crate) fn with(&self, extra: &[&str]) -> Vec<OsString> {
         let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         // Everything after a shell command belongs to that command, so insert before it.
-        let is_last = self.command.get_positionals().any(clap::Arg::is_trailing_var_arg_set);
-        let at = if is_last { 2 } else { words.len() };
-        words.splice(at..at, more.iter().copied());
+        let has_trailing_args =
+            self.command.get_positionals().any(clap::Arg::is_trailing_var_arg_set);
+        let index = if has_trailing_args { 2 } else { words.len() };
+        words.splice(index..index, extra.iter().copied());
         words.into_iter().map(Into::into).collect()
     }
 }
@@ -151,6 +152,6 @@ pub(crate) async fn run_in_dir(session: &Session, words: Vec<OsString>) -> Ran {
     };
     let words: Vec<OsString> = words.into_iter().map(with_dir).collect();
     let run = session.run_args(words.clone());
-    let ran = tokio::time::timeout(COMMAND_TIME_MAX, run).await;
-    ran.unwrap_or_else(|_| panic!("{words:?} does not end"))
+    let output = tokio::time::timeout(COMMAND_TIME_MAX, run).await;
+    output.unwrap_or_else(|_| panic!("{words:?} timed out"))
 }

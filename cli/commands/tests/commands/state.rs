@@ -7,15 +7,15 @@ fn file(name: &str) -> std::path::PathBuf {
 }
 
 #[tokio::test(start_paused = true)]
-async fn export_writes_what_only_the_owner_reads() {
+async fn export_writes_a_file_that_only_the_owner_can_read() {
     use std::os::unix::fs::PermissionsExt as _;
     let session = Session::new();
     let path = file("cluster.gantry-state");
     for line in ["gantry state export", "gantry state export --state-dir /silent"] {
         std::fs::write(&path, "an older one").expect("writes");
-        let ran = session.run(&format!("{line} {}", path.display())).await;
-        assert_eq!(ran.code.0, 0, "{}", ran.stderr);
-        assert!(ran.stdout.starts_with("gantry state 1: cluster cluster.example"), "{ran:?}");
+        let output = session.run(&format!("{line} {}", path.display())).await;
+        assert_eq!(output.code.0, 0, "{}", output.stderr);
+        assert!(output.stdout.starts_with("gantry state 1: cluster cluster.example"), "{output:?}");
         let mode = std::fs::metadata(&path).expect("it is there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert!(std::fs::read(&path).expect("reads").starts_with(b"gantry state 1: "));
@@ -27,7 +27,7 @@ async fn export_writes_what_only_the_owner_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn import_says_what_follows() {
+async fn import_prints_the_next_steps() {
     let lines = [
         "gantry state import --cluster-key /backup/key /backup/state",
         "gantry state import --cluster-key /backup/key --node-name node1.example --address \
@@ -38,7 +38,7 @@ async fn import_says_what_follows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recover_says_what_may_be_lost_and_wants_the_name_of_the_cluster() {
+async fn recover_warns_of_data_loss_and_asks_for_the_cluster_name() {
     let lines = [
         "gantry state recover",
         "gantry state recover --yes-do-it",
@@ -47,8 +47,8 @@ async fn recover_says_what_may_be_lost_and_wants_the_name_of_the_cluster() {
     Session::new().check("state-recover", &lines).await;
     for (typed, code) in [("cluster.example\n", 0), ("yes\n", 1), ("\n", 1)] {
         let session = Session::typing(typed);
-        let ran = session.run("gantry state recover").await;
-        assert_eq!(ran.code.0, code, "{typed:?}: {}", ran.stderr);
+        let output = session.run("gantry state recover").await;
+        assert_eq!(output.code.0, code, "{typed:?}: {}", output.stderr);
         let is_done = session.machine.last().starts_with("recover ");
         assert_eq!(is_done, code == 0, "{typed:?}");
     }

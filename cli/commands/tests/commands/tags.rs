@@ -7,7 +7,7 @@ use crate::harness::Session;
 
 // covers: C20 C82 C121 S202
 #[tokio::test(start_paused = true)]
-async fn listed() {
+async fn list_tags() {
     let lines = [
         "gnt-cluster list-tags",
         "gnt-node list-tags node1.example",
@@ -20,7 +20,7 @@ async fn listed() {
 
 // covers: C23
 #[tokio::test(start_paused = true)]
-async fn searched() {
+async fn search_tags() {
     let lines = [
         "gnt-cluster search-tags :",
         "gnt-cluster search-tags ^owner:",
@@ -33,7 +33,7 @@ async fn searched() {
 
 // covers: C21 C22 C83 C84 C122 C123 S199 S201 C213
 #[tokio::test(start_paused = true)]
-async fn added_and_removed() {
+async fn add_and_remove_tags() {
     let lines = [
         "gnt-instance add-tags web1 owner:user2 web",
         "gnt-cluster add-tags a",
@@ -58,10 +58,10 @@ fn added(session: &Session) -> TagsSet {
 
 // covers: S200
 #[tokio::test(start_paused = true)]
-async fn more_come_from_standard_input() {
+async fn tags_are_read_from_stdin() {
     let session = Session { stdin: b" x:1 \ny\n".to_vec(), ..Session::new() };
-    let ran = session.run("gnt-cluster add-tags --from - first").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run("gnt-cluster add-tags --from - first").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     let op = added(&session);
     assert_eq!(
         (op.object, op.tags),
@@ -71,12 +71,12 @@ async fn more_come_from_standard_input() {
 
 // covers: S200
 #[tokio::test(start_paused = true)]
-async fn more_come_from_a_file() {
+async fn tags_are_read_from_a_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "x\ny\n").expect("written");
     let session = Session::new();
     let line = format!("gnt-instance add-tags web1 --from {}", file.path().display());
-    let ran = session.run(&line).await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run(&line).await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(added(&session).tags, ["x", "y"]);
 }

@@ -14,53 +14,57 @@ async fn machine_commands() {
         "gantry daemon --listen 127.0.0.1:5000 -d",
     ];
     session.check("top", &lines).await;
-    let asked = session.machine.asked.lock().expect("not poisoned").join("\n");
-    compare("top-args", &format!("{asked}\n"));
+    let calls = session.machine.asked.lock().expect("not poisoned").join("\n");
+    compare("top-args", &format!("{calls}\n"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_is_read_where_nobody_else_sees_it() {
+async fn join_reads_the_token_from_stdin() {
     let session = Session { stdin: b"gantry-join-1.00\n".to_vec(), ..Session::new() };
-    let ran = session.run("gantry join --address n2:1811 -").await;
-    assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+    let output = session.run("gantry join --address n2:1811 -").await;
+    assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert!(session.machine.last().contains("token: \"gantry-join-1.00\""));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_option_wins_over_the_environment_and_that_over_the_default() {
+async fn state_dir_precedence_is_option_then_environment_then_default() {
     let mut session = Session::new();
     let state_dir = |session: &Session| {
-        let asked = session.machine.last();
-        let line = asked.lines().find(|line| line.contains("state_dir")).unwrap_or_default();
+        let calls = session.machine.last();
+        let line = calls.lines().find(|line| line.contains("state_dir")).unwrap_or_default();
         line.trim().to_owned()
     };
-    let _ran = session.run("gantry daemon").await;
+    let _output = session.run("gantry daemon").await;
     assert_eq!(state_dir(&session), "state_dir: \"/var/lib/gantry\",");
     session.env.insert("GANTRY_STATE_DIR".to_owned(), "/srv/env".to_owned());
-    let _ran = session.run("gantry daemon").await;
+    let _output = session.run("gantry daemon").await;
     assert_eq!(state_dir(&session), "state_dir: \"/srv/env\",");
-    let _ran = session.run("gantry daemon --state-dir /srv/option").await;
+    let _output = session.run("gantry daemon --state-dir /srv/option").await;
     assert_eq!(state_dir(&session), "state_dir: \"/srv/option\",");
 }
 
 // covers: C217
 #[tokio::test(start_paused = true)]
-async fn a_script_for_each_shell_is_for_all_names_or_for_one() {
+async fn completion_script_covers_all_programs_or_the_named_one() {
     let session = Session::new();
     for shell in ["bash", "zsh", "fish"] {
-        let ran = session.run(&format!("gantry completion {shell}")).await;
-        assert_eq!(ran.code.0, 0, "{}", ran.stderr);
+        let output = session.run(&format!("gantry completion {shell}")).await;
+        assert_eq!(output.code.0, 0, "{}", output.stderr);
         for name in ["gantry", "gnt-cluster", "gnt-job"] {
-            assert!(ran.stdout.contains(name), "{shell}: {}", ran.stdout);
+            assert!(output.stdout.contains(name), "{shell}: {}", output.stdout);
         }
-        let ran = session.run(&format!("gantry completion {shell} --program gnt-instance")).await;
-        assert!(ran.stdout.contains("gnt-instance") && !ran.stdout.contains("gnt-job"), "{shell}");
+        let output =
+            session.run(&format!("gantry completion {shell} --program gnt-instance")).await;
+        assert!(
+            output.stdout.contains("gnt-instance") && !output.stdout.contains("gnt-job"),
+            "{shell}"
+        );
     }
 }
 
 // covers: C217
 #[tokio::test(start_paused = true)]
-async fn completion_knows_the_names_of_the_moment() {
+async fn completion_uses_the_current_names_in_the_cluster() {
     let lines = [
         "gantry complete -- gnt-instance st",
         "gantry complete -- gnt-instance startup w",
@@ -100,13 +104,13 @@ impl io::Write for ClosedPipe {
 #[tokio::test(start_paused = true)]
 async fn a_closed_pipe_ends_a_command_silently() {
     for line in ["gnt-instance list", "gnt-instance list --json", "gnt-instance --help"] {
-        let ran = Session::new().run_with(line, Box::new(ClosedPipe)).await;
-        assert_eq!((ran.code.0, ran.stderr.as_str()), (1, ""), "{line}");
+        let output = Session::new().run_with(line, Box::new(ClosedPipe)).await;
+        assert_eq!((output.code.0, output.stderr.as_str()), (1, ""), "{line}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_doctor_says_each_check_and_what_to_do() {
+async fn doctor_prints_each_check_with_advice() {
     let lines = [
         "gantry doctor --state-dir /srv/state",
         "gantry doctor --quiet --state-dir /srv/state",
@@ -118,12 +122,12 @@ async fn the_doctor_says_each_check_and_what_to_do() {
 
 // covers: C223
 #[tokio::test(start_paused = true)]
-async fn commands_and_their_ends_are_logged_and_questions_of_the_shell_are_not() {
+async fn commands_and_exit_codes_are_logged_except_for_completion() {
     let session = Session::new();
-    let _ran = session.run("gnt-instance list -o name").await;
-    let _ran = session.run("gantry doctor").await;
-    let _ran = session.run("gnt-instance info nosuch").await;
-    let _ran = session.run("gantry complete -- gnt-instance list").await;
+    let _output = session.run("gnt-instance list -o name").await;
+    let _output = session.run("gantry doctor").await;
+    let _output = session.run("gnt-instance info nosuch").await;
+    let _output = session.run("gantry complete -- gnt-instance list").await;
     let logged = session.machine.logged.lock().expect("not poisoned").clone();
     let mut lines = Vec::new();
     for line in logged.lines() {
@@ -135,15 +139,15 @@ async fn commands_and_their_ends_are_logged_and_questions_of_the_shell_are_not()
             None => line.to_owned(),
         });
     }
-    let of =
+    let log_line =
         |command: &str, text: &str| format!("2026-11-22 08:00:00,000: {command} pid=4711 {text}");
     let expected = [
-        of("gnt-instance list", "INFO Command line: gnt-instance list -o name"),
-        of("gnt-instance list", "INFO Exit code 0, with a trace"),
-        of("gantry doctor", "INFO Command line: gantry doctor"),
-        of("gantry doctor", "INFO Exit code 0"),
-        of("gnt-instance info", "INFO Command line: gnt-instance info nosuch"),
-        of("gnt-instance info", "ERROR Exit code 1, with a trace"),
+        log_line("gnt-instance list", "INFO Command line: gnt-instance list -o name"),
+        log_line("gnt-instance list", "INFO Exit code 0, with a trace"),
+        log_line("gantry doctor", "INFO Command line: gantry doctor"),
+        log_line("gantry doctor", "INFO Exit code 0"),
+        log_line("gnt-instance info", "INFO Command line: gnt-instance info nosuch"),
+        log_line("gnt-instance info", "ERROR Exit code 1, with a trace"),
     ];
     assert_eq!(lines, expected);
 }

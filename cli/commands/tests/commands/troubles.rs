@@ -37,76 +37,76 @@ const CRON: &str = "gantry local watcher";
 /// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
 const QUIET: &str = "gnt-cluster master-ping";
 
-async fn run_in(trouble: Result<Trouble, &str>, sample: &Sample) -> (Session, Ran) {
+async fn run_in(failure: Result<Trouble, &str>, sample: &Sample) -> (Session, Ran) {
     let session = obliging();
-    let words = match trouble {
-        Ok(trouble) => {
-            session.cluster.trouble(trouble);
+    let words = match failure {
+        Ok(failure) => {
+            session.cluster.trouble(failure);
             sample.with(&[])
         }
         Err(state_dir) => sample.with(&["--state-dir", state_dir]),
     };
-    let ran = run_in_dir(&session, words).await;
-    (session, ran)
+    let output = run_in_dir(&session, words).await;
+    (session, output)
 }
 
 // covers: C200 C213
 #[tokio::test(start_paused = true)]
-async fn whoever_needs_the_cluster_says_what_is_wrong_with_it() {
-    let mut wrong = Vec::new();
+async fn every_command_reports_cluster_failures() {
+    let mut problems = Vec::new();
     for sample in samples() {
-        for (trouble, code, first_words) in TROUBLES {
-            let (session, ran) = run_in(trouble, &sample).await;
+        for (failure, code, prefix) in TROUBLES {
+            let (session, output) = run_in(failure, &sample).await;
             if !session.cluster.is_wanted() {
-                assert!(got_through(&sample, &ran), "{}: {}", sample.name(), ran.stderr);
+                assert!(got_through(&sample, &output), "{}: {}", sample.name(), output.stderr);
                 break;
             }
             let is_as_expected = match sample.name().as_str() {
-                name if ALONE.contains(&name) && trouble.is_err() => ran.code.0 == 0,
-                name if HANDED_OVER.contains(&name) && trouble.is_ok() => ran.code.0 == 0,
-                CRON if matches!(trouble, Err("/nowhere")) => ran.code.0 == 0,
-                QUIET => ran.code.0 == 1 && ran.stderr.is_empty(),
+                name if ALONE.contains(&name) && failure.is_err() => output.code.0 == 0,
+                name if HANDED_OVER.contains(&name) && failure.is_ok() => output.code.0 == 0,
+                CRON if matches!(failure, Err("/nowhere")) => output.code.0 == 0,
+                QUIET => output.code.0 == 1 && output.stderr.is_empty(),
                 _ => {
-                    let n_lines = ran.stderr.lines().count();
-                    ran.code.0 == code
-                        && ran.stderr.starts_with(first_words)
+                    let n_lines = output.stderr.lines().count();
+                    output.code.0 == code
+                        && output.stderr.starts_with(prefix)
                         && n_lines <= LINES_MAX
                 }
             };
             if !is_as_expected || !session.cluster.submitted().is_empty() {
-                wrong.push(format!("{} in {trouble:?}: {ran:?}", sample.name()));
+                problems.push(format!("{} in {failure:?}: {output:?}", sample.name()));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 /// Without this test, the others could pass because the samples fail anyway.
 #[tokio::test(start_paused = true)]
-async fn nothing_is_wrong_with_any_example() {
-    let mut wrong = Vec::new();
+async fn every_example_works() {
+    let mut problems = Vec::new();
     for sample in samples() {
-        let ran = run_in_dir(&obliging(), sample.with(&[])).await;
+        let output = run_in_dir(&obliging(), sample.with(&[])).await;
         let fails = FAILS.contains(&sample.name().as_str());
-        if !(if fails { ran.code.0 == 1 } else { got_through(&sample, &ran) }) {
-            wrong.push(format!("{:?}: {}", sample.words, ran.stderr));
+        if !(if fails { output.code.0 == 1 } else { got_through(&sample, &output) }) {
+            problems.push(format!("{:?}: {}", sample.words, output.stderr));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 // covers: C200 C213
 #[tokio::test(start_paused = true)]
-async fn texts() {
+async fn output_matches_snapshot() {
     let mut text = String::new();
-    let all = samples();
-    let every = TROUBLES.map(|(trouble, ..)| ("gnt-instance list", trouble));
+    let all_samples = samples();
+    let list_cases = TROUBLES.map(|(failure, ..)| ("gnt-instance list", failure));
     // If the connection is lost during a submission, it is unknown whether the job exists.
-    let submitted = ("gnt-instance remove", Ok(Trouble::Lost));
-    for (name, trouble) in every.into_iter().chain([submitted]) {
-        let sample = all.iter().find(|sample| sample.name() == name).expect("a command");
-        let (_, ran) = run_in(trouble, sample).await;
-        text.push_str(&ran.shown(&format!("{name}, {trouble:?}")));
+    let submit_case = ("gnt-instance remove", Ok(Trouble::Lost));
+    for (name, failure) in list_cases.into_iter().chain([submit_case]) {
+        let sample = all_samples.iter().find(|sample| sample.name() == name).expect("a command");
+        let (_, output) = run_in(failure, sample).await;
+        text.push_str(&output.shown(&format!("{name}, {failure:?}")));
     }
     let session = Session::new();
     for line in [
@@ -120,17 +120,17 @@ async fn texts() {
 
 // covers: C200
 #[tokio::test(start_paused = true)]
-async fn a_document_says_what_failed() {
+async fn json_output_describes_the_error() {
     for sample in samples() {
         let session = obliging();
         let words = sample.with(&["--json", "--state-dir", "/silent"]);
-        let ran = run_in_dir(&session, words).await;
-        let is_alone = ran.code.0 == 0 || !session.cluster.is_wanted();
-        if is_alone || sample.name() == QUIET || sample.name().ends_with(" console") {
+        let output = run_in_dir(&session, words).await;
+        let needs_no_daemon = output.code.0 == 0 || !session.cluster.is_wanted();
+        if needs_no_daemon || sample.name() == QUIET || sample.name().ends_with(" console") {
             continue;
         }
-        let document: serde_json::Value = serde_json::from_str(&ran.stdout)
-            .unwrap_or_else(|error| panic!("{}: {error}: {ran:?}", sample.name()));
+        let document: serde_json::Value = serde_json::from_str(&output.stdout)
+            .unwrap_or_else(|error| panic!("{}: {error}: {output:?}", sample.name()));
         assert_eq!(document["error"]["exit_code"], 1, "{}: {document}", sample.name());
         let first = &document["error"]["text"][0];
         assert_eq!(first, "Cannot communicate with the master daemon.", "{}", sample.name());
@@ -140,46 +140,47 @@ async fn a_document_says_what_failed() {
 /// Runs an invalid command line, checks that it had no effect, and returns the error message.
 async fn refused(sample: &Sample, words: Vec<OsString>) -> String {
     let session = obliging();
-    let ran = run_in_dir(&session, words).await;
+    let output = run_in_dir(&session, words).await;
     assert!(!session.cluster.is_wanted(), "{}", sample.name());
     assert!(session.machine.asked.lock().expect("not poisoned").is_empty(), "{}", sample.name());
-    let said = sentence(&ran).unwrap_or_else(|why| panic!("{}: {why}: {ran:?}", sample.name()));
-    said.to_owned()
+    let message = sentence(&output)
+        .unwrap_or_else(|problem| panic!("{}: {problem}: {output:?}", sample.name()));
+    message.to_owned()
 }
 
 // covers: C200
 #[tokio::test(start_paused = true)]
-async fn an_unknown_option_is_named() {
+async fn the_error_names_an_unknown_option() {
     for sample in samples() {
-        let said = refused(&sample, sample.with(&["--colour"])).await;
-        assert_eq!(said, "error: unexpected argument '--colour' found", "{}", sample.name());
+        let message = refused(&sample, sample.with(&["--colour"])).await;
+        assert_eq!(message, "error: unexpected argument '--colour' found", "{}", sample.name());
     }
 }
 
 // covers: C200
 #[tokio::test(start_paused = true)]
-async fn one_argument_too_many_is_refused() {
+async fn an_extra_argument_is_rejected() {
     let takes_several = |arg: &clap::Arg| matches!(arg.get_action(), clap::ArgAction::Append);
     for sample in samples() {
         let mut arguments = sample.command.get_positionals();
         if arguments.any(takes_several) {
             continue;
         }
-        let n_more = sample.command.get_positionals().count() + 1;
-        let said = refused(&sample, sample.with(&vec!["7"; n_more])).await;
+        let n_extra = sample.command.get_positionals().count() + 1;
+        let message = refused(&sample, sample.with(&vec!["7"; n_extra])).await;
         let verb = sample.command.get_name();
-        assert!(said.starts_with(&format!("Error: Command {verb} expects ")), "{said}");
+        assert!(message.starts_with(&format!("Error: Command {verb} expects ")), "{message}");
     }
 }
 
 // covers: C200
 #[tokio::test(start_paused = true)]
-async fn what_is_no_text_is_named() {
+async fn the_error_names_the_option_with_invalid_utf8() {
     for sample in samples() {
         let mut words = sample.with(&["--reason", "VALUE"]);
         let value = words.iter_mut().rfind(|word| *word == "VALUE").expect("was added");
         *value = OsString::from_vec(b"x\xff".to_vec());
-        let said = refused(&sample, words).await;
-        assert_eq!(said, "error: --reason \"x\\xFF\" is not valid UTF-8", "{}", sample.name());
+        let message = refused(&sample, words).await;
+        assert_eq!(message, "error: --reason \"x\\xFF\" is not valid UTF-8", "{}", sample.name());
     }
 }

@@ -78,15 +78,17 @@ impl Place<'_> {
                 let root = command_of(Program::of_path(self.sample.words[0].as_ref()));
                 let mut matches =
                     root.try_get_matches_from(&self.sample.words).expect("an example");
-                while let Some((_, below)) = matches.remove_subcommand() {
-                    matches = below;
+                while let Some((_, sub_matches)) = matches.remove_subcommand() {
+                    matches = sub_matches;
                 }
-                let given =
-                    matches.get_raw(self.arg.get_id().as_str()).and_then(|mut all| all.next());
-                let at = self.sample.words.iter().rposition(|word| Some(word.as_ref()) == given);
+                let sample_value = matches
+                    .get_raw(self.arg.get_id().as_str())
+                    .and_then(|mut values| values.next());
+                let index =
+                    self.sample.words.iter().rposition(|word| Some(word.as_ref()) == sample_value);
                 let mut words = self.sample.with(&[]);
-                match at {
-                    Some(at) => words[at] = value.into(),
+                match index {
+                    Some(index) => words[index] = value.into(),
                     None => words.push(value.into()),
                 }
                 words
@@ -97,29 +99,31 @@ impl Place<'_> {
     /// Whether an error message identifies the value by its key, the option name, or one word of
     /// that name. One word is enough because Ganeti has messages like `Secondary IP address (x) has
     /// to be`.
-    fn is_named_in(&self, form: &str, value: &str, sentence: &str) -> bool {
-        // An argument is known by how it begins, and an option by its name.
-        let begin = || value.chars().take(40).collect();
-        let known: String = self.arg.get_long().map_or_else(begin, |long| format!("--{long}"));
-        if sentence.contains(&known) {
+    fn is_named_in(&self, template: &str, value: &str, message: &str) -> bool {
+        // A positional argument is identified by the start of its value, and an option by its name.
+        let value_start = || value.chars().take(40).collect();
+        let identifier: String =
+            self.arg.get_long().map_or_else(value_start, |long| format!("--{long}"));
+        if message.contains(&identifier) {
             return true;
         }
-        let sentence = sentence.to_lowercase();
+        let message = message.to_lowercase();
         let names = format!("{} {}", self.arg.get_long().unwrap_or_default(), self.value_name());
         let names = names.to_lowercase();
-        let key = form.strip_suffix("={}").and_then(|before| before.rsplit([':', ',']).next());
-        let is_in = |name: &str| name.len() > 2 && sentence.contains(name.trim_end_matches('s'));
+        let key = template.strip_suffix("={}").and_then(|before| before.rsplit([':', ',']).next());
+        let is_mentioned =
+            |name: &str| name.len() > 2 && message.contains(name.trim_end_matches('s'));
         match key {
-            Some(key) => is_in(key),
-            None => names.split(|c: char| !c.is_alphanumeric()).any(is_in),
+            Some(key) => is_mentioned(key),
+            None => names.split(|c: char| !c.is_alphanumeric()).any(is_mentioned),
         }
     }
 }
 
 /// Returns a value template for each key of a key-value option.
 fn keys_of(option: &str) -> Vec<String> {
-    let keys = |before: &str, names: &mut dyn Iterator<Item = &'static str>| -> Vec<String> {
-        names.map(|name| format!("{before}{name}={{}}")).collect()
+    let keys = |prefix: &str, names: &mut dyn Iterator<Item = &'static str>| -> Vec<String> {
+        names.map(|name| format!("{prefix}{name}={{}}")).collect()
     };
     let texts = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
     let all_templates = DISK_PARAMETERS.iter().map(|(template, params)| {
@@ -159,7 +163,7 @@ fn keys_of(option: &str) -> Vec<String> {
         "ipolicy-bounds-specs" => texts(&["min:cpu-count={}/max:cpu-count=1"]),
         "ipolicy-std-specs" => texts(&["cpu-count={}", "memory-size={}", "disk-size={}"]),
         specs if specs.starts_with("specs-") => texts(&["min={}", "max={}", "std={}"]),
-        _ => panic!("--{option} takes a list: its keys belong here"),
+        _ => panic!("--{option} takes a key-value list: add its keys here"),
     }
 }
 
@@ -169,22 +173,22 @@ fn places(samples: &[Sample]) -> Vec<Place<'_>> {
     let gantry = command_of(Program::Gantry);
     let mut definitions = BTreeSet::new();
     let mut lists = BTreeSet::new();
-    let mut places = Vec::new();
-    let is_ours = |sample: &&Sample| {
+    let mut slots = Vec::new();
+    let is_tested = |sample: &&Sample| {
         sample.words[1] != "placement" && !FAILS.contains(&sample.name().as_str())
     };
-    for sample in samples.iter().filter(is_ours) {
+    for sample in samples.iter().filter(is_tested) {
         for arg in sample.command.get_arguments().chain(gantry.get_arguments()) {
             let definition = format!("{:?} {:?}", arg.get_long(), arg.get_help());
             if !arg.get_action().takes_values() || !definitions.insert(definition) {
                 continue;
             }
-            let mut place = Place { sample, arg: arg.clone(), forms: Vec::new() };
-            place.forms.push(place.form());
-            if place.is_list() && lists.insert(arg.get_long().map(str::to_owned)) {
-                place.forms.extend(keys_of(arg.get_long().expect("an option")));
+            let mut slot = Place { sample, arg: arg.clone(), forms: Vec::new() };
+            slot.forms.push(slot.form());
+            if slot.is_list() && lists.insert(arg.get_long().map(str::to_owned)) {
+                slot.forms.extend(keys_of(arg.get_long().expect("an option")));
             }
-            places.push(place);
+            slots.push(slot);
         }
     }
     places
@@ -192,56 +196,56 @@ fn places(samples: &[Sample]) -> Vec<Place<'_>> {
 
 /// Runs the command with `value` and describes what is wrong with its response. Returns `None` if
 /// the value is accepted, or rejected in the expected way.
-async fn complaint(place: &Place<'_>, form: &str, value: &str) -> Option<String> {
+async fn complaint(slot: &Place<'_>, template: &str, value: &str) -> Option<String> {
     let session = obliging();
-    let whole = form.replace("{}", value);
-    let ran = run_in_dir(&session, place.with(&whole)).await;
-    let command = place.sample.name();
+    let full_value = template.replace("{}", value);
+    let output = run_in_dir(&session, slot.with(&full_value)).await;
+    let command = slot.sample.name();
     // As in Ganeti, a search without matches prints nothing and exits with 1.
-    if command == "gnt-cluster search-tags" && ran.code.0 == 1 && ran.stderr.is_empty() {
+    if command == "gnt-cluster search-tags" && output.code.0 == 1 && output.stderr.is_empty() {
         return None;
     }
-    let lacks_an_option = ran.stderr.starts_with("error: the following required arguments");
-    let is_taken = got_through(place.sample, &ran) || lacks_an_option;
-    let what = match sentence(&ran) {
-        _ if is_taken && place.takes(&whole) => return None,
-        _ if is_taken => "it is accepted".to_owned(),
-        Err(why) => why,
+    let lacks_an_option = output.stderr.starts_with("error: the following required arguments");
+    let is_accepted = got_through(slot.sample, &output) || lacks_an_option;
+    let description = match sentence(&output) {
+        _ if is_accepted && slot.takes(&full_value) => return None,
+        _ if is_accepted => "it is accepted".to_owned(),
+        Err(problem) => problem,
         Ok(_) if !session.cluster.submitted().is_empty() => "a job was submitted".to_owned(),
-        Ok(sentence) if place.is_named_in(form, value, sentence) => return None,
+        Ok(message) if slot.is_named_in(template, value, message) => return None,
         Ok(_) => "it is not named".to_owned(),
     };
-    let shown = |text: &str| text.chars().take(500).collect::<String>();
-    let arg = place.arg.get_id();
-    let whole = shown(&whole);
-    let said = shown(&ran.stderr);
-    Some(format!("{command} {arg} {whole}: {what}\n{said}"))
+    let truncate = |text: &str| text.chars().take(500).collect::<String>();
+    let arg = slot.arg.get_id();
+    let full_value = truncate(&full_value);
+    let stderr = truncate(&output.stderr);
+    Some(format!("{command} {arg} {full_value}: {description}\n{stderr}"))
 }
 
 async fn every_place_with(values: impl Fn(&Place<'_>) -> Vec<&'static str>) {
     let samples = samples();
-    let mut complaints = Vec::new();
-    for place in places(&samples) {
-        for value in values(&place) {
-            for form in &place.forms {
-                complaints.extend(complaint(&place, form, value).await);
+    let mut problems = Vec::new();
+    for slot in places(&samples) {
+        for value in values(&slot) {
+            for template in &slot.forms {
+                problems.extend(complaint(&slot, template, value).await);
             }
         }
     }
-    assert!(complaints.is_empty(), "{}\n{} in all", complaints.join("\n"), complaints.len());
+    assert!(problems.is_empty(), "{}\n{} in all", problems.join("\n"), problems.len());
 }
 
 // covers: C200 C201 C202 C203 C204
 #[tokio::test(start_paused = true)]
-async fn nonsense_is_refused_with_a_name() {
-    every_place_with(|place| {
-        let is_checked = !place.takes_any_text() && !place.is_list();
-        let id = place.arg.get_id();
-        assert!(!is_checked || !place.takes(NONSENSE), "{id} takes everything");
+async fn the_error_names_the_argument_with_an_invalid_value() {
+    every_place_with(|slot| {
+        let is_checked = !slot.takes_any_text() && !slot.is_list();
+        let id = slot.arg.get_id();
+        assert!(!is_checked || !slot.takes(NONSENSE), "{id} takes everything");
         // Names may be numeric, so an amount is recognized by accepting "7" but not "x".
-        let is_amount = place.takes("7") && !place.takes("x");
-        let taken = NO_AMOUNTS.iter().find(|value| place.takes(value));
-        assert!(!is_amount || taken.is_none(), "{id} takes {taken:?}");
+        let is_amount = slot.takes("7") && !slot.takes("x");
+        let accepted = NO_AMOUNTS.iter().find(|value| slot.takes(value));
+        assert!(!is_amount || accepted.is_none(), "{id} takes {accepted:?}");
         vec![NONSENSE]
     })
     .await;
@@ -250,13 +254,13 @@ async fn nonsense_is_refused_with_a_name() {
 /// The test above covers the values that clap rejects. The commands must handle all other values.
 // covers: C200 C201 C202 C203 C204
 #[tokio::test(start_paused = true)]
-async fn commands_cope_with_whatever_definitions_take() {
+async fn commands_handle_extreme_values_that_clap_accepts() {
     let long: &'static str = "7".repeat(LONG_BYTES).leak();
-    every_place_with(|place| {
+    every_place_with(|slot| {
         let values = ["", long, "-1", "0"];
         // Key-value lists have many keys, and their value parsers have separate tests.
-        let n_values = if place.is_list() { 2 } else { 4 };
-        values.into_iter().take(n_values).filter(|value| place.takes(value)).collect()
+        let n_values = if slot.is_list() { 2 } else { 4 };
+        values.into_iter().take(n_values).filter(|value| slot.takes(value)).collect()
     })
     .await;
 }

@@ -5,10 +5,11 @@ use yaml_rust2::{Yaml, YamlLoader};
 use crate::harness::Session;
 
 async fn read(session: &Session, line: &str) -> Yaml {
-    let ran = session.run(line).await;
-    assert_eq!(ran.stderr, "", "{line}");
-    let documents = YamlLoader::load_from_str(&ran.stdout);
-    let mut documents = documents.unwrap_or_else(|error| panic!("{line}: {error}\n{}", ran.stdout));
+    let output = session.run(line).await;
+    assert_eq!(output.stderr, "", "{line}");
+    let documents = YamlLoader::load_from_str(&output.stdout);
+    let mut documents =
+        documents.unwrap_or_else(|error| panic!("{line}: {error}\n{}", output.stdout));
     assert_eq!(documents.len(), 1, "{line}");
     documents.remove(0)
 }
@@ -28,7 +29,8 @@ async fn info_is_yaml() {
     assert!(cluster["Hypervisor parameters"]["kvm"]["acpi"].as_bool().is_some());
     let node = read(&session, "gnt-node info node1.example").await;
     assert_eq!(node[0]["Node name"].as_str(), Some("node1.example"));
-    let _ran = session.run("gnt-debug delay --submit --reason 'a: b' -n node1.example 0.3").await;
+    let _output =
+        session.run("gnt-debug delay --submit --reason 'a: b' -n node1.example 0.3").await;
     let job = read(&session, "gnt-job info 101").await;
     assert_eq!(job[0]["Job ID"].as_i64(), Some(101));
     assert_eq!(job[0]["Opcodes"][0]["Input fields"]["OP_ID"].as_str(), Some("OP_TEST_DELAY"));

@@ -34,23 +34,26 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.hint_if_interrupted =
         Some(format!("remove what is left of {} with `gnt-instance remove`", names.join(", ")));
     let mut phases = Vec::new();
-    let mut burnt = Ok(());
+    let mut result = Ok(());
     for phase in PHASES.iter().filter(|phase| !(phase.is_off)(&setup.args)) {
         match run_phase(ctx, &setup, phase).await {
             Ok(outcome) => phases.push(outcome),
             Err(error) => {
                 phases.push(json!({ "phase": phase.title, "result": "failed" }));
-                burnt = Err(error);
+                result = Err(error);
                 break;
             }
         }
     }
     let removed = if setup.args.keep_instances { Ok(()) } else { remove(ctx, &setup).await };
     ctx.set_document(json!({ "phases": phases }));
-    if let (Err(_), Err(also)) = (&burnt, &removed) {
-        ctx.warn(&format!("The removal failed too: {}", failure_lines(&also.error).join(" ")))?;
+    if let (Err(_), Err(removal_error)) = (&result, &removed) {
+        ctx.warn(&format!(
+            "The removal failed too: {}",
+            failure_lines(&removal_error.error).join(" ")
+        ))?;
     }
-    burnt.and(removed)?;
+    result.and(removed)?;
     ctx.say("The burn-in has passed.")
 }
 
@@ -59,36 +62,36 @@ fn all_names(args: &Args) -> impl Iterator<Item = &str> {
 }
 
 fn check_arguments(args: &Args) -> Result<(), CommandError> {
-    let refuse = |text: &str| Err(CommandError::argument(text));
+    let reject = |text: &str| Err(CommandError::argument(text));
     let names: Vec<&str> = all_names(args).collect();
-    if let Some(at) = (0..names.len()).find(|at| names[..*at].contains(&names[*at])) {
-        return refuse(&format!("the name {} is given twice", names[at]));
+    if let Some(index) = (0..names.len()).find(|index| names[..*index].contains(&names[*index])) {
+        return reject(&format!("the name {} is given twice", names[index]));
     }
     if args.memory().0 > args.memory().1 {
-        return refuse("--minmem-size must not be larger than --maxmem-size");
+        return reject("--minmem-size must not be larger than --maxmem-size");
     }
     match (args.disk_template, &args.ext_params) {
-        (DiskTemplate::Blockdev, _) => refuse("disks of template blockdev cannot be created"),
-        (DiskTemplate::Ext, None) => refuse("the template ext needs --ext-params provider=NAME"),
+        (DiskTemplate::Blockdev, _) => reject("disks of template blockdev cannot be created"),
+        (DiskTemplate::Ext, None) => reject("the template ext needs --ext-params provider=NAME"),
         (DiskTemplate::Ext, Some(_)) | (_, None) => Ok(()),
-        (_, Some(_)) => refuse("--ext-params is only for the template ext"),
+        (_, Some(_)) => reject("--ext-params is only for the template ext"),
     }
 }
 
 async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError> {
     check_arguments(&args)?;
-    let given = args.hypervisor_parameters.as_ref();
-    let given = given.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
+    let overrides = args.hypervisor_parameters.as_ref();
+    let overrides = overrides.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
     let osparams = json!(os_parameters(args.os_parameters.as_ref())?);
     let ext_params = json!(os_parameters(args.ext_params.as_ref())?);
     let client = ctx.client().await?;
     let cluster = client.cluster().await?.cluster;
     let default = cluster.enabled_hypervisors.first().copied();
-    let hypervisor = given.as_ref().map(HvOverrides::kind).or(default);
+    let hypervisor = overrides.as_ref().map(HvOverrides::kind).or(default);
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
-    let named: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &named);
-    let selected: Vec<NodeView> = client.list(&named).await?;
+    let node_names: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
+    ctx.typed(Resource::Node, &node_names);
+    let selected: Vec<NodeView> = client.list(&node_names).await?;
     let nodes: Vec<String> = selected
         .iter()
         .filter(|node| takes_instances(node))
@@ -105,7 +108,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
         let text = format!("there is an instance or an export named {name}, which would be lost");
         return Err(CommandError::argument(text).hint("choose names that are not in use"));
     }
-    let hvparams = json!(given.as_ref().map(GivenParams::from).unwrap_or_default());
+    let hvparams = json!(overrides.as_ref().map(GivenParams::from).unwrap_or_default());
     let is_routed = cluster.nicparams.mode == NicMode::Routed;
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
@@ -158,8 +161,8 @@ async fn subjects(
     args: &Args,
 ) -> Result<(Vec<Subject>, Option<String>), CommandError> {
     let instances: Vec<PlacedInstance> = ctx.client().await?.list(&[]).await?;
-    let mut all = Vec::new();
-    let mut down = None;
+    let mut instances_under_test = Vec::new();
+    let mut first_problem = None;
     for (number, name) in args.names.iter().enumerate() {
         let found = instances.iter().find(|instance| instance.name == *name);
         let problem = match found.map(|instance| instance.status) {
@@ -167,8 +170,8 @@ async fn subjects(
             Some(status) => Some(status.map_or("", InstanceStatus::as_str)),
             None => Some("missing"),
         };
-        down = down.or(problem.map(|problem| format!("{name} is {problem}")));
-        all.push(Subject {
+        first_problem = first_problem.or(problem.map(|problem| format!("{name} is {problem}")));
+        instances_under_test.push(Subject {
             name: name.to_string(),
             number,
             primary: found.map(|instance| instance.primary.to_string()).unwrap_or_default(),
@@ -178,7 +181,7 @@ async fn subjects(
             migrates: found.is_some_and(|instance| instance.live_migration != Some(false)),
         });
     }
-    Ok((all, down))
+    Ok((instances_under_test, first_problem))
 }
 
 async fn run_phase(
@@ -186,25 +189,25 @@ async fn run_phase(
     setup: &Setup,
     phase: &Phase,
 ) -> Result<Value, CommandError> {
-    let begun = Instant::now();
-    let (all, _) = subjects(ctx, &setup.args).await?;
-    let ops = |it: &Subject| Ok((it.name.clone(), (phase.ops)(setup, it)?));
-    let jobs = match all.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
+    let started_at = Instant::now();
+    let (instances, _) = subjects(ctx, &setup.args).await?;
+    let ops = |instance: &Subject| Ok((instance.name.clone(), (phase.ops)(setup, instance)?));
+    let jobs = match instances.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
         Ok(jobs) => jobs,
-        Err(why) => {
-            ctx.say(&format!("- {}: skipped, because {why}", phase.title))?;
+        Err(reason) => {
+            ctx.say(&format!("- {}: skipped, because {reason}", phase.title))?;
             return Ok(
-                json!({ "phase": phase.title, "result": "skipped", "why": why.to_string() }),
+                json!({ "phase": phase.title, "result": "skipped", "why": reason.to_string() }),
             );
         }
     };
     ctx.say(&format!("- {}", phase.title))?;
-    let n_at_once = if setup.args.parallel && !phase.is_serial { jobs.len() } else { 1 };
-    for batch in jobs.chunks(n_at_once) {
+    let batch_size = if setup.args.parallel && !phase.is_serial { jobs.len() } else { 1 };
+    for batch in jobs.chunks(batch_size) {
         run_jobs(ctx, batch, setup.args.verbose).await?;
     }
     check_running(ctx, &setup.args).await?;
-    let seconds = begun.elapsed().as_secs_f64();
+    let seconds = started_at.elapsed().as_secs_f64();
     Ok(json!({ "phase": phase.title, "result": "passed", "seconds": seconds }))
 }
 
@@ -225,33 +228,33 @@ async fn run_jobs(
     if !verbose {
         return run_quietly(ctx, requests).await.map(drop);
     }
-    let own = |op: OpRequest| ctx.request(op, &OpOptions::default());
-    let requests = requests.into_iter().map(|ops| ops.into_iter().map(own).collect());
+    let with_reason = |op: OpRequest| ctx.request(op, &OpOptions::default());
+    let requests = requests.into_iter().map(|ops| ops.into_iter().map(with_reason).collect());
     let named = jobs.iter().map(|(name, _)| name.clone()).zip(requests).collect();
     run_named(ctx, named, SubmitArgs::default(), false).await
 }
 
 async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
-    let until = Instant::now() + REPORTED;
-    while let (_, Some(down)) = subjects(ctx, args).await? {
-        if Instant::now() >= until {
-            return Err(CommandError::failure(format!("{down}, but should be running")));
+    let deadline = Instant::now() + REPORTED;
+    while let (_, Some(problem)) = subjects(ctx, args).await? {
+        if Instant::now() >= deadline {
+            return Err(CommandError::failure(format!("{problem}, but should be running")));
         }
         sleep(PAUSE).await;
     }
     for name in args.names.iter().filter(|_| args.http_check) {
         let address = format!("http://{name}");
-        let until = Instant::now() + args.net_timeout.into();
-        let mut why = "no answer".to_owned();
+        let deadline = Instant::now() + args.net_timeout.into();
+        let mut reason = "no answer".to_owned();
         loop {
-            match timeout_at(until, http_get(&address, "/hostname.txt")).await {
+            match timeout_at(deadline, http_get(&address, "/hostname.txt")).await {
                 Ok(Ok(text)) if text.trim_ascii() == name.as_str().as_bytes() => break,
-                Ok(Ok(_)) => why = "its hostname.txt has another name".to_owned(),
-                Ok(Err(error)) => why = error.to_string(),
+                Ok(Ok(_)) => reason = "its hostname.txt has another name".to_owned(),
+                Ok(Err(error)) => reason = error.to_string(),
                 Err(_) => {}
             }
-            if Instant::now() >= until {
-                return Err(CommandError::failure(format!("the check of {name} failed: {why}")));
+            if Instant::now() >= deadline {
+                return Err(CommandError::failure(format!("the check of {name} failed: {reason}")));
             }
             sleep(PAUSE).await;
         }
@@ -264,8 +267,8 @@ async fn remove(ctx: &mut Context<'_>, setup: &Setup) -> Result<(), CommandError
     let (instances, exports) = existing(ctx, &setup.args).await?;
     let fields = json!({ "shutdown_timeout": setup.timeout() });
     let instances =
-        instances.into_iter().map(|it| (op("INSTANCE_REMOVE", &it, fields.clone()), it));
-    let exports = exports.into_iter().map(|it| (op("BACKUP_REMOVE", &it, json!({})), it));
+        instances.into_iter().map(|name| (op("INSTANCE_REMOVE", &name, fields.clone()), name));
+    let exports = exports.into_iter().map(|name| (op("BACKUP_REMOVE", &name, json!({})), name));
     let is_exact = |(_, name): &(Value, String)| all_names(&setup.args).any(|ours| ours == name);
     let jobs = instances.chain(exports).filter(is_exact).map(|(op, name)| (name, vec![op]));
     run_jobs(ctx, &jobs.collect::<Vec<_>>(), false).await

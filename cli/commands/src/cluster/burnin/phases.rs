@@ -84,12 +84,16 @@ const fn phase(
 
 /// All phases, in Ganeti's order. Each phase leaves the instance running.
 pub(super) const PHASES: &[Phase] = &[
-    phase("Creating instances", |_| false, |setup, it| Ok(vec![setup.create(it)])),
-    phase("Stopping and starting", |args| args.no_startstop, |setup, it| setup.stopped(it, [])),
+    phase("Creating instances", |_| false, |setup, instance| Ok(vec![setup.create(instance)])),
+    phase(
+        "Stopping and starting",
+        |args| args.no_startstop,
+        |setup, instance| setup.stopped(instance, []),
+    ),
     phase("Changing the memory", |args| args.memory().0 == args.memory().1, Setup::balloon),
     phase("Replacing disks on the same nodes", |args| args.no_replace1, Setup::replace_in_place),
     phase("Changing the secondary node", |args| args.no_replace2, Setup::new_secondary),
-    phase("Growing disks", |args| args.disk_growth.iter().all(|it| it.0 == 0), Setup::grow),
+    phase("Growing disks", |args| args.disk_growth.iter().all(|growth| growth.0 == 0), Setup::grow),
     phase("Failing over", |args| args.no_failover, Setup::fail_over),
     phase("Migrating", |args| args.no_migrate, Setup::migrate),
     phase("Moving", |args| args.no_move, Setup::move_disks),
@@ -114,8 +118,8 @@ pub(super) fn op(id: &str, name: &str, mut fields: Value) -> Value {
     fields
 }
 
-fn only_if(holds: bool, otherwise: SkipReason) -> Result<(), SkipReason> {
-    if holds { Ok(()) } else { Err(otherwise) }
+fn only_if(condition: bool, reason: SkipReason) -> Result<(), SkipReason> {
+    if condition { Ok(()) } else { Err(reason) }
 }
 
 impl Args {
@@ -148,25 +152,27 @@ impl Setup {
     }
 
     /// Returns the first node after the primary that is neither primary nor secondary.
-    fn other_node(&self, it: &Subject) -> Result<&String, SkipReason> {
-        let from = self.nodes.iter().position(|node| *node == it.primary).unwrap_or_default();
+    fn other_node(&self, instance: &Subject) -> Result<&String, SkipReason> {
+        let from = self.nodes.iter().position(|node| *node == instance.primary).unwrap_or_default();
         let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
-        let is_free = |node: &&String| **node != it.primary && Some(*node) != it.secondary.as_ref();
+        let is_free = |node: &&String| {
+            **node != instance.primary && Some(*node) != instance.secondary.as_ref()
+        };
         nodes.find(is_free).ok_or(SkipReason::NoOtherNode)
     }
 
     /// Returns the target of a failover or migration, or `None` for DRBD, which uses its secondary.
-    fn target(&self, it: &Subject) -> Result<Option<&String>, SkipReason> {
+    fn target(&self, instance: &Subject) -> Result<Option<&String>, SkipReason> {
         if self.template().is_mirrored() {
             return Ok(None);
         }
         only_if(self.template().is_everywhere(), SkipReason::LocalDisks)?;
-        self.other_node(it).map(Some)
+        self.other_node(instance).map(Some)
     }
 
-    fn stopped(&self, it: &Subject, ops: impl IntoIterator<Item = Value>) -> Ops {
-        let stop = op("INSTANCE_SHUTDOWN", &it.name, json!({ "timeout": self.timeout() }));
-        let start = op("INSTANCE_STARTUP", &it.name, json!({}));
+    fn stopped(&self, instance: &Subject, ops: impl IntoIterator<Item = Value>) -> Ops {
+        let stop = op("INSTANCE_SHUTDOWN", &instance.name, json!({ "timeout": self.timeout() }));
+        let start = op("INSTANCE_STARTUP", &instance.name, json!({}));
         Ok([stop].into_iter().chain(ops).chain([start]).collect())
     }
 
@@ -177,7 +183,7 @@ impl Setup {
         }
     }
 
-    fn create(&self, it: &Subject) -> Value {
+    fn create(&self, instance: &Subject) -> Value {
         let args = &self.args;
         let sizes = args.disk_size.iter().filter(|_| self.has_disks().is_ok());
         let (minmem, maxmem) = args.memory();
@@ -194,7 +200,7 @@ impl Setup {
             "name_check": args.name_check,
             "ip_check": args.ip_check,
         });
-        let node = |after: usize| &self.nodes[(it.number + after) % self.nodes.len()];
+        let node = |offset: usize| &self.nodes[(instance.number + offset) % self.nodes.len()];
         match args.iallocator.clone() {
             Some(allocator) => fields["iallocator"] = json!(allocator.named()),
             None => {
@@ -202,102 +208,104 @@ impl Setup {
                 fields["snode"] = json!(self.template().is_mirrored().then(|| node(1)));
             }
         }
-        op("INSTANCE_CREATE", &it.name, fields)
+        op("INSTANCE_CREATE", &instance.name, fields)
     }
 
-    fn balloon(&self, it: &Subject) -> Ops {
+    fn balloon(&self, instance: &Subject) -> Ops {
         only_if(!self.is_container(), SkipReason::NoBalloon)?;
-        let (least, most) = self.args.memory();
-        let set = |size| op("INSTANCE_SET_PARAMS", &it.name, json!({ "runtime_mem": size }));
-        Ok(vec![set(least), set(most)])
+        let (min, max) = self.args.memory();
+        let set = |size| op("INSTANCE_SET_PARAMS", &instance.name, json!({ "runtime_mem": size }));
+        Ok(vec![set(min), set(max)])
     }
 
-    fn replace(&self, it: &Subject, mode: &str, node: Option<&String>) -> Value {
+    fn replace(&self, instance: &Subject, mode: &str, node: Option<&String>) -> Value {
         let early_release = self.args.early_release;
         let fields = json!({ "mode": mode, "remote_node": node, "early_release": early_release });
-        op("INSTANCE_REPLACE_DISKS", &it.name, fields)
+        op("INSTANCE_REPLACE_DISKS", &instance.name, fields)
     }
 
-    fn replace_in_place(&self, it: &Subject) -> Ops {
+    fn replace_in_place(&self, instance: &Subject) -> Ops {
         only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
         let modes = ["replace_on_secondary", "replace_on_primary"];
-        Ok(modes.map(|mode| self.replace(it, mode, None)).into())
+        Ok(modes.map(|mode| self.replace(instance, mode, None)).into())
     }
 
-    fn new_secondary(&self, it: &Subject) -> Ops {
+    fn new_secondary(&self, instance: &Subject) -> Ops {
         only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
-        Ok(vec![self.replace(it, "replace_new_secondary", Some(self.other_node(it)?))])
+        Ok(vec![self.replace(instance, "replace_new_secondary", Some(self.other_node(instance)?))])
     }
 
-    fn grow(&self, it: &Subject) -> Ops {
+    fn grow(&self, instance: &Subject) -> Ops {
         self.has_disks()?;
         let amounts = self.args.disk_growth.iter().take(self.args.disk_size.len()).enumerate();
         let grow = |(disk, amount): (usize, &MiB)| {
-            op("INSTANCE_GROW_DISK", &it.name, json!({ "disk": disk, "amount": amount }))
+            op("INSTANCE_GROW_DISK", &instance.name, json!({ "disk": disk, "amount": amount }))
         };
         Ok(amounts.filter(|(_, amount)| amount.0 > 0).map(grow).collect())
     }
 
-    fn fail_over(&self, it: &Subject) -> Ops {
-        let fields = json!({ "target_node": self.target(it)?, "shutdown_timeout": self.timeout() });
-        Ok(vec![op("INSTANCE_FAILOVER", &it.name, fields)])
+    fn fail_over(&self, instance: &Subject) -> Ops {
+        let fields =
+            json!({ "target_node": self.target(instance)?, "shutdown_timeout": self.timeout() });
+        Ok(vec![op("INSTANCE_FAILOVER", &instance.name, fields)])
     }
 
-    fn migrate(&self, it: &Subject) -> Ops {
-        let target = self.target(it)?;
-        only_if(it.migrates, SkipReason::CannotMigrate)?;
+    fn migrate(&self, instance: &Subject) -> Ops {
+        let target = self.target(instance)?;
+        only_if(instance.migrates, SkipReason::CannotMigrate)?;
         Ok(vec![
-            op("INSTANCE_MIGRATE", &it.name, json!({ "target_node": target })),
-            op("INSTANCE_MIGRATE", &it.name, json!({ "cleanup": true })),
+            op("INSTANCE_MIGRATE", &instance.name, json!({ "target_node": target })),
+            op("INSTANCE_MIGRATE", &instance.name, json!({ "cleanup": true })),
         ])
     }
 
-    fn move_disks(&self, it: &Subject) -> Ops {
+    fn move_disks(&self, instance: &Subject) -> Ops {
         let is_local = !self.template().is_mirrored() && !self.template().is_everywhere();
         only_if(is_local, SkipReason::NothingToCopy)?;
-        let target = self.other_node(it)?;
+        let target = self.other_node(instance)?;
         let fields = json!({ "target_node": target, "shutdown_timeout": self.timeout() });
-        Ok(vec![op("INSTANCE_MOVE", &it.name, fields)])
+        Ok(vec![op("INSTANCE_MOVE", &instance.name, fields)])
     }
 
-    fn export(&self, it: &Subject) -> Ops {
+    fn export(&self, instance: &Subject) -> Ops {
         self.has_data()?;
-        let node = self.other_node(it).unwrap_or(&it.primary);
+        let node = self.other_node(instance).unwrap_or(&instance.primary);
         let timeout = self.timeout();
         let export =
             json!({ "target_node": node, "shutdown_timeout": timeout, "long_sleep": true });
-        let mut import = self.create(it);
+        let mut import = self.create(instance);
         import["mode"] = json!("import");
         import["src_node"] = json!(node);
-        import["src_path"] = json!(it.name);
-        // The export has the disks as they have grown, and the OS with its parameters.
-        let disk =
-            |size: &MiB, more: Option<&MiB>| self.disk(MiB(size.0 + more.map_or(0, |it| it.0)));
+        import["src_path"] = json!(instance.name);
+        // The export already contains the grown disks, the OS and the OS parameters.
+        let disk = |size: &MiB, growth: Option<&MiB>| {
+            self.disk(MiB(size.0 + growth.map_or(0, |growth| growth.0)))
+        };
         let sizes = self.args.disk_size.iter().enumerate();
         import["disks"] =
-            sizes.map(|(at, size)| disk(size, self.args.disk_growth.get(at))).collect();
+            sizes.map(|(index, size)| disk(size, self.args.disk_growth.get(index))).collect();
         import["os_type"] = Value::Null;
         Ok(vec![
-            op("BACKUP_EXPORT", &it.name, export),
-            op("INSTANCE_REMOVE", &it.name, json!({ "shutdown_timeout": timeout })),
+            op("BACKUP_EXPORT", &instance.name, export),
+            op("INSTANCE_REMOVE", &instance.name, json!({ "shutdown_timeout": timeout })),
             import,
-            op("BACKUP_REMOVE", &it.name, json!({})),
+            op("BACKUP_REMOVE", &instance.name, json!({})),
         ])
     }
 
-    fn reinstall(&self, it: &Subject) -> Ops {
+    fn reinstall(&self, instance: &Subject) -> Ops {
         self.has_data()?;
-        let named = json!({ "os_type": self.args.os });
+        let with_os = json!({ "os_type": self.args.os });
         self.stopped(
-            it,
-            [json!({}), named].map(|fields| op("INSTANCE_REINSTALL", &it.name, fields)),
+            instance,
+            [json!({}), with_os].map(|fields| op("INSTANCE_REINSTALL", &instance.name, fields)),
         )
     }
 
-    fn reboot(&self, it: &Subject) -> Ops {
+    fn reboot(&self, instance: &Subject) -> Ops {
         let reboot = |kind| {
             let fields = json!({ "reboot_type": kind, "shutdown_timeout": self.timeout() });
-            op("INSTANCE_REBOOT", &it.name, fields)
+            op("INSTANCE_REBOOT", &instance.name, fields)
         };
         Ok(self.args.reboot_types.iter().map(reboot).collect())
     }
@@ -308,15 +316,15 @@ impl Setup {
         op("INSTANCE_RENAME", from, fields)
     }
 
-    fn rename_same(&self, it: &Subject) -> Ops {
-        self.stopped(it, [self.renaming(&it.name, &it.name)])
+    fn rename_same(&self, instance: &Subject) -> Ops {
+        self.stopped(instance, [self.renaming(&instance.name, &instance.name)])
     }
 
-    fn rename(&self, it: &Subject) -> Ops {
+    fn rename(&self, instance: &Subject) -> Ops {
         let name = self.args.rename.as_ref().ok_or(SkipReason::NoOtherName)?.to_string();
-        let other = Subject { name, ..it.clone() };
+        let other = Subject { name, ..instance.clone() };
         let mut ops = Vec::new();
-        for (from, to) in [(it, &other), (&other, it)] {
+        for (from, to) in [(instance, &other), (&other, instance)] {
             ops.extend([
                 op("INSTANCE_SHUTDOWN", &from.name, json!({ "timeout": self.timeout() })),
                 self.renaming(&from.name, &to.name),
@@ -328,32 +336,32 @@ impl Setup {
 
     /// Adds and removes a device while the guest is stopped. Booting with the device shows that it
     /// is usable, and hot-unplugging would need the guest's cooperation.
-    fn add_device(&self, it: &Subject, kind: &str, values: &Value) -> Ops {
+    fn add_device(&self, instance: &Subject, kind: &str, values: &Value) -> Ops {
         let change = |action: &str, values: &Value| {
-            op("INSTANCE_SET_PARAMS", &it.name, json!({ kind: [[action, -1, values]] }))
+            op("INSTANCE_SET_PARAMS", &instance.name, json!({ kind: [[action, -1, values]] }))
         };
-        let mut ops = self.stopped(it, [change("add", values)])?;
-        ops.extend(self.stopped(it, [change("remove", &json!({}))])?);
+        let mut ops = self.stopped(instance, [change("add", values)])?;
+        ops.extend(self.stopped(instance, [change("remove", &json!({}))])?);
         Ok(ops)
     }
 
-    fn add_nic(&self, it: &Subject) -> Ops {
+    fn add_nic(&self, instance: &Subject) -> Ops {
         only_if(!self.args.no_nics, SkipReason::NoNics)?;
         only_if(!self.is_routed, SkipReason::RoutedNics)?;
-        self.add_device(it, "nics", &json!({}))
+        self.add_device(instance, "nics", &json!({}))
     }
 
-    fn add_disk(&self, it: &Subject) -> Ops {
+    fn add_disk(&self, instance: &Subject) -> Ops {
         self.has_disks()?;
         only_if(!self.is_container(), SkipReason::SingleDisk)?;
         let size = self.args.disk_size.first().copied().unwrap_or_default();
-        self.add_device(it, "disks", &json!({ "size": size }))
+        self.add_device(instance, "disks", &json!({ "size": size }))
     }
 
-    fn activate(&self, it: &Subject) -> Ops {
+    fn activate(&self, instance: &Subject) -> Ops {
         self.has_disks()?;
-        let activate = op("INSTANCE_ACTIVATE_DISKS", &it.name, json!({}));
-        let deactivate = op("INSTANCE_DEACTIVATE_DISKS", &it.name, json!({}));
-        Ok([vec![activate.clone()], self.stopped(it, [activate, deactivate])?].concat())
+        let activate = op("INSTANCE_ACTIVATE_DISKS", &instance.name, json!({}));
+        let deactivate = op("INSTANCE_DEACTIVATE_DISKS", &instance.name, json!({}));
+        Ok([vec![activate.clone()], self.stopped(instance, [activate, deactivate])?].concat())
     }
 }

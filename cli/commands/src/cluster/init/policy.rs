@@ -77,9 +77,9 @@ pub(crate) struct GroupPolicyArgs {
 
 fn or_default<T, E>(
     text: &str,
-    read: impl FnOnce(&str) -> Result<T, E>,
+    parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<OrDefault<T>, E> {
-    if text == PARAMETER_DEFAULT { Ok(OrDefault::Default) } else { read(text).map(OrDefault::Own) }
+    if text == PARAMETER_DEFAULT { Ok(OrDefault::Default) } else { parse(text).map(OrDefault::Own) }
 }
 
 fn ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
@@ -90,8 +90,8 @@ impl GroupPolicyArgs {
     /// Returns the requested change, or `None` if no option was given.
     pub(crate) fn change(&self) -> Result<Option<GroupPolicyChange>, CommandError> {
         let templates = |text: &str| {
-            let all: Result<_, _> = text.split(',').map(parse_template).collect();
-            all.map_err(|error| {
+            let parsed: Result<_, _> = text.split(',').map(parse_template).collect();
+            parsed.map_err(|error| {
                 CommandError::argument(format!("--ipolicy-disk-templates: {error}"))
             })
         };
@@ -116,10 +116,12 @@ impl PolicyChangeArgs {
     /// Returns the requested change, or `None` if no option was given.
     pub(in crate::cluster) fn change(&self) -> Result<Option<PolicyChange>, CommandError> {
         let mut std = BTreeMap::new();
-        for (name, value) in self.ipolicy_std_specs.as_deref().map_or(Ok(Vec::new()), pairs)? {
-            check_name(&name, "std")?;
-            let value = number(&name, "std", &value)?;
-            std.insert(name, value);
+        if let Some(text) = &self.ipolicy_std_specs {
+            for (name, value) in pairs(text)? {
+                check_name(&name, "std")?;
+                let value = number(&name, "std", &value)?;
+                std.insert(name, value);
+            }
         }
         let templates = &self.ipolicy_disk_templates;
         let change = PolicyChange {
@@ -137,28 +139,28 @@ impl PolicyArgs {
     /// Builds the policy for a new cluster with the `enabled` disk templates.
     pub(super) fn policy(&self, enabled: &[DiskTemplate]) -> Result<InstancePolicy, CommandError> {
         let mut policy = InstancePolicy::new(enabled.to_vec());
-        let one_by_one = self.one_by_one();
+        let legacy_specs = self.one_by_one();
         let change = self.change.change()?.unwrap_or_default();
-        let at_once = change.minmax.is_some() || !change.std.is_empty();
-        if at_once && !one_by_one.is_empty() {
+        let has_ipolicy_specs = change.minmax.is_some() || !change.std.is_empty();
+        if has_ipolicy_specs && !legacy_specs.is_empty() {
             let text = "A --specs-xxx option cannot be specified together with any \
                         --ipolicy-xxx-specs option";
             return Err(CommandError::argument(text));
         }
-        for (name, given) in one_by_one {
-            set_one(&mut policy, name, given)?;
+        for (name, text) in legacy_specs {
+            set_one(&mut policy, name, text)?;
         }
         let policy =
             change.over(&policy).map_err(|error| CommandError::argument(error.to_string()))?;
-        let off: Vec<&str> = (policy.disk_templates.iter())
+        let disabled: Vec<&str> = (policy.disk_templates.iter())
             .filter(|template| !enabled.contains(template))
             .map(|template| template.as_str())
             .collect();
-        if !off.is_empty() {
+        if !disabled.is_empty() {
             return Err(CommandError::argument(format!(
                 "The following disk templates are allowed by the ipolicy, but not enabled on the \
                  cluster: {}",
-                off.join(", ")
+                disabled.join(", ")
             )));
         }
         Ok(policy)
@@ -173,7 +175,7 @@ impl PolicyArgs {
             ("nic-count", &self.specs_nic_count),
         ]
         .into_iter()
-        .filter_map(|(name, given)| Some((name, given.as_deref()?)))
+        .filter_map(|(name, text)| Some((name, text.as_deref()?)))
         .collect()
     }
 }
@@ -183,17 +185,18 @@ fn pairs(text: &str) -> Result<KeyValues, CommandError> {
 }
 
 /// Applies one `--specs-*` value, such as `min=1,max=8,std=2`, to the parameter `name`.
-fn set_one(policy: &mut InstancePolicy, name: &str, given: &str) -> Result<(), CommandError> {
-    for (which, value) in pairs(given)? {
-        let value = number(name, &which, &value)?;
+fn set_one(policy: &mut InstancePolicy, name: &str, input: &str) -> Result<(), CommandError> {
+    for (spec_kind, value) in pairs(input)? {
+        let value = number(name, &spec_kind, &value)?;
         let SpecBounds { min, max } = &mut policy.bounds[0];
-        let spec = match which.as_str() {
+        let spec = match spec_kind.as_str() {
             "min" => min,
             "max" => max,
             "std" => &mut policy.std,
             _ => {
-                let text =
-                    format!("Unknown parameter '{which}' of {name}; valid values: max, min, std");
+                let text = format!(
+                    "Unknown parameter '{spec_kind}' of {name}; valid values: max, min, std"
+                );
                 return Err(CommandError::argument(text));
             }
         };
@@ -208,16 +211,16 @@ fn put(spec: &mut InstanceSpec, name: &str, value: u64) {
     debug_assert!(known, "{name} is not a valid spec name");
 }
 
-fn bounds(given: &str) -> Result<Vec<SpecBounds>, CommandError> {
-    given.split("//").map(pair).collect()
+fn bounds(input: &str) -> Result<Vec<SpecBounds>, CommandError> {
+    input.split("//").map(pair).collect()
 }
 
-fn pair(given: &str) -> Result<SpecBounds, CommandError> {
+fn pair(input: &str) -> Result<SpecBounds, CommandError> {
     let mut bounds = SpecBounds::default();
     let mut missing = vec!["max", "min"];
-    for part in given.split('/') {
+    for part in input.split('/') {
         let (key, values) = part.split_once(':').unwrap_or((part, ""));
-        let half = match key {
+        let bound = match key {
             "min" => &mut bounds.min,
             "max" => &mut bounds.max,
             _ => {
@@ -226,11 +229,11 @@ fn pair(given: &str) -> Result<SpecBounds, CommandError> {
             }
         };
         let values = pairs(values)?;
-        let absent: Vec<&str> = (half.values().into_iter())
+        let absent: Vec<&str> = (bound.values().into_iter())
             .map(|(name, _)| name)
-            .filter(|name| !values.iter().any(|(given, _)| given == name))
+            .filter(|name| !values.iter().any(|(value_name, _)| value_name == name))
             .collect();
-        spec(half, key, &values)?;
+        spec(bound, key, &values)?;
         if !absent.is_empty() {
             let text = format!("Missing parameters in ipolicy spec {key}: {}", absent.join(", "));
             return Err(CommandError::argument(text));
@@ -244,33 +247,34 @@ fn pair(given: &str) -> Result<SpecBounds, CommandError> {
     Err(CommandError::argument(text))
 }
 
-fn check_name(name: &str, which: &str) -> Result<(), CommandError> {
+fn check_name(name: &str, spec_kind: &str) -> Result<(), CommandError> {
     if SPEC_NAMES.contains(&name) {
         return Ok(());
     }
-    let text = format!("Unknown parameter '{name}' in ipolicy spec {which}");
+    let text = format!("Unknown parameter '{name}' in ipolicy spec {spec_kind}");
     Err(CommandError::argument(text))
 }
 
-fn spec(spec: &mut InstanceSpec, which: &str, given: &KeyValues) -> Result<(), CommandError> {
-    for (name, value) in given {
-        check_name(name, which)?;
-        put(spec, name, number(name, which, value)?);
+fn spec(spec: &mut InstanceSpec, spec_kind: &str, input: &KeyValues) -> Result<(), CommandError> {
+    for (name, value) in input {
+        check_name(name, spec_kind)?;
+        put(spec, name, number(name, spec_kind, value)?);
     }
     Ok(())
 }
 
-fn number(name: &str, which: &str, value: &KeyValue) -> Result<u64, CommandError> {
-    let refuse = |given: &str, why: &str| {
-        let text = format!("Invalid parameter {name} ({given}) in {which} instance specs: {why}");
+fn number(name: &str, spec_kind: &str, value: &KeyValue) -> Result<u64, CommandError> {
+    let invalid = |input: &str, reason: &str| {
+        let text =
+            format!("Invalid parameter {name} ({input}) in {spec_kind} instance specs: {reason}");
         CommandError::argument(text)
     };
     let KeyValue::Text(text) = value else {
-        return Err(refuse("", "it needs a value"));
+        return Err(invalid("", "it needs a value"));
     };
     if matches!(name, "disk-size" | "memory-size") {
-        let size = parse_size(text).map_err(|_| refuse(text, "not a size such as 512M or 2G"))?;
+        let size = parse_size(text).map_err(|_| invalid(text, "not a size such as 512M or 2G"))?;
         return Ok(size.0);
     }
-    text.parse().map_err(|_| refuse(text, "not a whole number (0 or more)"))
+    text.parse().map_err(|_| invalid(text, "not a whole number (0 or more)"))
 }

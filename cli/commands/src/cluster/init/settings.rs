@@ -222,30 +222,30 @@ fn by_name<T: std::str::FromStr>(
         let (name, value) = pair.split_once('=')?;
         Some((name.to_owned(), value.to_lowercase().parse().ok()?))
     };
-    let all = text.split(',').map(pair).collect::<Option<_>>();
-    all.ok_or_else(|| ParseError::new("list", text, "NAME=VALUE, separated by commas"))
+    let values = text.split(',').map(pair).collect::<Option<_>>();
+    values.ok_or_else(|| ParseError::new("list", text, "NAME=VALUE, separated by commas"))
 }
 
 impl SettingChangeArgs {
     /// Builds an opcode that contains only these changes.
     pub(in crate::cluster) fn opcode(self) -> Result<ClusterSetParams, CommandError> {
-        fn some<T>(all: Vec<T>) -> Option<Vec<T>> {
-            Some(all).filter(|all| !all.is_empty())
+        fn non_empty<T>(items: Vec<T>) -> Option<Vec<T>> {
+            Some(items).filter(|items| !items.is_empty())
         }
-        let is = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
+        let to_bool = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
         let kinds = self.enabled_hypervisors.iter().map(|name| hypervisor(name));
         Ok(ClusterSetParams {
-            enabled_hypervisors: some(kinds.collect::<Result<_, _>>()?),
-            enabled_disk_templates: some(self.enabled_disk_templates),
+            enabled_hypervisors: non_empty(kinds.collect::<Result<_, _>>()?),
+            enabled_disk_templates: non_empty(self.enabled_disk_templates),
             vg_name: self.vg_name,
             mac_prefix: self.mac_prefix,
             uid_pool: self.uid_pool.map(|pool| pool.0),
             add_uids: self.add_uids.map(|pool| pool.0),
             remove_uids: self.remove_uids.map(|pool| pool.0),
-            prealloc_wipe_disks: is(self.prealloc_wipe_disks),
-            enabled_user_shutdown: is(self.user_shutdown),
-            modify_etc_hosts: is(self.modify_etc_hosts),
-            maintain_node_health: is(self.maintain_node_health),
+            prealloc_wipe_disks: to_bool(self.prealloc_wipe_disks),
+            enabled_user_shutdown: to_bool(self.user_shutdown),
+            modify_etc_hosts: to_bool(self.modify_etc_hosts),
+            maintain_node_health: to_bool(self.maintain_node_health),
             drbd_helper: self.drbd_usermode_helper,
             file_storage_dir: self.file_storage_dir,
             shared_file_storage_dir: self.shared_file_storage_dir,
@@ -253,13 +253,21 @@ impl SettingChangeArgs {
             install_image: self.install_image,
             instance_communication_network: self.instance_communication_network,
             zeroing_image: self.zeroing_image,
-            compression_tools: some(self.compression_tools).map(|named| compression_tools(&named)),
-            reserved_lvs: self
-                .reserved_lvs
-                .map(|all| all.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()),
+            compression_tools: non_empty(self.compression_tools)
+                .map(|names| compression_tools(&names)),
+            reserved_lvs: self.reserved_lvs.map(|patterns| {
+                patterns
+                    .split(',')
+                    .filter(|pattern| !pattern.is_empty())
+                    .map(str::to_owned)
+                    .collect()
+            }),
             enabled_data_collectors: self.enabled_data_collectors,
-            data_collector_interval: self.data_collector_interval.map(|all| {
-                all.into_iter().map(|(name, it)| (name, u64::from(it) * 1_000_000)).collect()
+            data_collector_interval: self.data_collector_interval.map(|intervals| {
+                intervals
+                    .into_iter()
+                    .map(|(name, seconds)| (name, u64::from(seconds) * 1_000_000))
+                    .collect()
             }),
             ndparams: self.inherited.ndparams()?,
             diskparams: self.inherited.diskparams()?,
@@ -271,9 +279,9 @@ impl SettingChangeArgs {
 }
 
 /// As in Ganeti, an empty list selects the default tools.
-fn compression_tools(given: &[String]) -> Vec<String> {
-    let named: Vec<String> = given.iter().filter(|name| !name.is_empty()).cloned().collect();
-    if named.is_empty() { COMPRESSION_TOOLS.map(str::to_owned).to_vec() } else { named }
+fn compression_tools(input: &[String]) -> Vec<String> {
+    let names: Vec<String> = input.iter().filter(|name| !name.is_empty()).cloned().collect();
+    if names.is_empty() { COMPRESSION_TOOLS.map(str::to_owned).to_vec() } else { names }
 }
 
 /// A newtype, because clap would treat a plain `Vec` as a repeatable option.
@@ -281,41 +289,48 @@ fn compression_tools(given: &[String]) -> Vec<String> {
 pub(super) struct UidPool(Vec<(u32, u32)>);
 
 fn directory_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("directory", text, "an absolute path without . and ..");
-    is_plain_path(text).then(|| text.to_owned()).ok_or_else(refuse)
+    if is_plain_path(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("directory", text, "an absolute path without . and .."))
+    }
 }
 
 /// Parses a volume group name. An empty name means no volume group.
 fn group_argument(text: &str) -> Result<String, ParseError> {
-    let good = text.is_empty() || check_group_name(text).is_ok();
-    let refuse = || ParseError::new("volume group", text, "a name that LVM accepts");
-    good.then(|| text.to_owned()).ok_or_else(refuse)
+    if text.is_empty() || check_group_name(text).is_ok() {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("volume group", text, "a name that LVM accepts"))
+    }
 }
 
 fn image_argument(text: &str) -> Result<String, ParseError> {
-    let good =
-        text.is_empty() || is_plain_path(text) || gantry_model::config::images::is_download(text);
-    let refuse =
-        || ParseError::new("image", text, "an absolute path, or an http, https or ftp URL");
-    good.then(|| text.to_owned()).ok_or_else(refuse)
+    if text.is_empty() || is_plain_path(text) || gantry_model::config::images::is_download(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("image", text, "an absolute path, or an http, https or ftp URL"))
+    }
 }
 
 fn word_argument(text: &str) -> Result<String, ParseError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    let good = text.len() <= 64 && !text.starts_with(['-', '.']) && text.chars().all(plain);
-    let refuse = || ParseError::new("name", text, "the name of a program, without a path");
-    good.then(|| text.to_owned()).ok_or_else(refuse)
+    if text.len() <= 64 && !text.starts_with(['-', '.']) && text.chars().all(plain) {
+        Ok(text.to_owned())
+    } else {
+        Err(ParseError::new("name", text, "the name of a program, without a path"))
+    }
 }
 
 fn uid_pool_argument(text: &str) -> Result<UidPool, ParseError> {
-    let refuse = || ParseError::new("uid pool", text, "a list of ids such as 1000-5000,8000");
+    let invalid = || ParseError::new("uid pool", text, "a list of ids such as 1000-5000,8000");
     let mut ranges = Vec::new();
     for range in text.split(',').filter(|range| !range.is_empty()) {
         let (lower, higher) = range.split_once('-').unwrap_or((range, range));
-        let id = |text: &str| text.parse::<u32>().map_err(|_| refuse());
+        let id = |text: &str| text.parse::<u32>().map_err(|_| invalid());
         let range = (id(lower)?, id(higher)?);
         if range.0 > range.1 {
-            return Err(refuse());
+            return Err(invalid());
         }
         ranges.push(range);
     }
@@ -334,7 +349,8 @@ impl SettingsArgs {
         templates: &[DiskTemplate],
     ) -> Result<ClusterSettings, CommandError> {
         let version = self.ip_version()?;
-        let default = templates.iter().any(|it| it.is_on_lvm()).then(|| VG_DEFAULT.to_owned());
+        let default =
+            templates.iter().any(|template| template.is_on_lvm()).then(|| VG_DEFAULT.to_owned());
         let vg_name = self.vg_name.clone().or(default).filter(|name| !name.is_empty());
         Ok(ClusterSettings {
             master_ip: None,
@@ -390,22 +406,22 @@ impl SettingsArgs {
         let lvm = templates.iter().any(|template| template.as_str() == "plain");
         let drbd = templates.iter().any(|template| template.as_str() == "drbd");
         let ssh = self.no_ssh_init || self.ssh_key_bits.is_some() || self.ssh_key_type.is_some();
-        let given = |given: &Option<String>| given.as_ref().is_some_and(|text| !text.is_empty());
+        let is_set = |value: &Option<String>| value.as_ref().is_some_and(|text| !text.is_empty());
         [
             (
-                given(&self.vg_name) && !lvm && !drbd,
+                is_set(&self.vg_name) && !lvm && !drbd,
                 "You specified a volume group with --vg-name, but you did not enable any disk \
                  template that uses lvm.",
             ),
             (
-                given(&self.drbd_usermode_helper) && !drbd,
+                is_set(&self.drbd_usermode_helper) && !drbd,
                 "Note: You specified a DRBD usermode helper, while DRBD storage is not enabled.",
             ),
             (ssh, "Note: ssh options are ignored, because nodes use certificates."),
             (self.no_etc_hosts, "Note: Gantry never changes /etc/hosts."),
         ]
         .into_iter()
-        .filter_map(|(holds, note)| holds.then_some(note))
+        .filter_map(|(applies, note)| applies.then_some(note))
         .collect()
     }
 
@@ -421,9 +437,9 @@ impl SettingsArgs {
     }
 
     fn netmask(&self, version: u8) -> Result<Option<u8>, CommandError> {
-        let most = if version == 6 { 128 } else { 32 };
+        let max = if version == 6 { 128 } else { 32 };
         match self.address.master_netmask {
-            Some(bits) if bits == 0 || bits > most => Err(CommandError::argument(format!(
+            Some(bits) if bits == 0 || bits > max => Err(CommandError::argument(format!(
                 "CIDR netmask ({bits}) not valid for IPv{version}"
             ))),
             bits => Ok(bits),

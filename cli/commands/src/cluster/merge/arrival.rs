@@ -102,9 +102,9 @@ pub(super) async fn move_nodes(
     args: &Args,
     tags: &MergeTags,
 ) -> Result<Vec<NodeName>, CommandError> {
-    let mut all = newcomers(ctx, tags).await?;
-    all.sort_by_key(|node| node.tags.contains(&tags.candidate));
-    for node in &all {
+    let mut nodes = newcomers(ctx, tags).await?;
+    nodes.sort_by_key(|node| node.tags.contains(&tags.candidate));
+    for node in &nodes {
         let name = &node.name;
         if !node.has_joined() {
             ctx.say(&format!("Moving node {name}"))?;
@@ -119,10 +119,11 @@ pub(super) async fn move_nodes(
                 CommandError { hints, ..error }
             })?;
         }
-        let done = TagsDel { object: TagObject::Node(name.clone()), tags: node.tags.clone() };
-        run_quietly(ctx, vec![vec![done.into()]]).await?;
+        let remove_tags =
+            TagsDel { object: TagObject::Node(name.clone()), tags: node.tags.clone() };
+        run_quietly(ctx, vec![vec![remove_tags.into()]]).await?;
     }
-    Ok(all.into_iter().map(|node| node.name).collect())
+    Ok(nodes.into_iter().map(|node| node.name).collect())
 }
 
 async fn move_node(
@@ -131,7 +132,7 @@ async fn move_node(
     node: &TaggedNode,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
-    let wanted = TokenIssue {
+    let request = TokenIssue {
         node_name: node.name.clone(),
         valid: TOKEN_VALID,
         terms: NodeTerms::default(),
@@ -139,15 +140,19 @@ async fn move_node(
         priority: 0,
         reason: ctx.reason(),
     };
-    let issued = ctx.client().await?.issue_token(&wanted).await?;
+    let issued = ctx.client().await?.issue_token(&request).await?;
     let direct = issued.address.as_deref().filter(|_| node.tags.contains(&tags.candidate));
     let mut other = args.destination(direct);
-    let told = ctx.client_of(&mut other).await?.move_node(node.uuid, issued.token).await;
+    let result = ctx.client_of(&mut other).await?.move_node(node.uuid, issued.token).await;
     other.close().await;
-    told?;
-    let until = Instant::now() + JOINING;
-    while newcomers(ctx, tags).await?.iter().any(|it| it.uuid == node.uuid && !it.has_joined()) {
-        if Instant::now() >= until {
+    result?;
+    let deadline = Instant::now() + JOINING;
+    while newcomers(ctx, tags)
+        .await?
+        .iter()
+        .any(|pending| pending.uuid == node.uuid && !pending.has_joined())
+    {
+        if Instant::now() >= deadline {
             let text = format!("node {} has not joined; its daemon's log says why", node.name);
             return Err(CommandError::failure(text));
         }
@@ -165,16 +170,22 @@ pub(super) async fn start(
 ) -> Result<Vec<InstanceName>, CommandError> {
     let mut jobs = Vec::new();
     let mut started = Vec::new();
-    for TaggedInstance { name, tags: own, admin_state } in new_instances(ctx, tags).await? {
-        let starts = match restart {
+    for TaggedInstance { name, tags: instance_tags, admin_state } in
+        new_instances(ctx, tags).await?
+    {
+        let should_start = match restart {
             Restart::All => admin_state != AdminState::Offline,
-            Restart::Up => own.contains(&tags.was_up),
+            Restart::Up => instance_tags.contains(&tags.was_up),
             Restart::None => false,
         };
-        let done = TagsDel { object: TagObject::Instance(name.clone()), tags: own };
-        let start = starts.then(|| InstanceStartup::new(name.clone()).into());
-        jobs.push(Vec::<OpRequest>::from_iter([done.into()].into_iter().chain(start)));
-        started.extend(starts.then_some(name));
+        let remove_tags =
+            TagsDel { object: TagObject::Instance(name.clone()), tags: instance_tags };
+        let mut ops: Vec<OpRequest> = vec![remove_tags.into()];
+        if should_start {
+            ops.push(InstanceStartup::new(name.clone()).into());
+            started.push(name);
+        }
+        jobs.push(ops);
     }
     ctx.say(&format!("Starting {} instance(s)", started.len()))?;
     let hint =

@@ -32,10 +32,12 @@ pub(super) async fn take_over(
     args: &Args,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
-    let theirs = ctx.client_of(other).await.map_err(of_other)?;
-    let holdings = theirs.holdings().await.map_err(|error| of_other(error.into()))?;
+    let other_client = ctx.client_of(other).await.map_err(of_other)?;
+    let holdings = other_client.holdings().await.map_err(|error| of_other(error.into()))?;
     let warnings = offer(ctx, holdings.clone(), args, true).await?;
-    warnings.iter().try_for_each(|warning| ctx.warn(&format!("Warning: {warning}")))?;
+    for warning in &warnings {
+        ctx.warn(&format!("Warning: {warning}"))?;
+    }
     check_nodes_answer(ctx, &holdings, args).await?;
     let name = &holdings.cluster.name;
     let up = Vec::from_iter(running(&holdings));
@@ -62,11 +64,11 @@ pub(super) async fn take_over(
             ask(ctx, &question, "Merge the clusters").await?;
         }
         ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
-        end(ctx, other, &holdings, (args, tags)).await?;
+        end(ctx, other, &holdings, args, tags).await?;
     }
     ctx.say("Adding its configuration")?;
-    let offered = offer(ctx, theirs.holdings().await?, args, false).await;
-    offered.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
+    let result = offer(ctx, other_client.holdings().await?, args, false).await;
+    result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
 }
 
 fn running(holdings: &Holdings) -> impl Iterator<Item = &str> {
@@ -103,9 +105,9 @@ async fn check_nodes_answer(
 ) -> Result<(), CommandError> {
     for node in &holdings.nodes {
         let mut direct = args.destination(Some(&node.address));
-        let reached = ctx.client_of(&mut direct).await;
+        let result = ctx.client_of(&mut direct).await;
         direct.close().await;
-        reached.map_err(|error| {
+        result.map_err(|error| {
             let hints = vec![format!("node {} must be reachable from this cluster", node.name)];
             CommandError { hints, ..error }
         })?;
@@ -118,32 +120,33 @@ async fn end(
     ctx: &mut Context<'_>,
     other: &mut Destination,
     holdings: &Holdings,
-    (args, tags): (&Args, &MergeTags),
+    args: &Args,
+    tags: &MergeTags,
 ) -> Result<(), CommandError> {
     // This tag prevents this cluster from being merged into another one in the meantime.
     let object = TagObject::Cluster;
     let pending = vec![tags.pending.clone()];
     let mark = TagsSet { object: object.clone(), tags: pending.clone() };
     run_quietly(ctx, vec![vec![mark.into()]]).await?;
-    let theirs = ctx.client_of(other).await?;
+    let other_client = ctx.client_of(other).await?;
     let pause = holdings.cluster.settings.watcher_pause;
-    let was_paused = pause.and_then(|it| it.in_force_until((ctx.io.now)())).is_some();
+    let was_paused = pause.and_then(|pause| pause.in_force_until((ctx.io.now)())).is_some();
     if !was_paused {
-        theirs.pause_watcher(Some(args.watcher_pause_period)).await?;
+        other_client.pause_watcher(Some(args.watcher_pause_period)).await?;
     }
     ctx.say("Shutting down its instances")?;
     ctx.swap_cluster(other);
     let stopped = stop(ctx, holdings, args).await;
     ctx.swap_cluster(other);
-    let ended = match stopped {
-        Ok(()) => hand_over(ctx, &theirs, holdings, args).await,
+    let result = match stopped {
+        Ok(()) => hand_over(ctx, &other_client, holdings, args).await,
         Err(error) => Err(CommandError { hints: Vec::new(), ..error }),
     };
-    let Err(error) = ended else { return Ok(()) };
-    if !theirs.holdings().await.is_ok_and(|now| now.successor.is_none()) {
+    let Err(error) = result else { return Ok(()) };
+    if !other_client.holdings().await.is_ok_and(|current| current.successor.is_none()) {
         return Err(error.hint(CONTINUE));
     }
-    if was_paused || theirs.pause_watcher(None).await.is_err() {
+    if was_paused || other_client.pause_watcher(None).await.is_err() {
         ctx.warn("Its guests stay down until you run `gnt-cluster watcher continue` there.")?;
     }
     run_quietly(ctx, vec![vec![TagsDel { object, tags: pending }.into()]]).await?;
@@ -154,7 +157,7 @@ async fn end(
 /// stay marked as up.
 async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result<(), CommandError> {
     let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
-    let by_user: BTreeSet<InstanceName> = instances
+    let user_down: BTreeSet<InstanceName> = instances
         .into_iter()
         .filter(|instance| instance.status == Some(InstanceStatus::UserDown))
         .map(|instance| instance.name)
@@ -164,7 +167,7 @@ async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result
         let shutdown = InstanceShutdown {
             instance_name: instance.name.clone(),
             timeout: args.shutdown_timeout.into(),
-            no_remember: !by_user.contains(&instance.name),
+            no_remember: !user_down.contains(&instance.name),
             force: true,
             ignore_offline_nodes: false,
         };
@@ -178,24 +181,25 @@ async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result
 /// configuration cannot be changed afterwards.
 async fn hand_over(
     ctx: &mut Context<'_>,
-    theirs: &Client,
+    other_client: &Client,
     before: &Holdings,
     args: &Args,
 ) -> Result<(), CommandError> {
     ctx.say(&format!("Ending cluster {}", before.cluster.name))?;
     let ours = ctx.client().await?.cluster().await?.cluster;
     let successor = Successor { uuid: ours.uuid, name: ours.name.clone() };
-    let epochs = before.instances.iter().map(|it| (it.uuid, it.last_epoch())).collect();
-    let mut wanted = HandOver { successor, expected: before.revision, epochs };
-    let until = Instant::now() + OTHER_JOBS;
+    let epochs =
+        before.instances.iter().map(|instance| (instance.uuid, instance.last_epoch())).collect();
+    let mut request = HandOver { successor, expected: before.revision, epochs };
+    let deadline = Instant::now() + OTHER_JOBS;
     loop {
-        let now = theirs.holdings().await?;
-        wanted.expected = now.revision;
-        offer(ctx, now, args, true).await?;
-        let answer = theirs.hand_over(&wanted).await;
-        let code = answer.as_ref().err().and_then(|error| Some(error.fault()?.code));
-        if code != Some(FaultCode::TempInsufficientResources) || Instant::now() >= until {
-            return Ok(answer?);
+        let current = other_client.holdings().await?;
+        request.expected = current.revision;
+        offer(ctx, current, args, true).await?;
+        let result = other_client.hand_over(&request).await;
+        let code = result.as_ref().err().and_then(|error| Some(error.fault()?.code));
+        if code != Some(FaultCode::TempInsufficientResources) || Instant::now() >= deadline {
+            return Ok(result?);
         }
         sleep(PAUSE).await;
     }

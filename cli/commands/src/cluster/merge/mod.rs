@@ -116,26 +116,27 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
-        let left = arrival::left(ctx, &tags).await?;
-        ctx.set_document(json!({ "left": left }));
-        if left.is_empty() {
+        let pending = arrival::left(ctx, &tags).await?;
+        ctx.set_document(json!({ "left": pending }));
+        if pending.is_empty() {
             return ctx.say("That cluster has already been merged into this one.");
         }
         ctx.say(&format!(
             "An earlier merge has left: {}",
-            listed(left.iter().map(String::as_str))
+            listed(pending.iter().map(String::as_str))
         ))?;
     } else {
         let mut other = args.destination(None);
-        let taken = departure::take_over(ctx, &mut other, &args, &tags).await;
+        let result = departure::take_over(ctx, &mut other, &args, &tags).await;
         other.close().await;
-        taken?;
+        result?;
     }
     if args.dry_run {
         return ctx.say("Nothing was changed.");
     }
     ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
-    let nodes = arrival::move_nodes(ctx, &args, &tags).await.map_err(|it| it.hint(CONTINUE))?;
+    let nodes =
+        arrival::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(CONTINUE))?;
     let started = arrival::start(ctx, args.restart, &tags).await?;
     ctx.set_document(json!({ "nodes": nodes, "started": started }));
     ctx.say("The clusters are merged. Check the result with `gnt-cluster verify`.")

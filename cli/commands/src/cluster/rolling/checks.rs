@@ -28,10 +28,16 @@ pub(super) async fn check_health(
 ) -> Result<(), CommandError> {
     let verdict = ctx.client().await?.health(None).await?;
     let findings = verdict.parts.iter().flat_map(|part| &part.findings);
-    let errors = findings.filter(|it| it.problem.is_error && !ignored.contains(&it.problem.code));
-    let lines = errors
-        .take(SHOWN_MAX)
-        .map(|it| format!("\n  {} {}: {}", it.problem.code.as_str(), it.object, it.problem.text));
+    let errors = findings
+        .filter(|finding| finding.problem.is_error && !ignored.contains(&finding.problem.code));
+    let lines = errors.take(SHOWN_MAX).map(|finding| {
+        format!(
+            "\n  {} {}: {}",
+            finding.problem.code.as_str(),
+            finding.object,
+            finding.problem.text
+        )
+    });
     match lines.collect::<String>() {
         lines if lines.is_empty() => Ok(()),
         lines => Err(CommandError::failure(format!("the cluster is not healthy:{lines}"))
@@ -44,9 +50,9 @@ pub(super) async fn await_health(
     ctx: &mut Context<'_>,
     nodes: &[Member],
     ignored: &[Code],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), CommandError> {
-    let until = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     // The nodes still count as out of service, so the N+1 check would require an extra spare node.
     let ignored = [ignored, &[Code::NodeN1]].concat();
     let groups: BTreeSet<_> = nodes.iter().map(|node| node.group.clone()).collect();
@@ -63,16 +69,16 @@ pub(super) async fn await_health(
     };
     loop {
         let ends = run_quietly(ctx, groups.iter().map(job).collect()).await?;
-        let mut checked = check_health(ctx, &ignored).await;
+        let mut result = check_health(ctx, &ignored).await;
         // Hook failures appear only in the job's result.
         let failed =
             ends.iter().find(|end| matches!(end.output::<ClusterVerifyGroup>(), Ok(Some(false))));
-        if let (Ok(()), Some(end)) = (&checked, failed) {
-            checked = Err(CommandError::failure("the verification has found an error")
+        if let (Ok(()), Some(end)) = (&result, failed) {
+            result = Err(CommandError::failure("the verification has found an error")
                 .hint(format!("for details, run `gantry job info {}`", end.job)));
         }
-        if checked.is_ok() || Instant::now() >= until {
-            return checked;
+        if result.is_ok() || Instant::now() >= deadline {
+            return result;
         }
         sleep(PAUSE).await;
     }
@@ -83,19 +89,19 @@ pub(super) async fn await_health(
 pub(super) async fn await_majority(
     ctx: &mut Context<'_>,
     nodes: &[Member],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<ClusterInfo, CommandError> {
-    let until = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
         let mut info = ctx.client().await?.cluster().await?;
-        let is_meant = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
-        info.holders.silent.retain(|name| !is_meant(name));
-        let n_leaving = info.holders.voters.iter().filter(|name| is_meant(name)).count();
+        let is_leaving = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
+        info.holders.silent.retain(|name| !is_leaving(name));
+        let n_leaving = info.holders.voters.iter().filter(|name| is_leaving(name)).count();
         // A single voter has no quorum to lose: it hands over, or the cluster waits for its return.
         if n_leaving <= n_spare_voters(&info.holders) || info.holders.voters.len() == 1 {
             return Ok(info);
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let text = format!("the cluster would have no master without {}", names(nodes));
             return Err(CommandError::failure(text)
                 .hint("`gnt-cluster info` shows which voting nodes do not answer"));
@@ -114,9 +120,10 @@ pub(super) async fn hand_over(
         return Ok(());
     }
     // Reload the nodes, because the others in this round have been tagged since it was planned.
-    let all = members(ctx).await?;
-    let is_in = |names: &[String], node: &Member| names.iter().any(|it| it == node.name.as_str());
-    let is_able = |node: &&Member| {
+    let all_nodes = members(ctx).await?;
+    let is_in =
+        |names: &[String], node: &Member| names.iter().any(|name| name == node.name.as_str());
+    let is_eligible = |node: &&Member| {
         node.is_candidate
             && !node.is_offline
             && !node.marks.is_out
@@ -124,7 +131,7 @@ pub(super) async fn hand_over(
             && !is_in(&info.holders.silent, node)
     };
     let rank = |node: &&Member| (!is_in(&info.holders.voters, node), node.marks.todo.is_some());
-    let Some(next) = all.iter().filter(is_able).min_by_key(rank) else {
+    let Some(next) = all_nodes.iter().filter(is_eligible).min_by_key(rank) else {
         return ctx.warn(
             "  Warning: there is no other master candidate; no job runs while this one is down",
         );

@@ -71,49 +71,49 @@ impl Work {
 pub(crate) async fn roll(
     ctx: &mut Context<'_>,
     selected: &NodesArgs,
-    work: &Work,
+    task: &Work,
 ) -> Result<(), CommandError> {
-    let mut all = members(ctx).await?;
-    let digest = work.digest();
-    let is_new = left(&all).next().is_none();
+    let mut all_nodes = members(ctx).await?;
+    let digest = task.digest();
+    let is_new = left(&all_nodes).next().is_none();
     let selected = selected.find(ctx).await?;
-    let is_selected = |node: &Member| selected.iter().any(|it| it.uuid == node.uuid);
-    let mut marking = Vec::new();
+    let is_selected = |node: &Member| selected.iter().any(|target| target.uuid == node.uuid);
+    let mut tag_jobs = Vec::new();
     if is_new {
         // Also clear stale tags, which two concurrent clients can leave behind.
-        for node in all.iter_mut().filter(|node| is_selected(node) || node.is_marked()) {
+        for node in all_nodes.iter_mut().filter(|node| is_selected(node) || node.is_marked()) {
             let todo =
                 is_selected(node).then(|| Todo { digest: digest.clone(), serial: node.serial });
-            marking.push(node.mark(|marks| *marks = Marks { todo, ..Marks::default() }));
+            tag_jobs.push(node.mark(|progress| *progress = Marks { todo, ..Marks::default() }));
         }
     } else {
         check_continues(
-            &all,
+            &all_nodes,
             &digest,
-            left(&all).all(|node| node.is_offline || is_selected(node)),
+            left(&all_nodes).all(|node| node.is_offline || is_selected(node)),
         )?;
-        ctx.say(&format!("Continuing on {}", names(left(&all))))?;
+        ctx.say(&format!("Continuing on {}", names(left(&all_nodes))))?;
     }
-    if all.iter().all(|node| !node.marks.is_out) {
-        check_health(ctx, &work.ignored).await?;
-        show_plan(ctx, &all, work).await?;
+    if all_nodes.iter().all(|node| !node.marks.is_out) {
+        check_health(ctx, &task.ignored).await?;
+        show_plan(ctx, &all_nodes, task).await?;
     }
-    if work.only_plan {
+    if task.only_plan {
         return ctx.say("Nothing was changed.");
     }
-    if is_new && !work.force {
+    if is_new && !task.force {
         ask(ctx, &format!("Begin on {} node(s)?", selected.len()), "Begin").await?;
     }
     ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
-    run_quietly(ctx, marking).await?;
+    run_quietly(ctx, tag_jobs).await?;
     let mut done = Vec::new();
-    while left(&all).next().is_some() {
-        let round = one_round(ctx, &all, work, done.is_empty()).await;
-        done.extend(round.map_err(|error| error.hint(CONTINUE))?.into_iter().map(|it| it.name));
+    while left(&all_nodes).next().is_some() {
+        let round = one_round(ctx, &all_nodes, task, done.is_empty()).await;
+        done.extend(round.map_err(|error| error.hint(CONTINUE))?.into_iter().map(|node| node.name));
         ctx.set_document(json!({ "done": done }));
-        all = members(ctx).await?;
+        all_nodes = members(ctx).await?;
         // A different digest means that another command has started its own task.
-        if left(&all).any(|node| !node.has(&digest)) {
+        if left(&all_nodes).any(|node| !node.has(&digest)) {
             return Err(overtaken());
         }
     }
@@ -122,26 +122,33 @@ pub(crate) async fn roll(
 
 /// Moves the guests back and clears the progress tags.
 pub(crate) async fn abort(ctx: &mut Context<'_>, force: bool) -> Result<(), CommandError> {
-    let mut all = members(ctx).await?;
-    let online: Vec<Member> = all.iter().filter(|node| !node.is_offline).cloned().collect();
-    for node in online.iter().filter(|_| !force) {
-        check_is_idle(ctx, node).await?;
+    let mut all_nodes = members(ctx).await?;
+    let online: Vec<Member> = all_nodes.iter().filter(|node| !node.is_offline).cloned().collect();
+    if !force {
+        for node in &online {
+            check_is_idle(ctx, node).await?;
+        }
     }
-    all.retain(Member::is_marked);
-    ctx.set_document(json!({ "nodes": Vec::from_iter(all.iter().map(|node| &node.name)) }));
-    // A client that is still at work notices this before its next step. The nodes stay closed.
-    let stop = |marks: &mut Marks| *marks = Marks { is_out: marks.is_out, ..Marks::default() };
-    run_quietly(ctx, all.iter_mut().map(|node| node.mark(stop)).collect()).await?;
+    all_nodes.retain(Member::is_marked);
+    ctx.set_document(json!({ "nodes": Vec::from_iter(all_nodes.iter().map(|node| &node.name)) }));
+    // A running client notices this before its next step. The nodes stay out of service for now.
+    let stop =
+        |progress: &mut Marks| *progress = Marks { is_out: progress.is_out, ..Marks::default() };
+    run_quietly(ctx, all_nodes.iter_mut().map(|node| node.mark(stop)).collect()).await?;
     let out: Vec<Member> = online.iter().filter(|node| node.marks.is_out).cloned().collect();
     let hint = "run it again; if a node will not return, mark it offline first";
     resynchronise(ctx, &out).await.map_err(|error| error.hint(hint))?;
     bring_back(ctx, &online).await.map_err(|error| error.hint(hint))?;
-    let jobs = all.iter_mut().map(|node| node.mark(|marks| marks.is_out = false)).collect();
+    let jobs =
+        all_nodes.iter_mut().map(|node| node.mark(|progress| progress.is_out = false)).collect();
     run_quietly(ctx, jobs).await?;
-    if all.is_empty() {
+    if all_nodes.is_empty() {
         ctx.say("No maintenance is in progress.")
     } else {
-        ctx.say(&format!("The maintenance was aborted; it is not complete on {}.", names(&all)))
+        ctx.say(&format!(
+            "The maintenance was aborted; it is not complete on {}.",
+            names(&all_nodes)
+        ))
     }
 }
 
@@ -155,18 +162,23 @@ impl Member {
     }
 }
 
-fn left(all: &[Member]) -> impl Iterator<Item = &Member> {
-    all.iter().filter(|node| node.marks.todo.is_some())
+fn left(all_nodes: &[Member]) -> impl Iterator<Item = &Member> {
+    all_nodes.iter().filter(|node| node.marks.todo.is_some())
 }
 
-fn check_continues(all: &[Member], digest: &str, are_selected: bool) -> Result<(), CommandError> {
-    if !are_selected || left(all).any(|node| !node.has(digest)) {
-        let text = format!("another maintenance or upgrade is unfinished on {}", names(left(all)));
+fn check_continues(
+    all_nodes: &[Member],
+    digest: &str,
+    are_selected: bool,
+) -> Result<(), CommandError> {
+    if !are_selected || left(all_nodes).any(|node| !node.has(digest)) {
+        let text =
+            format!("another maintenance or upgrade is unfinished on {}", names(left(all_nodes)));
         return Err(CommandError::failure(text)
             .hint("repeat its command to finish it; it is in commands.log, in the state directory")
             .hint("or end it with `gnt-cluster maintain --abort`"));
     }
-    match left(all).find(|node| node.is_offline) {
+    match left(all_nodes).find(|node| node.is_offline) {
         None => Ok(()),
         Some(Member { name, .. }) => {
             Err(CommandError::failure(format!("{name} is marked offline"))
@@ -179,42 +191,51 @@ fn check_continues(all: &[Member], digest: &str, are_selected: bool) -> Result<(
 /// Calls `decide` with the current scheduling rules and the names of the remaining nodes.
 async fn plan<T>(
     ctx: &mut Context<'_>,
-    all: &[Member],
-    work: &Work,
+    all_nodes: &[Member],
+    task: &Work,
     decide: impl FnOnce(&Rules<'_>, Vec<&str>) -> T,
 ) -> Result<T, CommandError> {
     let info = ctx.client().await?.cluster().await?;
-    let together = if work.n_parallel > 1 { Some(Together::load(ctx).await?) } else { None };
-    let own = ctx.machine.node_name(&ctx.state_dir());
+    let groups = if task.n_parallel > 1 { Some(Together::load(ctx).await?) } else { None };
+    let local_node = ctx.machine.node_name(&ctx.state_dir());
     let rules = Rules {
         holders: &info.holders,
         master: info.master.name.as_str(),
-        own: own.as_ref().map(|name| name.as_str()),
-        n_max: work.n_parallel,
+        own: local_node.as_ref().map(|name| name.as_str()),
+        n_max: task.n_parallel,
         together: &|names| {
-            let largest = together.iter().flat_map(|it| it.largest(names));
+            let largest = groups.iter().flat_map(|groups| groups.largest(names));
             largest.map(str::to_owned).collect()
         },
     };
-    Ok(decide(&rules, left(all).map(|node| node.name.as_str()).collect()))
+    Ok(decide(&rules, left(all_nodes).map(|node| node.name.as_str()).collect()))
 }
 
-async fn show_plan(ctx: &mut Context<'_>, all: &[Member], work: &Work) -> Result<(), CommandError> {
-    let nodes: Vec<Member> = left(all).cloned().collect();
-    let stopped = match work.guests {
+async fn show_plan(
+    ctx: &mut Context<'_>,
+    all_nodes: &[Member],
+    task: &Work,
+) -> Result<(), CommandError> {
+    let nodes: Vec<Member> = left(all_nodes).cloned().collect();
+    let stopped = match task.guests {
         Guests::Stay => None,
         Guests::Migrate => check_all_migrate(&guests(ctx).await?, &nodes).map(|()| None)?,
         Guests::MigrateOrStop => bound(&guests(ctx).await?, &nodes),
     };
-    let rounds = plan(ctx, all, work, |rules, left| rules.all(left)).await?;
+    let rounds = plan(ctx, all_nodes, task, |rules, pending| rules.all(pending)).await?;
     ctx.set_document(json!({ "rounds": rounds }));
-    for step in work.steps.iter().filter(|_| work.guests != Guests::Stay) {
-        ctx.say(&format!("Command: {}", step.command))?;
+    if task.guests != Guests::Stay {
+        for step in &task.steps {
+            ctx.say(&format!("Command: {}", step.command))?;
+        }
     }
     for (number, round) in (1..).zip(&rounds) {
         ctx.say(&format!("Round {number}: {}", round.join(", ")))?;
     }
-    stopped.map_or(Ok(()), |it| ctx.say(&format!("These instances will be down for a while: {it}")))
+    if let Some(instances) = stopped {
+        ctx.say(&format!("These instances will be down for a while: {instances}"))?;
+    }
+    Ok(())
 }
 
 /// Reloads `nodes`, applies `change` to their progress, and returns the updated nodes.
@@ -223,102 +244,109 @@ async fn mark(
     nodes: &[Member],
     change: impl Fn(&mut Marks),
 ) -> Result<Vec<Member>, CommandError> {
-    let mut now = members(ctx).await?;
-    now.retain(|node| {
-        nodes.iter().any(|it| it.uuid == node.uuid && it.marks.todo == node.marks.todo)
+    let mut current = members(ctx).await?;
+    current.retain(|node| {
+        nodes.iter().any(|old| old.uuid == node.uuid && old.marks.todo == node.marks.todo)
     });
-    if now.len() < nodes.len() {
+    if current.len() < nodes.len() {
         return Err(overtaken());
     }
-    run_quietly(ctx, now.iter_mut().map(|node| node.mark(&change)).collect()).await?;
-    Ok(now)
+    run_quietly(ctx, current.iter_mut().map(|node| node.mark(&change)).collect()).await?;
+    Ok(current)
 }
 
 async fn one_round(
     ctx: &mut Context<'_>,
-    all: &[Member],
-    work: &Work,
+    all_nodes: &[Member],
+    task: &Work,
     is_first: bool,
 ) -> Result<Vec<Member>, CommandError> {
-    let mut round: Vec<Member> = left(all).filter(|node| node.marks.is_out).cloned().collect();
+    let mut round: Vec<Member> =
+        left(all_nodes).filter(|node| node.marks.is_out).cloned().collect();
     if round.is_empty() {
-        let next = plan(ctx, all, work, |rules, left| rules.next(&left, is_first)).await?;
+        let next =
+            plan(ctx, all_nodes, task, |rules, pending| rules.next(&pending, is_first)).await?;
         round.extend(
-            all.iter().filter(|node| next.iter().any(|it| it == node.name.as_str())).cloned(),
+            all_nodes
+                .iter()
+                .filter(|node| next.iter().any(|name| name == node.name.as_str()))
+                .cloned(),
         );
-        round = mark(ctx, &round, |marks| marks.is_out = true).await?;
+        round = mark(ctx, &round, |progress| progress.is_out = true).await?;
     }
-    ctx.say(&format!("{} ({} left)", names(&round), left(all).count()))?;
-    for number in 0..work.steps.len() {
+    ctx.say(&format!("{} ({} left)", names(&round), left(all_nodes).count()))?;
+    for number in 0..task.steps.len() {
         let due: Vec<Member> =
-            round.iter().filter(|it| it.marks.at.step <= number).cloned().collect();
+            round.iter().filter(|node| node.marks.at.step <= number).cloned().collect();
         if !due.is_empty() {
-            one_step(ctx, &due, work, number).await?;
+            one_step(ctx, &due, task, number).await?;
         }
     }
-    if work.guests != Guests::Stay {
+    if task.guests != Guests::Stay {
         resynchronise(ctx, &round).await?;
     }
     ctx.say("  Verifying")?;
-    await_health(ctx, &round, &work.ignored, work.patience()).await?;
+    await_health(ctx, &round, &task.ignored, task.patience()).await?;
     bring_back(ctx, &round).await?;
-    mark(ctx, &round, |marks| *marks = Marks::default()).await
+    mark(ctx, &round, |progress| *progress = Marks::default()).await
 }
 
 /// Runs one step on `nodes`. Hours may pass between steps, so every step repeats all checks.
 async fn one_step(
     ctx: &mut Context<'_>,
     nodes: &[Member],
-    work: &Work,
+    task: &Work,
     number: usize,
 ) -> Result<(), CommandError> {
-    let step = &work.steps[number];
-    let reach = |marks: &mut Marks| {
-        marks.at = marks.at.max(Position { step: number, ..Position::default() });
+    let step = &task.steps[number];
+    let advance = |progress: &mut Marks| {
+        progress.at = progress.at.max(Position { step: number, ..Position::default() });
     };
-    let mut waiting = mark(ctx, nodes, reach).await?;
+    let mut waiting = mark(ctx, nodes, advance).await?;
     waiting.retain(|node| node.marks.at.stage == Stage::Waiting);
     if !waiting.is_empty() {
-        prepare(ctx, &waiting, work).await?;
-        let info = await_majority(ctx, &waiting, work.patience()).await?;
+        prepare(ctx, &waiting, task).await?;
+        let info = await_majority(ctx, &waiting, task.patience()).await?;
         hand_over(ctx, &info, &waiting).await?;
     }
     let stage = if step.reboots { Stage::Rebooting } else { Stage::Running };
-    let begin = |marks: &mut Marks| {
-        if marks.at.step == number {
-            marks.at.stage = stage;
+    let begin = |progress: &mut Marks| {
+        if progress.at.step == number {
+            progress.at.stage = stage;
         }
     };
     let mut nodes = mark(ctx, nodes, begin).await?;
     nodes.retain(|node| node.marks.at.step == number);
     ctx.say(&format!("  {}", step.title))?;
-    let setbacks = run_step(ctx, &nodes, step, work.timeout).await?;
-    if setbacks.is_empty() {
+    let failures = run_step(ctx, &nodes, step, task.timeout).await?;
+    if failures.is_empty() {
         return Ok(());
     }
-    for node in
-        nodes.iter().filter(|node| setbacks.iter().any(|it| it.is_over && it.node == node.name))
+    for node in nodes
+        .iter()
+        .filter(|node| failures.iter().any(|failure| failure.is_over && failure.node == node.name))
     {
         let next =
             Position { attempt: node.marks.at.attempt + 1, stage: Stage::Waiting, step: number };
-        mark(ctx, std::slice::from_ref(node), |marks| marks.at = marks.at.max(next)).await?;
+        mark(ctx, std::slice::from_ref(node), |progress| progress.at = progress.at.max(next))
+            .await?;
     }
-    let lines = setbacks.iter().map(|it| format!("{}: {}", it.node, it.why));
+    let lines = failures.iter().map(|failure| format!("{}: {}", failure.node, failure.why));
     Err(CommandError::failure(lines.collect::<Vec<_>>().join("; ")))
 }
 
-async fn prepare(ctx: &mut Context<'_>, nodes: &[Member], work: &Work) -> Result<(), CommandError> {
-    if work.guests != Guests::Stay {
-        evacuate(ctx, nodes, work.guests == Guests::MigrateOrStop).await?;
+async fn prepare(ctx: &mut Context<'_>, nodes: &[Member], task: &Work) -> Result<(), CommandError> {
+    if task.guests != Guests::Stay {
+        evacuate(ctx, nodes, task.guests == Guests::MigrateOrStop).await?;
     }
-    let Some(program) = &work.program else { return Ok(()) };
+    let Some(program) = &task.program else { return Ok(()) };
     ctx.say("  Copying the program")?;
     let client = ctx.client().await?;
     let command = r#"printf %s "$GANTRY_PROGRAM""#.to_owned();
-    let where_is = gantry_model::messages::RunShell { command, timeout: work.timeout };
+    let print_path = gantry_model::messages::RunShell { command, timeout: task.timeout };
     for node in nodes {
         let failed = |error| CommandError::failure(format!("{}: {}", node.name, why_not(&error)));
-        let path = client.run_shell(node.uuid, &where_is).await.map_err(failed)?.output;
+        let path = client.run_shell(node.uuid, &print_path).await.map_err(failed)?.output;
         client.put_file(node.uuid, &format!("{path}.new"), program, 0o755).await.map_err(failed)?;
     }
     Ok(())

@@ -74,16 +74,12 @@ impl Guest {
         let (prefix, mut op) = if self.can_migrate() {
             (MOVED, OpRequest::from(InstanceMigrate::new(instance_name)))
         } else {
-            let timeout = SHUTDOWN_TIMEOUT;
-            let no_remember = false;
-            let force = false;
-            let ignore_offline_nodes = false;
             let op = InstanceShutdown {
                 instance_name,
-                timeout,
-                no_remember,
-                force,
-                ignore_offline_nodes,
+                timeout: SHUTDOWN_TIMEOUT,
+                no_remember: false,
+                force: false,
+                ignore_offline_nodes: false,
             };
             (STOPPED, op.into())
         };
@@ -109,8 +105,8 @@ impl Guest {
             let op = InstanceMigrate { target_node, ..InstanceMigrate::new(self.name.clone()) };
             (self.is_up() && self.primary != node.name).then(|| op.into())
         };
-        let forget = TagsDel { object: self.object(), tags: vec![tag.clone()] };
-        op.into_iter().chain([forget.into()]).collect()
+        let remove_tag = TagsDel { object: self.object(), tags: vec![tag.clone()] };
+        op.into_iter().chain([remove_tag.into()]).collect()
     }
 }
 
@@ -141,8 +137,8 @@ pub(super) async fn evacuate(
     if !may_stop {
         check_all_migrate(&before, nodes)?;
     }
-    let here = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
-    if let Some(names) = listed(here().filter(|guest| guest.can_migrate())) {
+    let on_nodes = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
+    if let Some(names) = listed(on_nodes().filter(|guest| guest.can_migrate())) {
         ctx.say(&format!("  Migrating {names}"))?;
     }
     if let Some(names) = bound(&before, nodes) {
@@ -187,13 +183,14 @@ pub(super) async fn bring_back(
     ctx: &mut Context<'_>,
     nodes: &[Member],
 ) -> Result<(), CommandError> {
-    let way = |guest: &Guest| nodes.iter().flat_map(|it| guest.way_back(it)).collect::<Vec<_>>();
+    let ops_for =
+        |guest: &Guest| nodes.iter().flat_map(|node| guest.way_back(node)).collect::<Vec<_>>();
     let before = guests(ctx).await?;
-    let Some(names) = listed(before.iter().filter(|guest| !way(guest).is_empty())) else {
+    let Some(names) = listed(before.iter().filter(|guest| !ops_for(guest).is_empty())) else {
         return Ok(());
     };
     ctx.say(&format!("  Bringing back {names}"))?;
-    let moved = run_quietly(ctx, before.iter().map(way).collect()).await;
-    let is_done = guests(ctx).await?.iter().all(|guest| way(guest).is_empty());
+    let moved = run_quietly(ctx, before.iter().map(ops_for).collect()).await;
+    let is_done = guests(ctx).await?.iter().all(|guest| ops_for(guest).is_empty());
     if is_done { Ok(()) } else { moved.map(drop) }
 }

@@ -77,8 +77,8 @@ const STAGES: [(Stage, &str); 3] =
 
 impl Marks {
     fn read(tags: &[String]) -> Self {
-        let after =
-            |prefix: &'static str| tags.iter().filter_map(move |it| it.strip_prefix(prefix));
+        let with_prefix =
+            |prefix: &'static str| tags.iter().filter_map(move |tag| tag.strip_prefix(prefix));
         let todo = |text: &str| {
             let (digest, serial) = text.split_once(':')?;
             Some(Todo { digest: digest.to_owned(), serial: serial.parse().ok()? })
@@ -89,14 +89,14 @@ impl Marks {
             Some(Position { step: step.parse().ok()?, attempt: attempt.parse().ok()?, stage })
         };
         Self {
-            todo: after(TODO).filter_map(todo).min(),
+            todo: with_prefix(TODO).filter_map(todo).min(),
             is_out: tags.iter().any(|tag| tag == Node::IN_MAINTENANCE),
-            at: after(AT).filter_map(position).max().unwrap_or_default(),
+            at: with_prefix(AT).filter_map(position).max().unwrap_or_default(),
         }
     }
 
     fn tags(&self) -> Vec<String> {
-        let todo = self.todo.as_ref().map(|it| format!("{TODO}{}:{}", it.digest, it.serial));
+        let todo = self.todo.as_ref().map(|todo| format!("{TODO}{}:{}", todo.digest, todo.serial));
         let out = self.is_out.then(|| Node::IN_MAINTENANCE.to_owned());
         let Position { step, attempt, stage } = self.at;
         let at = format!("{AT}{step}:{attempt}:{}", STAGES[stage as usize].1);
@@ -106,7 +106,7 @@ impl Marks {
     /// Returns the id under which the node runs its current step.
     pub(super) fn run(&self) -> Uuid {
         let Position { step, attempt, .. } = self.at;
-        let todo = self.todo.as_ref().map(|it| format!("{}:{}", it.digest, it.serial));
+        let todo = self.todo.as_ref().map(|todo| format!("{}:{}", todo.digest, todo.serial));
         let hash = Sha256::digest(format!("{}:{step}:{attempt}", todo.unwrap_or_default()));
         Uuid::from_slice(&hash[..16]).unwrap_or_default()
     }
@@ -122,12 +122,13 @@ impl Member {
         change(&mut self.marks);
         let after = self.marks.tags();
         let before = std::mem::replace(&mut self.tags, self.marks.tags());
-        let only = |one: &[String], other: &[String]| {
-            let tags: Vec<String> = one.iter().filter(|it| !other.contains(it)).cloned().collect();
+        let difference = |left: &[String], right: &[String]| {
+            let tags: Vec<String> =
+                left.iter().filter(|tag| !right.contains(tag)).cloned().collect();
             (!tags.is_empty()).then(|| (TagObject::Node(self.name.clone()), tags))
         };
-        let set = only(&after, &before).map(|(object, tags)| TagsSet { object, tags }.into());
-        let del = only(&before, &after).map(|(object, tags)| TagsDel { object, tags }.into());
+        let set = difference(&after, &before).map(|(object, tags)| TagsSet { object, tags }.into());
+        let del = difference(&before, &after).map(|(object, tags)| TagsDel { object, tags }.into());
         set.into_iter().chain(del).collect()
     }
 }
@@ -167,5 +168,5 @@ pub(super) async fn members(ctx: &mut Context<'_>) -> Result<Vec<Member>, Comman
 }
 
 pub(super) fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
-    members.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
+    members.into_iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
 }

@@ -22,19 +22,19 @@ pub(super) fn n_spare_voters(holders: &LogHolders) -> usize {
 impl Rules<'_> {
     /// Chooses the next round, which has at least one node unless `pending` is empty. The first
     /// round has exactly one, so that a wrong command harms only that node.
-    pub(super) fn next(&self, left: &[&str], is_first: bool) -> Vec<String> {
-        let votes = |name: &str| self.holders.voters.iter().any(|voter| voter == name);
-        let rank = |name: &&str| (Some(*name) == self.own, *name == self.master, votes(name));
-        let Some(first) = left.iter().copied().min_by_key(rank) else { return Vec::new() };
+    pub(super) fn next(&self, pending: &[&str], is_first: bool) -> Vec<String> {
+        let is_voter = |name: &str| self.holders.voters.iter().any(|voter| voter == name);
+        let rank = |name: &&str| (Some(*name) == self.own, *name == self.master, is_voter(name));
+        let Some(first) = pending.iter().copied().min_by_key(rank) else { return Vec::new() };
         let is_ordinary = |name: &&str| Some(*name) != self.own && *name != self.master;
-        let ordinary: Vec<&str> = left.iter().copied().filter(is_ordinary).collect();
+        let ordinary: Vec<&str> = pending.iter().copied().filter(is_ordinary).collect();
         let is_alone = is_first || self.n_max == 1 || ordinary.len() < 2;
         let mut round = if is_alone { Vec::new() } else { (self.together)(&ordinary) };
         // At most one voter per round, even if the quorum allows more, to tolerate another failure.
         let mut n_voters_left = n_spare_voters(self.holders).min(1);
         round.retain(|name| {
-            let fits = !votes(name) || n_voters_left > 0;
-            n_voters_left -= usize::from(fits && votes(name));
+            let fits = !is_voter(name) || n_voters_left > 0;
+            n_voters_left -= usize::from(fits && is_voter(name));
             fits
         });
         round.truncate(self.n_max);
@@ -42,11 +42,11 @@ impl Rules<'_> {
     }
 
     /// Plans all rounds, assuming that nothing changes in the meantime.
-    pub(super) fn all(&self, mut left: Vec<&str>) -> Vec<Vec<String>> {
+    pub(super) fn all(&self, mut pending: Vec<&str>) -> Vec<Vec<String>> {
         let mut rounds: Vec<Vec<String>> = Vec::new();
-        while !left.is_empty() {
-            let round = self.next(&left, rounds.is_empty());
-            left.retain(|name| !round.iter().any(|it| it == name));
+        while !pending.is_empty() {
+            let round = self.next(&pending, rounds.is_empty());
+            pending.retain(|name| !round.iter().any(|member| member == name));
             rounds.push(round);
         }
         rounds
@@ -62,7 +62,11 @@ mod tests {
         let holders = LogHolders { voters, ..LogHolders::default() };
         // Nodes whose names end in ! cannot be down together with others.
         let together = |names: &[&str]| {
-            names.iter().filter(|it| !it.ends_with('!')).map(|it| (*it).to_owned()).collect()
+            names
+                .iter()
+                .filter(|name| !name.ends_with('!'))
+                .map(|name| (*name).to_owned())
+                .collect()
         };
         let rules =
             Rules { holders: &holders, master: "m", own: Some(own), n_max, together: &together };
@@ -71,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_goes_first_and_the_master_and_the_own_node_last() {
+    fn first_round_has_one_node_and_master_and_local_node_go_last() {
         assert_eq!(rounds("own m a b c d e", "m", "own", 3), "a, b c d, e, m, own");
     }
 
@@ -86,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_voter_uses_up_the_spare_one() {
+    fn unresponsive_voter_reduces_spare_voters() {
         let voters = ["a", "b", "c"].map(String::from).to_vec();
         let mut holders = LogHolders { voters, ..LogHolders::default() };
         assert_eq!(n_spare_voters(&holders), 1);

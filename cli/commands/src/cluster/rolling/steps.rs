@@ -51,18 +51,18 @@ impl Step {
     }
 
     fn judge(&self, progress: &RunProgress) -> Standing {
-        let failed = |why: &str| Standing::Failed(why.to_owned());
+        let failed = |reason: &str| Standing::Failed(reason.to_owned());
         let has_gone_down = match &progress.state {
             RunState::NotStarted | RunState::Running => {
                 return Standing::Waiting("the command has not ended");
             }
-            RunState::Ended(ran) if ran.status == TIMED_OUT => {
+            RunState::Ended(result) if result.status == TIMED_OUT => {
                 return failed("the command was killed because of --timeout");
             }
-            RunState::Ended(ran) if ran.status == 0 => self.reboots,
-            RunState::Ended(ran) if self.reboots && ran.status >= SIGNALLED => true,
-            RunState::Ended(ran) => {
-                return failed(&format!("the command ended with exit code {}", ran.status));
+            RunState::Ended(result) if result.status == 0 => self.reboots,
+            RunState::Ended(result) if self.reboots && result.status >= SIGNALLED => true,
+            RunState::Ended(result) => {
+                return failed(&format!("the command ended with exit code {}", result.status));
             }
             RunState::Interrupted if self.reboots => true,
             RunState::Interrupted => return failed("the command was interrupted"),
@@ -107,39 +107,39 @@ pub(super) async fn run_step(
     step: &Step,
     timeout: Millis,
 ) -> Result<Vec<Setback>, CommandError> {
-    let until = Instant::now() + Duration::from(timeout) + GRACE;
-    let mut open = Vec::from_iter(nodes);
-    let mut setbacks = Vec::new();
-    let mut pause = PAUSE_FIRST;
+    let deadline = Instant::now() + Duration::from(timeout) + GRACE;
+    let mut pending = Vec::from_iter(nodes);
+    let mut failures = Vec::new();
+    let mut interval = PAUSE_FIRST;
     loop {
         let mut waiting = Vec::new();
-        let is_late = Instant::now() >= until;
-        for node in open {
+        let is_late = Instant::now() >= deadline;
+        for node in pending {
             let shell = Some(RunShell { command: step.command.clone(), timeout });
-            let asked = RunOnce { run: node.marks.run(), shell };
-            let (why, is_over) = match look(ctx, node, step, &asked).await? {
+            let request = RunOnce { run: node.marks.run(), shell };
+            let (reason, has_finished) = match look(ctx, node, step, &request).await? {
                 Ok(Standing::Done) => continue,
-                Ok(Standing::Failed(why)) => (why, true),
+                Ok(Standing::Failed(reason)) => (reason, true),
                 Ok(Standing::Waiting(_)) | Err(_) if !is_late => {
                     waiting.push(node);
                     continue;
                 }
-                Ok(Standing::Waiting(why)) => (why.to_owned(), false),
-                Err(why) => (format!("it does not answer: {why}"), false),
+                Ok(Standing::Waiting(reason)) => (reason.to_owned(), false),
+                Err(error) => (format!("it does not answer: {error}"), false),
             };
-            setbacks.push(Setback { node: node.name.clone(), why, is_over });
+            failures.push(Setback { node: node.name.clone(), why: reason, is_over: has_finished });
         }
         if waiting.is_empty() {
-            return Ok(setbacks);
+            return Ok(failures);
         }
         if ctx.io.stderr_is_terminal {
-            let left = until.saturating_duration_since(Instant::now()).as_secs();
+            let remaining_s = deadline.saturating_duration_since(Instant::now()).as_secs();
             let nodes = names(waiting.iter().copied());
-            ctx.show_status(&format!("  Waiting up to {left} s for {nodes}"))?;
+            ctx.show_status(&format!("  Waiting up to {remaining_s} s for {nodes}"))?;
         }
-        sleep(pause).await;
-        open = waiting;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(interval).await;
+        pending = waiting;
+        interval = (interval * 2).min(PAUSE_MAX);
     }
 }
 
@@ -152,16 +152,18 @@ pub(super) async fn check_is_idle(
     if stage == Stage::Waiting {
         return Ok(());
     }
-    let asked = RunOnce { run: node.marks.run(), shell: None };
+    let request = RunOnce { run: node.marks.run(), shell: None };
     let step = Step { reboots: stage == Stage::Rebooting, ..Step::new(String::new()) };
-    let why = match ctx.client().await?.run_once(node.uuid, &asked).await {
+    let reason = match ctx.client().await?.run_once(node.uuid, &request).await {
         Ok(progress) => match step.judge(&progress) {
-            Standing::Waiting(why) if progress.state != RunState::NotStarted => why.to_owned(),
+            Standing::Waiting(reason) if progress.state != RunState::NotStarted => {
+                reason.to_owned()
+            }
             _ => return Ok(()),
         },
         Err(error) => format!("it does not answer: {}", why_not(&error)),
     };
-    Err(CommandError::failure(format!("{} cannot have its guests back: {why}", node.name))
+    Err(CommandError::failure(format!("{} cannot have its guests back: {reason}", node.name))
         .hint("wait for it, or mark it offline if it will not return")
         .hint("--force brings the guests back anyway"))
 }
@@ -171,12 +173,12 @@ async fn look(
     ctx: &mut Context<'_>,
     node: &Member,
     step: &Step,
-    asked: &RunOnce,
+    request: &RunOnce,
 ) -> Result<Result<Standing, Unreachable>, CommandError> {
     let Ok(client) = ctx.client().await else {
         return Ok(Err(Unreachable::NoDaemon));
     };
-    let progress = match client.run_once(node.uuid, asked).await {
+    let progress = match client.run_once(node.uuid, request).await {
         Ok(progress) => progress,
         Err(error @ ClientError::Fault(_)) => {
             return Err(CommandError::failure(format!("{}: {}", node.name, why_not(&error))));
@@ -186,13 +188,13 @@ async fn look(
             return Ok(Err(Unreachable::Request(Box::new(error))));
         }
     };
-    let standing = step.judge(&progress);
-    if let (RunState::Ended(ran), Standing::Done | Standing::Failed(_)) =
-        (&progress.state, &standing)
+    let status = step.judge(&progress);
+    if let (RunState::Ended(result), Standing::Done | Standing::Failed(_)) =
+        (&progress.state, &status)
     {
-        show_output(ctx, &node.name, &ran.output, true)?;
+        show_output(ctx, &node.name, &result.output, true)?;
     }
-    Ok(Ok(standing))
+    Ok(Ok(status))
 }
 
 #[cfg(test)]
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_is_over_only_when_the_machine_has_booted() {
+    fn reboot_step_finishes_only_after_the_machine_has_booted() {
         let ended = |status| RunState::Ended(Ran { status, output: String::new() });
         let judge = |line: &str, state, has_rebooted| {
             Step::new(line.to_owned()).judge(&RunProgress { state, has_rebooted })

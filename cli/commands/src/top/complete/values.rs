@@ -8,29 +8,29 @@ use gantry_model::params::{BackendOverrides, HypervisorKind};
 /// Returns the candidates for the value of `option` in the command `verb`. `typed` is the part of
 /// the value that the user has typed so far.
 pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
-    let before = &typed[..typed.rfind([',', ':']).map_or(0, |at| at + 1)];
-    let all = |words: Vec<&str>, sign: &str| {
-        words.iter().map(|word| format!("{before}{word}{sign}")).collect()
+    let prefix = &typed[..typed.rfind([',', ':']).map_or(0, |index| index + 1)];
+    let complete = |words: Vec<&str>, suffix: &str| {
+        words.iter().map(|word| format!("{prefix}{word}{suffix}")).collect()
     };
     match option {
         "disk-template" | "enabled-disk-templates" => {
-            all(DiskTemplate::ALL.map(DiskTemplate::as_str).into(), "")
+            complete(DiskTemplate::ALL.map(DiskTemplate::as_str).into(), "")
         }
-        "type" if verb == "reboot" => all(RebootType::ALL.map(RebootType::as_str).into(), ""),
-        "iallocator" | "default-iallocator" => all(vec!["hail"], ""),
-        "backend-parameters" => all(BackendOverrides::names().collect(), "="),
+        "type" if verb == "reboot" => complete(RebootType::ALL.map(RebootType::as_str).into(), ""),
+        "iallocator" | "default-iallocator" => complete(vec!["hail"], ""),
+        "backend-parameters" => complete(BackendOverrides::names().collect(), "="),
         // `startup` takes parameters for the instance's own hypervisor, without a hypervisor name.
-        "hypervisor-parameters" if before.is_empty() && verb != "startup" => {
-            all(HypervisorKind::ALL.map(HypervisorKind::as_str).into(), ":")
+        "hypervisor-parameters" if prefix.is_empty() && verb != "startup" => {
+            complete(HypervisorKind::ALL.map(HypervisorKind::as_str).into(), ":")
         }
         "hypervisor-parameters" => {
             let kind = typed.split(':').next().and_then(HypervisorKind::from_word);
             let specs = kind.unwrap_or(HypervisorKind::Kvm).specs().iter();
-            all(specs.map(|spec| spec.name).collect(), "=")
+            complete(specs.map(|spec| spec.name).collect(), "=")
         }
-        "disk" | "net" if before.is_empty() => all(vec!["0"], ":"),
-        "disk" => all(disk::KEYS.split(", ").collect(), "="),
-        "net" => all(nic::KEYS.split(", ").collect(), "="),
+        "disk" | "net" if prefix.is_empty() => complete(vec!["0"], ":"),
+        "disk" => complete(disk::KEYS.split(", ").collect(), "="),
+        "net" => complete(nic::KEYS.split(", ").collect(), "="),
         _ => Vec::new(),
     }
 }
