@@ -1,11 +1,10 @@
-//! The log of commands (C223): what was run on this machine, by which process, and how it ended.
+//! The command log: what was run on this machine, by which process, and with which exit code.
 //!
-//! Two lines for each command, in the form of Ganeti's `commands.log`. The second has the trace by
-//! which the same command is found in the logs of all nodes. Secrets do not stand in it: values of
-//! options that carry some, join tokens, and the logins and queries of URLs are left out.
+//! Each command writes two lines in the format of Ganeti's `commands.log`. The second line has the
+//! trace ID, which identifies the command in the logs of all nodes. Secret option values, join
+//! tokens, and the credentials and query strings of URLs are redacted.
 //!
-//! Deliberately absent: the file itself, which is [`Machine`](crate::machine::Machine)'s, and what
-//! the cluster did.
+//! [`Machine`](crate::machine::Machine) writes the file.
 
 use std::ffi::OsString;
 
@@ -15,35 +14,36 @@ use crate::context::Context;
 use crate::exit_code::ExitCode;
 use crate::output::time::format_command_time;
 
-/// Longest command line that is kept whole. Lower cuts what people type; higher lets one command
-/// with a thousand names push the others out of the file.
+/// Command lines are truncated to this length. A lower limit would cut hand-typed commands; a
+/// higher one would let one command with a thousand names push the others out of the file.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// What stands for a value that nobody may read.
+/// The placeholder for a secret value.
 const REDACTED: &str = "<redacted>";
 
 /// Options whose value is a secret.
 const SECRET_OPTIONS: [&str; 3] = ["--os-parameters-private", "--os-parameters-secret", "--hmac"];
 
-/// How the text of a join token begins, whatever its version.
+/// The prefix of join tokens of all versions.
 const TOKEN_PREFIX: &str = "gantry-join-";
 
-/// What is to be said of one command.
+/// Logs the start and end of one command.
 pub struct CommandLog {
     command_line: String,
-    /// There may be no cluster yet when a command begins that makes one.
+    /// Whether the first line was written. There is no log yet when a command that creates the
+    /// cluster starts.
     is_begun: bool,
 }
 
 impl CommandLog {
-    /// Says that it begins.
+    /// Logs the command line.
     pub fn begin(ctx: &Context<'_>, args: &[OsString]) -> Self {
         let command_line = format!("Command line: {}", shown(args));
         let is_begun = write(ctx, "INFO", &command_line);
         Self { command_line, is_begun }
     }
 
-    /// Says how it ended.
+    /// Logs the exit code, preceded by the command line if that could not be logged at the start.
     pub fn end(self, ctx: &Context<'_>, code: ExitCode) {
         if !self.is_begun && !write(ctx, "INFO", &self.command_line) {
             return;
@@ -54,13 +54,13 @@ impl CommandLog {
     }
 }
 
-/// Whether there is a cluster whose log has it now.
+/// Appends a line to the log. Returns `false` if there is no cluster or the write failed.
 fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
     let time = format_command_time((ctx.io.now)(), &(ctx.io.time_zone)());
     let line = format!("{time}: {} pid={} {level} {text}\n", ctx.command_name(), ctx.io.pid);
     match ctx.machine.log_command(&ctx.state_dir(), &line) {
         Ok(written) => written,
-        // Who may use the cluster need not be one who may write here.
+        // A user who may access the cluster does not necessarily have write access to the log.
         Err(error) => {
             tracing::debug!(%error, "could not write the command log");
             false
@@ -68,17 +68,17 @@ fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
     }
 }
 
-/// A command line on one line, as it could be typed again, without secrets.
+/// Formats a command line as a single shell-quoted line with secrets redacted.
 fn shown(args: &[OsString]) -> String {
     let mut shown = String::new();
     let mut is_secret = false;
     let mut follows_secret = false;
     for (place, arg) in args.iter().enumerate() {
         let arg = arg.to_string_lossy();
-        // The program by its name: people do not type the path.
+        // Log only the program's name, because users do not type its path.
         let arg = if place == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
         let option = arg.split_once('=').map_or(arg, |(option, _)| option);
-        // A space instead of a comma makes the rest of a list an argument of its own.
+        // If the user typed a space instead of a comma, the secret list continues in this argument.
         is_secret |= follows_secret && arg.contains('=') && !arg.starts_with('-');
         follows_secret = is_secret || takes_secret(option);
         let arg = match takes_secret(option) {
@@ -99,13 +99,13 @@ fn shown(args: &[OsString]) -> String {
     shown
 }
 
-/// Options can be abbreviated.
+/// Whether `option` is one of [`SECRET_OPTIONS`] or an abbreviation of one.
 fn takes_secret(option: &str) -> bool {
     let is_long_enough = option.starts_with("--os-parameters-") || option.starts_with("--hm");
     is_long_enough && SECRET_OPTIONS.iter().any(|it| it.starts_with(option))
 }
 
-/// A word as a shell reads it, with control characters by their escapes.
+/// Quotes a word for the shell and escapes control characters.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_@%+=:,./-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -1,21 +1,21 @@
-//! Questions to the user (C216): `y/[n]/?`. Who cannot be asked has said no.
+//! Confirmation prompts (`y/[n]/?`). Without a terminal, the answer is always no.
 
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 
-/// Longest answer. A terminal gives a line; more is no answer.
+/// Maximum length of an answer. A longer line is treated like the end of the input.
 const ANSWER_BYTES_MAX: usize = 256;
 
-/// How often a question is asked again after an answer that is none. Higher loops for long when
-/// somebody types ahead.
+/// How many times a prompt is shown if the answers are invalid. A higher limit would loop for a
+/// long time on typed-ahead input.
 const QUESTIONS_MAX: u32 = 5;
 
-/// Asks; `yes` says what a yes does.
+/// Asks a yes/no question. `yes` is the help text that describes what "y" does.
 ///
 /// # Errors
-/// When the question cannot be written.
+/// [`Failure::Stream`] if the prompt cannot be written.
 pub async fn confirm(
     ctx: &mut Context<'_>,
     question: &str,
@@ -25,7 +25,7 @@ pub async fn confirm(
     Ok(choose(ctx, question, &choices).await? == Some('y'))
 }
 
-/// Asks, and ends the command unless the answer is yes.
+/// Asks a yes/no question and fails with [`Failure::Declined`] unless the answer is yes.
 pub async fn ask(ctx: &mut Context<'_>, question: &str, yes: &str) -> Result<(), CommandError> {
     if confirm(ctx, question, yes).await? {
         Ok(())
@@ -53,10 +53,11 @@ pub async fn select(
     Ok(None)
 }
 
-/// Asks to type a name, for what cannot be taken back: a habit of typing `y` must not be enough.
+/// Confirms an irreversible action by having the user type `name`, because `y` is typed too easily
+/// out of habit. `risk` is printed first, and `object_kind` is a word such as `instance`.
 ///
 /// # Errors
-/// When the question cannot be written.
+/// [`Failure::Stream`] if the prompt cannot be written.
 pub async fn confirm_typed(
     ctx: &mut Context<'_>,
     risk: &str,
@@ -77,8 +78,8 @@ pub async fn confirm_typed(
     Ok(false)
 }
 
-/// Asks for one of several answers, of which the last is that of somebody who says nothing. `None`
-/// when nobody can be asked.
+/// Asks the user to pick one of `choices`. The last choice is the default. Returns `None` if stdin
+/// is not a terminal.
 async fn choose(
     ctx: &mut Context<'_>,
     question: &str,
@@ -116,13 +117,14 @@ async fn choose(
     Ok(Some(*last))
 }
 
-/// How many objects are named with the question; more can be looked at.
+/// Maximum number of objects listed with the prompt. A longer list is shown on request.
 const LISTED_MAX: usize = 20;
 
-/// Asks whether to operate on several objects, which are named (C216).
+/// Asks whether to operate on several objects and lists their `names`. `object_kind` is a plural
+/// such as `instances`, and `extra` is inserted before the question.
 ///
 /// # Errors
-/// When the question cannot be written.
+/// [`Failure::Stream`] if the prompt cannot be written.
 pub async fn confirm_listed(
     ctx: &mut Context<'_>,
     verb: &str,
@@ -150,10 +152,10 @@ pub async fn confirm_listed(
     Ok(choose(ctx, &listed, &choices).await? == Some('y'))
 }
 
-/// Asks for a name to be typed, where a yes is said too quickly.
+/// Shows `question` and returns whether the user typed `name`. For actions where `y` is too easy.
 ///
 /// # Errors
-/// When the question cannot be written.
+/// [`Failure::Stream`] if the prompt cannot be written.
 pub async fn typed_name(
     ctx: &mut Context<'_>,
     question: &str,
@@ -167,7 +169,8 @@ pub async fn typed_name(
     Ok(answer(ctx).await.is_some_and(|typed| typed == name))
 }
 
-/// One line; `None` at the end of the input, or when it cannot be read.
+/// Reads one trimmed line. Returns `None` at the end of the input, on a read error, or if the line
+/// is too long or not UTF-8.
 pub async fn answer(ctx: &mut Context<'_>) -> Option<String> {
     let mut line = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! What every command is given: streams, global options, the cluster, the machine.
+//! The context passed to every command: streams, global options, cluster client and machine.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -20,24 +20,23 @@ use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
 
-/// How long a goodbye to the daemon may take. Without it the daemon holds the connection until it
-/// is silent for long; higher delays the end of commands when the daemon is gone.
+/// Timeout for closing the connection to the daemon. Without a clean close, the daemon keeps the
+/// connection until its idle timeout. A higher value delays the exit when the daemon is down.
 pub const GOODBYE_GRACE: Duration = Duration::from_millis(200);
 
-/// Most characters of a status. More would wrap on a terminal of 80 columns, and what has wrapped
-/// cannot be taken back.
+/// Maximum length of the status line. A longer line would wrap on an 80-column terminal, and a
+/// wrapped line cannot be cleared.
 const STATUS_CHARS_MAX: usize = 78;
 
-/// Back to the first column, and clears the line from there (ECMA-48, EL).
+/// Moves the cursor to the first column and clears the line (ECMA-48, EL).
 const CLEAR_LINE: &str = "\r\x1b[K";
 
-/// The variable that names the state directory.
+/// The environment variable that sets the state directory.
 pub const STATE_DIR_VARIABLE: &str = "GANTRY_STATE_DIR";
 
-/// How to reach a cluster. Real commands find the daemon of a state directory; tests bring a
-/// cluster of their own.
+/// Connects to a cluster. Tests substitute a fake cluster for the real daemon.
 pub trait Connect: Send + Sync {
-    /// Connects to the daemon of a state directory, or with its credentials to another node.
+    /// Connects to the daemon of `state_dir`, or to `endpoint` with the credentials in `state_dir`.
     fn connect(
         &self,
         state_dir: PathBuf,
@@ -45,7 +44,7 @@ pub trait Connect: Send + Sync {
     ) -> BoxFuture<'_, Result<Client, ClientError>>;
 }
 
-/// Finds the daemon by its socket and the files in its state directory.
+/// Finds the daemon through the socket and the files in its state directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ByStateDir;
 
@@ -59,7 +58,8 @@ impl Connect for ByStateDir {
     }
 }
 
-/// A second cluster, or the first one while a command talks to the second.
+/// The connection settings of a second cluster. While [`Context::swap_cluster`] is in effect, it
+/// holds those of the first cluster instead.
 pub struct Destination {
     state_dir: Option<PathBuf>,
     endpoint: Option<String>,
@@ -78,25 +78,25 @@ impl Destination {
     }
 }
 
-/// What every command is given.
+/// The context passed to every command.
 pub struct Context<'a> {
-    /// Its surroundings.
+    /// Streams, environment and clock.
     pub io: &'a mut Io,
     /// Options that every command has.
     pub globals: GlobalArgs,
-    /// What acts on this machine.
+    /// Performs operations on the local machine.
     pub machine: Arc<dyn Machine>,
     connect: Arc<dyn Connect>,
     client: Option<Client>,
-    /// Such as `instance` and `startup`; for the reason trail.
+    /// The command's noun and verb, such as `instance` and `startup`, for the reason trail.
     noun: &'static str,
     verb: String,
     document: Option<Value>,
-    /// Whether a status stands on the terminal, to be taken away before something else is written.
+    /// Whether a status line is on the terminal and must be cleared before any other output.
     status_is_shown: bool,
-    /// Names that the user typed, to be compared with those that exist when one does not.
+    /// The object names that the user typed. Used to suggest corrections for an unknown name.
     typed: Option<(Resource, Vec<String>)>,
-    /// What Ctrl-C would leave half done, and what to do then.
+    /// Printed on Ctrl-C: what is left half done, and how to recover.
     pub hint_if_interrupted: Option<String>,
 }
 
@@ -123,7 +123,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The state directory: option, environment, default.
+    /// The state directory from `--state-dir`, else from the environment, else the default.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         let from_env = || self.io.var(STATE_DIR_VARIABLE).map(PathBuf::from);
@@ -131,10 +131,10 @@ impl<'a> Context<'a> {
         given.unwrap_or_else(|| DEFAULT_STATE_DIR.into())
     }
 
-    /// The cluster; connected at the first call.
+    /// Returns the cluster client, and connects on the first call.
     ///
     /// # Errors
-    /// When no daemon can be reached.
+    /// [`Failure::Client`](crate::error::Failure::Client) if no daemon can be reached.
     pub async fn client(&mut self) -> Result<Client, CommandError> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
@@ -156,22 +156,22 @@ impl<'a> Context<'a> {
         Ok(self.client.insert(client).clone())
     }
 
-    /// The next request makes a new connection: the daemon may have been restarted.
+    /// Drops the client so that the next request reconnects, for example after a daemon restart.
     pub fn forget_connection(&mut self) {
         self.client = None;
     }
 
-    /// Talks to the other cluster until it is called again.
+    /// Directs all requests to the `other` cluster. A second call switches back.
     pub fn swap_cluster(&mut self, other: &mut Destination) {
         std::mem::swap(&mut self.globals.state_dir, &mut other.state_dir);
         std::mem::swap(&mut self.globals.endpoint, &mut other.endpoint);
         std::mem::swap(&mut self.client, &mut other.client);
     }
 
-    /// A client of another cluster.
+    /// Returns a client for the `other` cluster without switching to it.
     ///
     /// # Errors
-    /// When it cannot be reached.
+    /// As for [`Self::client`].
     pub async fn client_of(&mut self, other: &mut Destination) -> Result<Client, CommandError> {
         self.swap_cluster(other);
         let client = self.client().await;
@@ -179,39 +179,39 @@ impl<'a> Context<'a> {
         client
     }
 
-    /// From now on the cluster is shown as it was before this change.
+    /// Makes all further queries show the configuration as it was before change `revision`.
     ///
     /// # Errors
-    /// When no daemon can be reached.
+    /// As for [`Self::client`].
     pub async fn look_back(&mut self, revision: Revision) -> Result<Client, CommandError> {
         let client = self.client().await?.at(Some(revision));
         Ok(self.client.insert(client).clone())
     }
 
-    /// Noun and verb as Ganeti writes them in front of what a command says: `gnt-instance add`.
+    /// The command's name as Ganeti prints it in messages, such as `gnt-instance add`.
     #[must_use]
     pub fn command_name(&self) -> String {
         let Self { noun, verb, .. } = self;
         if verb == noun { format!("gantry {verb}") } else { format!("gnt-{noun} {verb}") }
     }
 
-    /// The connection, if one was made.
+    /// The client, if the command has connected.
     pub fn open_client(&self) -> Option<Client> {
         self.client.clone()
     }
 
-    /// Remembers names that the user typed.
+    /// Records the names that the user typed, for "did you mean" suggestions.
     pub fn typed(&mut self, resource: Resource, names: &[String]) {
         self.typed = Some((resource, names.to_vec()));
     }
 
-    /// For suggestions. None where something is removed: whoever follows one in a hurry removes
-    /// something else.
+    /// The names to suggest corrections for. `None` for `remove` commands, because a user who
+    /// follows a suggestion in a hurry would remove the wrong object.
     pub fn typed_names(&self) -> Option<(Resource, Vec<String>)> {
         self.typed.clone().filter(|_| self.verb != "remove")
     }
 
-    /// Who asks and why (O96, Q42).
+    /// The reason trail for opcodes: the `--reason` text, the command, and the user.
     #[must_use]
     pub fn reason(&self) -> Vec<Reason> {
         let at_ns = (self.io.now)().0.saturating_mul(1000);
@@ -228,7 +228,7 @@ impl<'a> Context<'a> {
         reason
     }
 
-    /// An opcode with what its options say, and who asked for it.
+    /// Builds an opcode request with the given options and the reason trail.
     #[must_use]
     pub fn request(&self, op: impl Into<OpRequest>, options: &OpOptions) -> OpRequest {
         let common = OpCommon {
@@ -241,13 +241,13 @@ impl<'a> Context<'a> {
         OpRequest { common, ..op.into() }
     }
 
-    /// Whether a document is wanted in place of text.
+    /// Whether `--json` was given.
     #[must_use]
     pub fn json(&self) -> bool {
         self.globals.json
     }
 
-    /// The result as a document. It is printed at the end, once.
+    /// Sets the result for `--json`, which is printed once when the command ends.
     pub fn set_document(&mut self, document: Value) {
         self.document = Some(document);
     }
@@ -256,10 +256,10 @@ impl<'a> Context<'a> {
         self.document.take()
     }
 
-    /// A line of the result; with `--json` it goes to stderr, because stdout is one document.
+    /// Prints a line to stdout. With `--json` it goes to stderr, so that stdout stays valid JSON.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn say(&mut self, line: &str) -> Result<(), CommandError> {
         if self.json() {
             return self.warn(line);
@@ -270,10 +270,10 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Lines of the result, written as they are.
+    /// Writes `text` to stdout unchanged, even with `--json`.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn print(&mut self, text: &str) -> Result<(), CommandError> {
         self.clear_status()?;
         self.io.stdout.write_all(text.as_bytes())?;
@@ -281,21 +281,20 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// A line beside the result.
+    /// Prints a line to stderr.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn warn(&mut self, line: &str) -> Result<(), CommandError> {
         self.clear_status()?;
         writeln!(self.io.stderr, "{line}")?;
         Ok(())
     }
 
-    /// Shows what goes on, on a terminal's last line, in place of what was shown there before. It
-    /// is gone before anything else is written.
+    /// Shows a status line on stderr, replacing the previous one. Any other output clears it first.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn show_status(&mut self, text: &str) -> Result<(), CommandError> {
         let text: String = text.chars().take(STATUS_CHARS_MAX).collect();
         write!(self.io.stderr, "{CLEAR_LINE}{text}")?;
@@ -304,10 +303,10 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Takes the status away.
+    /// Clears the status line, if one is shown.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn clear_status(&mut self) -> Result<(), CommandError> {
         if std::mem::take(&mut self.status_is_shown) {
             write!(self.io.stderr, "{CLEAR_LINE}")?;
@@ -316,10 +315,10 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// A question, without a line feed.
+    /// Writes a prompt to stderr without a newline.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// `Failure::Stream` if the write fails.
     pub fn prompt(&mut self, text: &str) -> Result<(), CommandError> {
         self.clear_status()?;
         write!(self.io.stderr, "{text}")?;

@@ -1,27 +1,26 @@
-//! Exit codes (C200): the only place where they are chosen.
+//! Process exit codes. No other module chooses them.
 
 use crate::error::CommandErrorKind;
 
-/// With what a command ends.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExitCode(pub u8);
 
 impl ExitCode {
-    /// Done.
     pub const SUCCESS: Self = Self(0);
-    /// Failed, or not begun.
+    /// The command failed or was not confirmed.
     pub const FAILURE: Self = Self(1);
-    /// The command line cannot be read; also a damaged configuration.
+    /// The command line is invalid, or the configuration is corrupt.
     pub const USAGE: Self = Self(2);
-    /// This host is in no cluster.
+    /// This host is not part of a cluster.
     pub const NOT_A_CLUSTER: Self = Self(5);
-    /// Only the master does this, and there is none to pass it to.
+    /// The operation needs the master, and none is available.
     pub const NOT_MASTER: Self = Self(11);
     /// A node could not be set up.
     pub const NODE_SETUP: Self = Self(12);
-    /// It has to be confirmed, and was not.
+    /// An option that confirms the operation is missing.
     pub const CONFIRMATION: Self = Self(13);
-    /// A list was asked for a field that does not exist.
+    /// A query named a field that does not exist.
     pub const UNKNOWN_FIELD: Self = Self(14);
     /// A bug in this program (`EX_SOFTWARE` of sysexits).
     pub const INTERNAL: Self = Self(70);

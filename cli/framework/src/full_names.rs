@@ -1,5 +1,6 @@
-//! Names as the cluster has them: what is confirmed, said and submitted is the whole name, whatever
-//! was typed (C208).
+//! Expands abbreviated instance names.
+//!
+//! Prompts, messages and jobs always use the full name, whatever the user typed.
 
 use gantry_client::ClientError;
 use gantry_model::errors::{Fault, FaultCode};
@@ -9,9 +10,9 @@ use gantry_model::query::Resource;
 use crate::context::Context;
 use crate::error::CommandError;
 
-/// The error of a command on one instance in the words that Ganeti has for it, which are others
-/// than those of a list: `said` of an instance that does not exist. Of several names it is not
-/// known which one is meant; there the words stay.
+/// Rewords an unknown-instance error as `Instance 'NAME' <suffix>`, because Ganeti's commands on a
+/// single instance use another message than its lists. With several names it is unclear which one
+/// is unknown, so the error stays unchanged.
 pub fn in_words(error: ClientError, typed: &[String], said: &str) -> CommandError {
     let is_unknown = error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity);
     match typed {
@@ -22,10 +23,10 @@ pub fn in_words(error: ClientError, typed: &[String], said: &str) -> CommandErro
     }
 }
 
-/// The instances that are meant by these names, in this order.
+/// Returns the full name of each instance in `typed`, in the same order.
 ///
 /// # Errors
-/// When one does not exist, or could be several.
+/// If a name is unknown (`UnknownEntity`) or ambiguous, or the cluster cannot be reached.
 pub async fn instances(
     ctx: &mut Context<'_>,
     typed: &[InstanceName],

@@ -1,4 +1,4 @@
-//! The past of a cluster, for people: the option `--at`, and events as lines of text.
+//! Cluster history: the `--at` option and the text format of events.
 
 use gantry_model::ids::Revision;
 use gantry_model::messages::{Event, Happening};
@@ -21,7 +21,8 @@ pub struct AtArgs {
 }
 
 impl AtArgs {
-    /// For a list, which says itself which change that is.
+    /// Applies `--at` to further queries. For list commands, which print the note about the
+    /// revision themselves.
     pub async fn apply(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self.at {
             Some(revision) => ctx.look_back(Revision(revision)).await.map(drop),
@@ -29,7 +30,7 @@ impl AtArgs {
         }
     }
 
-    /// For details: also says which change that is, and who made it.
+    /// Applies `--at` and prints a note about the change and its author. For `info` commands.
     pub async fn announce(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let Some(revision) = self.at else { return Ok(()) };
         let client = ctx.look_back(Revision(revision)).await?;
@@ -38,7 +39,7 @@ impl AtArgs {
     }
 }
 
-/// An event: one line, and one more for each value that has changed.
+/// Formats an event as one line, plus one line for each changed value.
 pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
     let at = format_time(event.at, zone);
     match &event.what {
@@ -57,7 +58,7 @@ pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
     }
 }
 
-/// What a guest did, and where.
+/// Describes a guest's state transition and names the node.
 pub fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
     let what = match cause {
         TransitionCause::Stopped if signal.is_some() => "stopped by force",

@@ -1,8 +1,7 @@
-//! Options with parameters that are only stored: of nodes, of disk templates, and what hypervisors
-//! and storages have of a node.
+//! Parses the options for node parameters, disk parameters, hypervisor state and disk state.
 //!
-//! `cluster init` and `node add` read theirs here, so that the same words mean the same to both.
-//! Deliberately absent: parameters of hypervisors and of instances, which have types of their own.
+//! `cluster init`, `node add` and the `modify` commands share this code, so that they accept the
+//! same syntax. Hypervisor and backend parameters are in [`crate::parse::params`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,15 +18,15 @@ use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::params::hypervisor;
 
-/// Values by name.
+/// Parameter values as text, by name.
 pub type Plain = BTreeMap<String, String>;
-/// Numbers by name, by what has them.
+/// Numeric state values, by hypervisor or storage name and then by key.
 pub use gantry_model::config::States;
 
-/// Reads an address for replication.
+/// Parses a secondary IP address, which is used for disk replication.
 ///
 /// # Errors
-/// When it is none of IPv4.
+/// [`Failure::Argument`] if `text` is not an IPv4 address.
 pub fn replication_address(text: &str) -> Result<IpAddr, CommandError> {
     text.parse().map(IpAddr::V4).map_err(|_| {
         let text = format!("Secondary IP address ({text}) has to be a valid IPv4 address.");
@@ -35,10 +34,10 @@ pub fn replication_address(text: &str) -> Result<IpAddr, CommandError> {
     })
 }
 
-/// The text of a value; a bare name is on, `no_name` is off.
+/// Returns a value as text: `True` for a bare `name` and `False` for `no_name`.
 ///
 /// # Errors
-/// When it is to be taken away from something that is new.
+/// [`Failure::Argument`] for `-name`, because a new object has no value to remove.
 pub fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandError> {
     match value {
         KeyValue::Text(text) => Ok(text.clone()),
@@ -52,10 +51,10 @@ pub fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandError> {
     }
 }
 
-/// Parameters that all nodes of a cluster have, where they are not Ganeti's defaults.
+/// Parses cluster-wide node parameters and drops those that equal Ganeti's defaults.
 ///
 /// # Errors
-/// When one does not exist, or does not accept its value.
+/// If a parameter is unknown or its value is invalid.
 pub fn cluster_node_parameters(
     given: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
@@ -70,11 +69,11 @@ fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
     Ok(overrides)
 }
 
-/// Parameters of one node: all that are given, because what is Ganeti's default may not be the
-/// cluster's; `default` is what the cluster has, whatever that will be.
+/// Parses the parameters of one node. Values that equal Ganeti's defaults are kept, because the
+/// cluster's defaults may differ. The value `default` inherits from the cluster.
 ///
 /// # Errors
-/// When one does not exist, does not accept its value, or is for all nodes alike.
+/// If a parameter is unknown or cluster-wide, or its value is invalid.
 pub fn own_node_parameters(
     given: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
@@ -83,11 +82,11 @@ pub fn own_node_parameters(
     node_overrides(&of_one_node(read)?)
 }
 
-/// Changes of parameters of one node: as [`own_node_parameters`], with the word for the cluster's
-/// value where that is wanted again.
+/// Parses changes to the parameters of one node. Unlike [`own_node_parameters`], it keeps the value
+/// `default`, which resets a parameter to the inherited value.
 ///
 /// # Errors
-/// As there.
+/// As for [`own_node_parameters`].
 pub fn changed_node_parameters(given: &KeyValuesArgument) -> Result<Plain, CommandError> {
     of_one_node(read_changes("node parameter", NodeParams::SPECS, &given.0)?)
 }
@@ -177,10 +176,10 @@ fn of_one_node(read: Plain) -> Result<Plain, CommandError> {
     Err(CommandError::argument(text))
 }
 
-/// Parameters of templates that are not Ganeti's defaults.
+/// Parses disk parameters by template and drops those that equal Ganeti's defaults.
 ///
 /// # Errors
-/// When a template or a parameter does not exist, or does not accept its value.
+/// If a template or parameter is unknown, or a value is invalid.
 pub fn disk_parameters(
     given: &[(String, KeyValues)],
     vg_name: Option<&str>,
@@ -191,12 +190,12 @@ pub fn disk_parameters(
         let read = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
         all.entry(template.clone()).or_default().extend(read);
     }
-    // DRBD's metadata is in the volume group of the data unless something else is said.
+    // By default, DRBD metadata is in the same volume group as the data.
     if let Some(group) = vg_name.filter(|name| !name.is_empty()) {
         let drbd = all.entry("drbd".to_owned()).or_default();
         drbd.entry("metavg".to_owned()).or_insert_with(|| group.to_owned());
     }
-    // Not before: what is said last counts, also where it is the default.
+    // Drop defaults only now, so that the last value wins even if it equals the default.
     let mut overrides = DiskOverrides::default();
     for (template, read) in all {
         if let Some(own) = overrides.get_mut(&template) {
@@ -207,18 +206,18 @@ pub fn disk_parameters(
     Ok(overrides)
 }
 
-/// What hypervisors have of a node (P16).
+/// Parses `--hypervisor-state`: the node resources that each hypervisor uses.
 ///
 /// # Errors
-/// When there is no such hypervisor or number, or it is none.
+/// If a hypervisor or key is unknown, or a value is not a whole number.
 pub fn hypervisor_states(given: &[(String, KeyValues)]) -> Result<States, CommandError> {
     states(given, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
 }
 
-/// What storages have of a node (P16).
+/// Parses `--disk-state`: the node resources that each storage unit uses.
 ///
 /// # Errors
-/// When there is no such type of storage or number, or it is none.
+/// If a storage type or key is unknown, or a value is not a whole number.
 pub fn disk_states(given: &[(String, KeyValues)]) -> Result<States, CommandError> {
     states(given, &DISK_STATE_KEYS, storage)
 }
@@ -230,7 +229,7 @@ fn without_defaults(known: &[InheritedSpec], mut set: Plain) -> Plain {
     set
 }
 
-/// A parameter or its value, in Ganeti's class of words.
+/// An error in Ganeti's `Parameter Error` class.
 fn parameter_error(text: &str) -> CommandError {
     let text = format!("Parameter Error: {text}");
     CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
@@ -257,7 +256,7 @@ fn read_all(what: &str, known: &[InheritedSpec], pairs: &KeyValues) -> Result<Pl
     Ok(read)
 }
 
-/// Numbers by name of a hypervisor or storage.
+/// Parses `NAME:KEY=NUMBER,...` options. `check` validates the hypervisor or storage name.
 fn states(
     given: &[(String, KeyValues)],
     known: &[&str],
@@ -283,7 +282,7 @@ fn states(
     Ok(all)
 }
 
-/// The only type of storage whose state Ganeti takes.
+/// Checks a `TYPE/NAME` storage name. As in Ganeti, only `plain` has a disk state.
 fn storage(name: &str) -> Result<(), CommandError> {
     match name.split_once('/') {
         Some(("plain", name)) if !name.is_empty() => Ok(()),

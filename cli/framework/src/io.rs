@@ -1,5 +1,4 @@
-//! Everything that a command has from its surroundings: so that commands run in tests as they do in
-//! terminals.
+//! A command's streams, environment and clock, bundled so that tests can replace them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,40 +16,38 @@ use crate::terminal::{RealTerminal, Terminal};
 
 /// Streams, environment, clock and terminal of one command.
 pub struct Io {
-    /// Where results go.
+    /// Receives results.
     pub stdout: Box<dyn Write + Send>,
-    /// Where everything else goes.
+    /// Receives errors, prompts and progress.
     pub stderr: Box<dyn Write + Send>,
-    /// Where answers and console input come from.
+    /// Supplies answers to prompts, and console input.
     pub stdin: Box<dyn AsyncRead + Send + Unpin>,
-    /// Whether somebody can answer.
+    /// Whether the user can be prompted.
     pub stdin_is_terminal: bool,
-    /// Whether results are read by a person.
     pub stdout_is_terminal: bool,
-    /// Whether errors are read by a person.
     pub stderr_is_terminal: bool,
-    /// The environment.
+    /// The environment variables.
     pub env: BTreeMap<OsString, OsString>,
-    /// This program, for links to it.
+    /// The path of this executable, if known.
     pub program: Option<PathBuf>,
-    /// This process, for the log of commands.
+    /// The process ID, for the command log.
     pub pid: u32,
-    /// The present time.
+    /// Returns the current time.
     pub now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     /// The local time zone.
     pub time_zone: fn() -> TimeZone,
-    /// The terminal at stdin.
+    /// The terminal attached to stdin.
     pub terminal: Arc<dyn Terminal>,
-    /// Ends when the user presses Ctrl-C.
+    /// Completes when the user presses Ctrl-C.
     pub interrupt: BoxFuture<'static, ()>,
-    /// Writes a line to stderr while a command waits, which has the streams.
+    /// Writes a line to stderr from a callback, while the waiting command has borrowed the streams.
     pub notice: Arc<dyn Fn(&str) + Send + Sync>,
-    /// Begins to log at this level of `--debug`.
+    /// Starts logging at the given `--debug` level.
     pub start_logging: Arc<dyn Fn(u8) + Send + Sync>,
 }
 
 impl Io {
-    /// The surroundings of this process. `start_logging` is called at most once.
+    /// The real streams and environment of this process. `start_logging` is called at most once.
     #[must_use]
     pub fn real(start_logging: Arc<dyn Fn(u8) + Send + Sync>) -> Self {
         Self {
@@ -79,7 +76,7 @@ impl Io {
         }
     }
 
-    /// A variable of the environment; one that is empty counts as absent.
+    /// Returns an environment variable. An empty value counts as unset.
     #[must_use]
     pub fn var(&self, name: &str) -> Option<&OsString> {
         self.env.get(&OsString::from(name)).filter(|value| !value.is_empty())
@@ -92,8 +89,8 @@ impl Io {
     }
 }
 
-/// The library looks for the name of the zone, too, in hundreds of files: that would take longer
-/// than most commands.
+/// Reads `/etc/localtime` directly unless `TZ` is set. `TimeZone::system` also searches hundreds of
+/// files for the zone's name, which takes longer than most commands.
 fn local_zone() -> TimeZone {
     static ZONE: OnceLock<TimeZone> = OnceLock::new();
     let rules = || TimeZone::tzif("local", &std::fs::read("/etc/localtime").ok()?).ok();
@@ -104,7 +101,7 @@ fn local_zone() -> TimeZone {
     ZONE.get_or_init(find).clone()
 }
 
-/// The one real clock of commands; they only stamp reasons with it.
+/// Reads the system clock. This is the only place where commands do so.
 fn real_now() -> Timestamp {
     let micros = jiff::Timestamp::now().as_microsecond();
     Timestamp(u64::try_from(micros).unwrap_or_default())

@@ -1,6 +1,6 @@
-//! What all commands share: their context, options, errors, jobs and output.
+//! The framework that all commands share: context, options, errors, jobs and output.
 //!
-//! This crate knows no command. `gantry-commands` and `gantry-htools` are built on it.
+//! This crate defines no commands. `gantry-commands` and `gantry-htools` are built on it.
 
 pub mod command_log;
 pub mod confirm;

@@ -1,4 +1,4 @@
-//! Options that commands share: how a job is submitted (§S §D §P), how a list is written (§L).
+//! Options that many commands share, mainly for submitting jobs and formatting lists.
 
 use std::path::PathBuf;
 
@@ -49,7 +49,7 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// Its number.
+    /// The numeric opcode priority. Lower numbers run first.
     #[must_use]
     pub fn number(self) -> i8 {
         match self {
@@ -115,12 +115,12 @@ pub struct JobArgs {
     pub priority: PriorityArgs,
 }
 
-/// What goes into an opcode.
+/// The command-line options that are copied into every opcode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpOptions {
-    /// Stop after the check.
+    /// Stop after the prerequisite check.
     pub dry_run: bool,
-    /// Urgency.
+    /// Lower numbers run first.
     pub priority: i8,
 }
 
@@ -130,7 +130,7 @@ impl JobArgs {
         !self.submit.plan && !self.dry_run.dry_run
     }
 
-    /// What goes into an opcode.
+    /// The options to copy into each opcode.
     #[must_use]
     pub fn op(&self) -> OpOptions {
         OpOptions { dry_run: self.dry_run.dry_run, priority: self.priority.priority.number() }
@@ -180,7 +180,7 @@ pub struct RomanArgs {
 }
 
 impl RomanArgs {
-    /// The tree with its numbers as wished.
+    /// Converts the numbers in `info` to Roman numerals if `--roman` was given.
     #[must_use]
     pub fn of(self, info: Info) -> Info {
         if self.roman { info.in_roman() } else { info }
@@ -219,10 +219,10 @@ pub struct UnitsArgs {
 }
 
 impl ListArgs {
-    /// The style that these options ask for.
+    /// The list style that these options select.
     #[must_use]
     pub fn style(&self, units: UnitsArgs, io: &Io) -> ListStyle {
-        // As in Ganeti an empty one is none here.
+        // As in Ganeti, an empty separator does not change the default unit.
         let machine = self.separator.as_ref().is_some_and(|text| !text.is_empty());
         let usual = if machine { Unit::M } else { Unit::H };
         ListStyle {
@@ -235,8 +235,8 @@ impl ListArgs {
         }
     }
 
-    /// The fields to ask for: those given, or the default ones with those given after them. `all`
-    /// is every field, which a query says by naming none.
+    /// The fields to query: the default fields, those in `--output`, or both if `--output` starts
+    /// with `+`. `all` yields an empty list, which queries every field.
     #[must_use]
     pub fn fields(&self, default: &[&str]) -> Vec<String> {
         let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
@@ -254,30 +254,29 @@ impl ListArgs {
     }
 }
 
-/// Reads a disk size for clap.
+/// Parses a disk size for clap.
 ///
 /// # Errors
-/// When it is none.
+/// If `text` is not a size greater than 0.
 pub fn size_argument(text: &str) -> Result<MiB, ParseError> {
     crate::parse::disk::disk_size(text)
 }
 
-/// Whether it is meant as the name of an allocator, and not as an option.
+/// Whether `name` is a valid allocator name. A name that starts with `-` is taken for an option.
 pub fn is_allocator(name: &str) -> bool {
     is_program_name(name) && !name.starts_with('-')
 }
 
-/// The allocator that an operator names.
+/// An instance allocator selected on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Allocator {
-    /// Whatever the cluster's default is: a dot.
+    /// The cluster's default allocator, written as `.`.
     Default,
-    /// This one.
     Named(String),
 }
 
 impl Allocator {
-    /// As opcodes have it.
+    /// The name for an opcode field. `None` selects the cluster's default.
     pub fn named(self) -> Option<String> {
         match self {
             Self::Default => None,
@@ -286,10 +285,10 @@ impl Allocator {
     }
 }
 
-/// Reads the name of an allocator for clap.
+/// Parses an allocator name for clap.
 ///
 /// # Errors
-/// When there can be none of that name.
+/// If `text` is neither `.` nor a valid program name.
 pub fn allocator_argument(text: &str) -> Result<Allocator, ParseError> {
     match text {
         "." => Ok(Allocator::Default),
@@ -298,7 +297,7 @@ pub fn allocator_argument(text: &str) -> Result<Allocator, ParseError> {
     }
 }
 
-/// What is accepted as the name of an allocator.
+/// Describes valid allocator names in error messages.
 pub const ALLOCATOR_NAME: &str = "the name of a program, without a path or a dot";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! As what this program was called: `gantry`, or a link with the name of a Ganeti command.
+//! The names that this program can be invoked as: `gantry`, or a symlink named like a Ganeti tool.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 /// The name of the program itself.
 pub const GANTRY: &str = "gantry";
 
-/// One command line language.
+/// A program name, which selects the set of available commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// Full access.
+    /// `gantry`, which has all commands.
     Gantry,
     /// `gnt-cluster`.
     Cluster,
@@ -57,15 +57,16 @@ pub enum Program {
     Hscan,
     /// `harep`.
     Harep,
-    /// One of Ganeti's tools: its name, and the noun and verb of the command that it stands for.
+    /// A Ganeti tool: its name, and the noun and verb of the `gantry` command that it is an alias
+    /// of.
     Tool(&'static str, [&'static str; 2]),
 }
 
-/// The names of links that make this program behave as a Ganeti command.
+/// All programs except `gantry`. Each is installed as a symlink.
 pub const LINKS: &[Program] = Program::ALL.split_at(1).1;
 
 impl Program {
-    /// All of them.
+    /// All programs, with `gantry` first.
     pub const ALL: [Self; 38] = [
         Self::Gantry,
         Self::Cluster,
@@ -107,7 +108,7 @@ impl Program {
         Self::Tool("vcluster-setup", ["debug", "vcluster-setup"]),
     ];
 
-    /// Its name.
+    /// The name of the executable or symlink.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -139,13 +140,13 @@ impl Program {
         }
     }
 
-    /// Whether it is a single command.
+    /// Whether the program is an alias of a single command.
     #[must_use]
     pub fn is_tool(self) -> bool {
         self.command().is_some()
     }
 
-    /// The noun and the verb of `gantry` for which it is another name, if it is a single command.
+    /// The noun and verb of the `gantry` command that this program is an alias of, if any.
     #[must_use]
     pub fn command(self) -> Option<[&'static str; 2]> {
         match self {
@@ -155,13 +156,13 @@ impl Program {
         }
     }
 
-    /// Whether it is one of the placement tools, which read options as Ganeti's htools do.
+    /// Whether this is a placement tool. These parse their options as Ganeti's htools do.
     #[must_use]
     pub fn is_placement_tool(self) -> bool {
         self.command().is_some_and(|[noun, _]| noun == "placement")
     }
 
-    /// The noun of `gantry` whose commands it has, if it has those of one.
+    /// The `gantry` noun whose commands this program offers, such as `job` for `gnt-job`.
     #[must_use]
     pub fn noun(self) -> Option<&'static str> {
         match self {
@@ -171,8 +172,8 @@ impl Program {
         }
     }
 
-    /// What a placement tool is told first when it is called by the name of the original, whose
-    /// moves are then those that scripts know.
+    /// Options that are prepended when a placement tool is invoked by its Ganeti name, so that it
+    /// proposes the moves that existing scripts expect.
     pub fn tool_options(self) -> &'static [&'static str] {
         match self {
             Self::Hbal => &["--algorithm=hbal"],
@@ -180,7 +181,7 @@ impl Program {
         }
     }
 
-    /// The program that a path names; what is none of the links is `gantry`.
+    /// Identifies the program by the file name in `path`. An unknown name means `gantry`.
     #[must_use]
     pub fn of_path(path: &OsStr) -> Self {
         let name = Path::new(path).file_name();
@@ -188,8 +189,7 @@ impl Program {
         found.unwrap_or(Self::Gantry)
     }
 
-    /// A text for people in which commands stand as `gantry <noun> <verb>`, with the links in
-    /// their place for whoever uses one.
+    /// Rewrites `gantry <noun> <verb>` in a message to the symlink names, unless this is `gantry`.
     #[must_use]
     pub fn in_words_of(self, text: &str) -> String {
         let mut text = text.to_owned();
@@ -207,8 +207,7 @@ impl Program {
         text
     }
 
-    /// What `--version` prints (C224). The links print it in the form that Ganeti's tools have,
-    /// because scripts cut it apart.
+    /// The output of `--version`. The symlinks use Ganeti's format, because scripts parse it.
     #[must_use]
     pub fn version_line(self) -> String {
         let version = env!("CARGO_PKG_VERSION");

@@ -1,13 +1,13 @@
 //! Finds the known name that a misspelled one most likely means.
 
-/// Most changed characters between a name and its suggestion. Three find most typing errors; more
-/// suggest names that were not meant.
+/// Maximum edit distance between a name and its suggestion. Three covers most typos; more would
+/// suggest unrelated names.
 const DISTANCE_MAX: usize = 3;
 
-/// Longest name that is compared: of DNS. The comparison takes the square of it.
+/// Names are compared up to the maximum length of a DNS name, because the cost is quadratic.
 const NAME_CHARS_MAX: usize = gantry_model::names::NAME_BYTES_MAX;
 
-/// The known name that is nearest, if one is near enough. Of equally near ones the first.
+/// Returns the closest known name, if it is close enough. The first one wins a tie.
 pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
@@ -18,13 +18,13 @@ pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
         .map(|(_, _, candidate)| candidate)
 }
 
-/// A name and its beginnings up to a dot: each may have been meant (C208).
+/// The prefixes of a name that end before a dot, and the full name. Each is a valid abbreviation.
 fn beginnings(name: &str) -> impl Iterator<Item = &str> {
     let dots = name.match_indices('.').map(|(at, _)| at);
     dots.chain(std::iter::once(name.len())).map(|end| &name[..end])
 }
 
-/// How many characters must be changed, added or taken away (Levenshtein).
+/// The Levenshtein distance: the number of substitutions, insertions and deletions.
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(NAME_CHARS_MAX).collect();
     let b: Vec<char> = b.chars().take(NAME_CHARS_MAX).collect();

@@ -7,8 +7,8 @@ use gantry_model::query::Resource;
 use crate::error::{CommandError, Failure};
 use crate::spelling::nearest;
 
-/// Adds hints to a failure over names that do not exist. Where the cluster cannot be asked, the
-/// failure stays as it is.
+/// Adds "did you mean" hints to an error about unknown names or fields. If the cluster cannot be
+/// queried, the error is returned unchanged.
 pub async fn suggest_names(
     client: Option<Client>,
     typed: Option<(Resource, Vec<String>)>,
@@ -33,7 +33,7 @@ pub async fn suggest_names(
     })
 }
 
-/// The fields that do not exist, in a list of them or in a filter.
+/// The unknown field names in an error about `--output` or a filter.
 fn unknown_fields(error: &CommandError) -> Option<Vec<String>> {
     if let Failure::UnknownFields(names) = &*error.error {
         return Some(names.clone());

@@ -1,4 +1,4 @@
-//! The nodes that a command is sent to, and how their outputs are shown.
+//! Selects the nodes that a command is sent to, and prints their output.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use gantry_model::query::{ListedRole, Resource};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 
-/// A node that is not marked offline.
+/// A selected node. It is never marked offline.
 pub struct Reached {
     pub uuid: NodeUuid,
     pub name: NodeName,
@@ -28,7 +28,8 @@ pub struct NodesArgs {
 }
 
 impl NodesArgs {
-    /// The master comes last, as in Ganeti. Says which nodes are left out.
+    /// Returns the selected online nodes with the master last, as in Ganeti. Warns about offline
+    /// nodes.
     pub async fn find(&self, ctx: &mut Context<'_>) -> Result<Vec<Reached>, CommandError> {
         let client = ctx.client().await?;
         let mut group = None;
@@ -60,7 +61,7 @@ impl NodesArgs {
 /// The line between the outputs of two nodes.
 pub const RULE: &str = "------------------------------------------------";
 
-/// Prints what a program said on a node; `prefixed` puts the node's name before each line.
+/// Prints a program's output from a node. `prefixed` puts the node's name before each line.
 pub fn show_output(
     ctx: &mut Context<'_>,
     node: &NodeName,
@@ -74,7 +75,7 @@ pub fn show_output(
     output.lines().try_for_each(|line| ctx.say(&format!("{prefix}{line}")))
 }
 
-/// Fails if there are nodes for which an error has been printed.
+/// Fails with `message` followed by the names of the `failed` nodes, unless there are none.
 pub fn all_done(failed: &[impl ToString], what: &str) -> Result<(), CommandError> {
     if failed.is_empty() {
         return Ok(());
@@ -84,7 +85,7 @@ pub fn all_done(failed: &[impl ToString], what: &str) -> Result<(), CommandError
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
 }
 
-/// Why a node did not do what it was asked.
+/// A one-line description of why a request to a node failed.
 pub fn why_not(error: &gantry_client::ClientError) -> String {
     match error {
         gantry_client::ClientError::Ask { source, .. } => source.reason(),

@@ -1,24 +1,24 @@
-//! The terminal in raw mode, for consoles.
+//! Raw terminal mode for guest consoles.
 
 use std::io;
 use std::os::fd::AsFd;
 
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 
-/// A terminal that can pass keys on as they are typed.
+/// A terminal that can pass on each key as it is typed.
 pub trait Terminal: Send + Sync {
     /// Switches to raw mode until the guard is dropped.
     ///
     /// # Errors
-    /// When stdin is no terminal.
+    /// If stdin is not a terminal.
     fn raw(&self) -> io::Result<Box<dyn Send>>;
 }
 
-/// The terminal at stdin.
+/// The terminal attached to stdin.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealTerminal;
 
-/// Puts the old settings back.
+/// Restores the saved terminal settings when dropped.
 struct Restore(Termios);
 
 impl Terminal for RealTerminal {
@@ -34,7 +34,7 @@ impl Terminal for RealTerminal {
 
 impl Drop for Restore {
     fn drop(&mut self) {
-        // The terminal may be gone by now; then nobody needs its settings.
+        // The terminal may have been closed, in which case its settings no longer matter.
         if let Err(error) = tcsetattr(io::stdin().as_fd(), SetArg::TCSADRAIN, &self.0) {
             tracing::debug!(%error, "could not restore the terminal settings");
         }

@@ -1,6 +1,8 @@
-//! How commands fail: kind, cause, hints. The kind chooses the exit code ([`crate::exit_code`]),
-//! the cause the text ([`crate::error::text`]); hints say what to do next. Conversions from the
-//! errors of libraries are here and nowhere else.
+//! The error type of all commands.
+//!
+//! An error has a kind, which selects the exit code ([`crate::exit_code`]), a cause, which selects
+//! the message ([`crate::error::text`]), and hints on what to do next. All conversions from library
+//! errors are in this module.
 
 pub mod text;
 
@@ -19,30 +21,30 @@ use crate::parse::nic::NicsError;
 use crate::parse::params::ParamsError;
 use crate::spelling::nearest;
 
-/// Which exit code a failure deserves.
+/// The category of an error, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandErrorKind {
-    /// It failed, or was refused.
+    /// The operation failed or was rejected.
     Failed,
-    /// The command line cannot be read.
+    /// The command line is invalid.
     Usage,
-    /// No such sub-command, or none.
+    /// The subcommand is missing or unknown.
     NoSubcommand,
     /// The state on disk is damaged.
     CorruptConfiguration,
-    /// This host is in no cluster.
+    /// This host is not part of a cluster.
     NotACluster,
-    /// There is no master that could do it.
+    /// No master is available.
     NotMaster,
     /// A node could not be set up.
     NodeSetup,
-    /// The user said no, or could not be asked.
+    /// The user declined a confirmation, or there was no terminal to ask on.
     Declined,
-    /// It has to be confirmed by an option, and was not.
+    /// An option that confirms the operation is missing.
     ConfirmationNeeded,
-    /// A list was asked for a field that does not exist.
+    /// A query named a field that does not exist.
     UnknownField,
-    /// Nobody reads the output any more.
+    /// The reader of the output has closed the pipe.
     BrokenPipe,
     /// Ctrl-C.
     Interrupted,
@@ -50,118 +52,112 @@ pub enum CommandErrorKind {
     Internal,
 }
 
-/// What went wrong.
+/// The cause of a [`CommandError`].
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// A request to the cluster failed.
     #[error("request failed")]
     Client(#[source] ClientError),
-    /// A job was refused.
+    /// The master rejected a job or request.
     #[error("job refused")]
     Refused(#[source] Fault),
     /// A job failed.
     #[error("job {job} failed")]
     Job {
         job: JobId,
-        /// Why.
         #[source]
         fault: Fault,
     },
-    /// A job was cancelled.
+    /// A job was canceled.
     #[error("job {job} was canceled")]
     JobCanceled {
         job: JobId,
-        /// What it has left, if it had begun to act.
+        /// The state that the job left behind, if it had started executing.
         left: Option<String>,
     },
-    /// Some of many jobs failed, as has been said for each.
+    /// Some jobs of a batch failed. Each failure has already been printed.
     #[error("{n_failed} of {n_jobs} jobs failed")]
     SomeJobs {
-        /// How many.
         n_failed: usize,
-        /// Of how many.
         n_jobs: usize,
-        /// A fault of one that did not find what it was about.
+        /// An `UnknownEntity` fault from one of the jobs, used for name suggestions.
         unknown: Option<Fault>,
     },
-    /// What was named is not there, so that nothing is selected.
+    /// The selection is empty because a named object does not exist.
     #[error("nothing selected")]
     NothingSelected(#[source] Fault),
-    /// An option's value is not of its form.
+    /// An option value is malformed.
     #[error("invalid argument")]
     Parse(#[source] ParseError),
-    /// Parameters cannot be taken.
+    /// Hypervisor or backend parameters are invalid.
     #[error("invalid parameters")]
     Params(#[source] ParamsError),
-    /// Disks cannot be taken.
+    /// The disk options are invalid.
     #[error("invalid disks")]
     Disks(#[source] DisksError),
-    /// What is to be listed cannot be read.
+    /// The names or the filter of a list command are invalid.
     #[error("invalid filter")]
     Wanted(#[source] WantedError),
-    /// Interfaces cannot be taken.
+    /// The NIC options are invalid.
     #[error("invalid network interfaces")]
     Nics(#[source] NicsError),
-    /// Options cannot be taken, for another reason.
+    /// The options are invalid for another reason.
     #[error("{0}")]
     Argument(String),
-    /// Something on this machine failed.
+    /// An operation on the local machine failed.
     #[error("machine failed")]
     Machine(#[source] MachineError),
-    /// Reading or writing failed.
+    /// Reading from stdin or writing to stdout or stderr failed.
     #[error("cannot {action}")]
     Stream {
-        /// What was attempted.
+        /// The failed operation, such as `write the output`.
         action: &'static str,
-        /// What the system said.
         #[source]
         source: std::io::Error,
     },
-    /// A file could not be made.
+    /// A file operation failed.
     #[error("cannot {action} {path}")]
     File {
-        /// What was attempted.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: String,
-        /// What the system said.
         #[source]
         source: std::io::Error,
     },
-    /// Checks of this machine, as has been said.
+    /// Checks of the local machine failed. The results have already been printed.
     #[error("{n_failed} checks failed")]
     Checks {
         /// How many.
         n_failed: usize,
     },
-    /// What was looked for is nowhere, which is told by the exit code alone.
+    /// A search had no matches. Only the exit code reports this.
     #[error("nothing found")]
     NothingFound,
-    /// The user said no.
+    /// The user did not confirm.
     #[error("not confirmed")]
     Declined,
     /// The user pressed Ctrl-C.
     #[error("interrupted")]
     Interrupted,
-    /// Fields that do not exist, as has been said.
+    /// A query named unknown fields. The warning has already been printed.
     #[error("unknown fields {}", .0.join(", "))]
     UnknownFields(Vec<String>),
-    /// A sentence of Ganeti's that stands alone.
+    /// A complete message, usually one of Ganeti's, that is printed without a prefix.
     #[error("{0}")]
     Sentence(String),
-    /// What can only be a bug.
+    /// An internal error.
     #[error("{0}")]
     Bug(String),
 }
 
-/// How a command failed.
+/// The error that a command returns.
 #[derive(Debug)]
 pub struct CommandError {
-    /// Chooses the exit code.
+    /// Selects the exit code.
     pub kind: CommandErrorKind,
-    /// Chooses the text. In a box because it is large and success is usual.
+    /// Selects the message. Boxed to keep `Result`s small.
     pub error: Box<Failure>,
-    /// What to do next; may be none.
+    /// Suggestions for what to do next. May be empty.
     pub hints: Vec<String>,
 }
 
@@ -172,24 +168,24 @@ impl CommandError {
         Self { kind, error: Box::new(error), hints: Vec::new() }
     }
 
-    /// Options that cannot be taken as they are.
+    /// An error for invalid options or arguments.
     pub fn argument(text: impl Into<String>) -> Self {
         Self::new(CommandErrorKind::Failed, Failure::Argument(text.into()))
     }
 
-    /// Something did not work, although the input was right.
+    /// An error for an operation that failed although the input was valid.
     pub fn failure(text: impl std::fmt::Display) -> Self {
         Self::new(CommandErrorKind::Failed, Failure::Sentence(format!("Failure: {text}")))
     }
 
-    /// The same with one more hint.
+    /// Adds a hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hints.push(hint.into());
         self
     }
 
-    /// The refusal in it, if there is one.
+    /// The underlying [`Fault`], if there is one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         match self.error.as_ref() {
@@ -202,7 +198,7 @@ impl CommandError {
     }
 }
 
-/// A refusal of a job, before it existed.
+/// For a request that was rejected before a job was created.
 impl From<Fault> for CommandError {
     fn from(fault: Fault) -> Self {
         let hints = fault_hints(fault.code);
@@ -211,7 +207,7 @@ impl From<Fault> for CommandError {
 }
 
 impl CommandError {
-    /// The failure of a job.
+    /// An error for a failed job.
     #[must_use]
     pub fn job(job: JobId, fault: Fault) -> Self {
         let hints = fault_hints(fault.code);
@@ -327,11 +323,12 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
     }
 }
 
-/// A daemon that does not understand a command cannot be asked for its version either.
+/// A daemon that does not understand a request cannot report its version either, so the user has
+/// to compare the versions.
 const OTHER_VERSION: &str = "the daemon may have another version: compare `gantry --version` \
                              here and on that node";
 
-/// Whether a message asks for something to be shown.
+/// Whether the message with this wire name is a read-only query.
 fn only_looks(message: &str) -> bool {
     message.starts_with("cluster.query")
 }
@@ -388,13 +385,13 @@ impl From<ParamsError> for CommandError {
     }
 }
 
-/// Most parameters that are listed. More fill the screen, and the refusal scrolls away.
+/// Maximum number of parameters listed in a hint. More would scroll the error off the screen.
 const PARAMETERS_LISTED_MAX: usize = 12;
 
-/// What follows a comma is taken for the next parameter.
+/// An unknown parameter is often the text after an unescaped comma in a value.
 const COMMA: &str = "; a comma in a value is written as `\\,`";
 
-/// Which parameter was meant; or all there are, if they are few.
+/// Suggests the closest parameter name, or lists all names if there are only a few.
 fn parameter_hint(name: &str, known: &str) -> String {
     let names: Vec<&str> = known.split(", ").collect();
     match nearest(name, &names) {

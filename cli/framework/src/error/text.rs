@@ -1,4 +1,4 @@
-//! Failures as text, by class (C213). Scripts match the first line of each class.
+//! Formats errors in Ganeti's message classes. Scripts match the first line of each class.
 
 use gantry_client::ClientError;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
@@ -13,10 +13,10 @@ use crate::parse::NoticedBy;
 use crate::parse::filter::WantedError;
 use crate::parse::params::ParamsError;
 
-/// What Ganeti says where names or tags select no instance.
+/// Ganeti's message for names or tags that select no instance.
 pub const NOTHING_SELECTED: &str = "Selection filter does not match any instances";
 
-/// The lines for stderr; none where everything has been said.
+/// Formats an error and its hints for stderr. A failure that was already reported has no message.
 #[must_use]
 pub fn error_lines(error: &CommandError, coloured: bool) -> Vec<String> {
     let mut lines = failure_lines(&error.error);
@@ -32,20 +32,20 @@ pub fn error_lines(error: &CommandError, coloured: bool) -> Vec<String> {
     lines
 }
 
-/// The same without hints and colours.
+/// Formats a failure without hints or colours.
 #[must_use]
 pub fn failure_lines(failure: &Failure) -> Vec<String> {
     failure_text(failure).iter().flat_map(|text| text.lines()).map(shortened).collect()
 }
 
-/// Longest word that is repeated in full: any name of a file is shorter. More would push the error
-/// off the screen when a whole file was pasted in place of a name.
+/// Maximum length of a word that is printed in full, enough for any file name. Without a limit, a
+/// file pasted in place of a name would push the error off the screen.
 const WORD_CHARS_MAX: usize = 255;
 
-/// Characters that are left of a longer word at its beginning, and at its end.
+/// How many characters are kept at the start and at the end of a longer word.
 const WORD_ENDS: (usize, usize) = (60, 20);
 
-/// An error without the middle of words that are too long.
+/// Replaces the middle of each overlong word with `...`.
 #[must_use]
 pub fn shortened(text: &str) -> String {
     let short = |word: &str| {
@@ -104,7 +104,7 @@ fn failure_text(failure: &Failure) -> Option<String> {
     Some(text)
 }
 
-/// A refusal, as it stands on stderr.
+/// Formats a fault for stderr.
 #[must_use]
 pub fn fault_text(fault: &Fault) -> String {
     let details = fault_details(fault);
@@ -113,8 +113,8 @@ pub fn fault_text(fault: &Fault) -> String {
         FaultCode::QueueDrained => format!(
             "Failure: the job queue is marked for drain and doesn't accept new requests: {details}"
         ),
-        // Ganeti goes on with `until old jobs are archived`: here those that have ended do not
-        // count.
+        // Ganeti adds `until old jobs are archived`, but here finished jobs do not count towards
+        // the limit.
         FaultCode::QueueFull => format!(
             "Failure: the job queue is full and doesn't accept new job submissions: {details}"
         ),
@@ -145,7 +145,7 @@ pub fn fault_text(fault: &Fault) -> String {
     }
 }
 
-/// Whether a filter was refused for what its fields are.
+/// Whether a filter was rejected for an unknown field or a type mismatch.
 fn is_of_a_filter(fault: &Fault) -> bool {
     matches!(
         fault.detail.as_deref(),
@@ -153,7 +153,8 @@ fn is_of_a_filter(fault: &Fault) -> bool {
     )
 }
 
-/// The failure of a job: what was found while checking, or while acting. Only the job knows which.
+/// Formats the fault of a failed job. `fault.prerequisite`, not the code, decides whether it is
+/// reported as a failed prerequisite or as an execution error.
 #[must_use]
 pub fn job_fault_text(fault: &Fault) -> String {
     let details = fault_details(fault);
@@ -171,7 +172,7 @@ pub fn job_fault_text(fault: &Fault) -> String {
     }
 }
 
-/// Scripts that did not allow it, one on each line (X98).
+/// Lists the hook scripts that denied the operation, one per line.
 fn hooks_text(fault: &Fault) -> String {
     let scripts = fault.hooks.iter().map(|failure| format!("\n  {failure}"));
     format!("Failure: {}:{}", fault.message, scripts.collect::<String>())
@@ -185,7 +186,7 @@ fn prerequisites(code: FaultCode, details: &str) -> String {
     )
 }
 
-/// The class of wrong names of parameters: what stands in quotes is a name, or a sentence.
+/// Ganeti's message for an invalid parameter name. `text` is a name or a whole message.
 pub fn wrong_name(sentence: &str) -> String {
     format!("Failure: unknown/wrong parameter name '{sentence}'")
 }
@@ -234,7 +235,7 @@ fn wanted_text(error: &WantedError) -> String {
 
 fn params_text(error: &ParamsError) -> String {
     match error {
-        // Which there are is a hint: of some there are many.
+        // The valid names go into a hint, because there can be many.
         ParamsError::Param(ParamError::Unknown { name, .. }) => {
             format!("Parameter Error: Unknown parameter '{name}'")
         }
@@ -268,7 +269,7 @@ fn client_text(error: &ClientError) -> String {
         ClientError::Ask { source, message, .. } => {
             ask_text(error, source, *message == SubmitJobs::WIRE_NAME)
         }
-        // Whoever was asked has answered: nothing has timed out.
+        // The node did answer, so this is not a timeout.
         ClientError::GaveUp { last, waited, .. } if is_not_master(last) => {
             let waited = waited.as_secs();
             format!("{}\nThe cluster has had no master for {waited} s.", client_text(last))

@@ -1,4 +1,4 @@
-//! Several jobs, one per object (C214).
+//! Submits and waits for a batch of jobs, one per object.
 
 use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
@@ -17,11 +17,11 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::SubmitArgs;
 use crate::output::json::fault_document;
 
-/// Submits one job per name, all at once, and waits for each in turn. Which jobs there are is said
-/// where `several` things are meant, even if they are one.
+/// Submits one job per name, all at once, and waits for each in turn. If `print_ids` is set, it
+/// prints `Submitted jobs ...` first, even for a single job.
 ///
 /// # Errors
-/// When any is refused or fails. What happened to each has been said then.
+/// [`Failure::SomeJobs`] if any job is rejected or fails. Each failure has been printed by then.
 pub async fn run_many(
     ctx: &mut Context<'_>,
     requests: Vec<(String, OpRequest)>,
@@ -32,10 +32,10 @@ pub async fn run_many(
     run_named(ctx, jobs, options, several).await
 }
 
-/// The same for jobs of several opcodes.
+/// Like [`run_many`], but each job can have several opcodes.
 ///
 /// # Errors
-/// The same.
+/// As for [`run_many`].
 pub async fn run_named(
     ctx: &mut Context<'_>,
     requests: Vec<(String, Vec<OpRequest>)>,
@@ -52,11 +52,11 @@ pub async fn run_named(
     end_many(ctx, named, options, several).await
 }
 
-/// Submits jobs at once and waits for all of them, without showing their logs. For the steps of a
-/// command that says itself what it does.
+/// Submits jobs at once and waits for all of them without showing their logs. For commands that
+/// report their own progress.
 ///
 /// # Errors
-/// The first failure, after all jobs have ended.
+/// The first failure, after all jobs have finished.
 pub async fn run_quietly(
     ctx: &mut Context<'_>,
     jobs: Vec<Vec<OpRequest>>,
@@ -82,10 +82,10 @@ pub async fn run_quietly(
     ends.into_iter().collect()
 }
 
-/// Runs an opcode that submits jobs, and waits for these too.
+/// Runs an opcode that submits follow-up jobs, and waits for those too.
 ///
 /// # Errors
-/// When it or one of them fails.
+/// If the job or one of its follow-up jobs fails.
 pub async fn run_with_follow_ups(
     ctx: &mut Context<'_>,
     request: OpRequest,
@@ -100,7 +100,7 @@ pub async fn run_with_follow_ups(
 /// Waits for the jobs that a job has submitted.
 ///
 /// # Errors
-/// When one of them fails.
+/// [`Failure::SomeJobs`] if any of them fails.
 pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(), CommandError> {
     let jobs: Vec<JobId> = end.results.iter().flat_map(follow_ups).collect();
     if jobs.is_empty() {
@@ -115,13 +115,13 @@ pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(),
     end_many(ctx, named.collect(), SubmitArgs::default(), true).await
 }
 
-/// What was answered to the submission of each of many jobs.
+/// The object name and the submission result of each job in a batch.
 pub type Submitted = Vec<(String, Result<JobId, Fault>)>;
 
-/// Waits for each of many jobs that were submitted, or says which they are.
+/// Waits for each submitted job, or with `--submit` only prints the job IDs.
 ///
 /// # Errors
-/// As [`run_many`].
+/// As for [`run_many`].
 pub async fn end_many(
     ctx: &mut Context<'_>,
     named: Submitted,
@@ -131,7 +131,7 @@ pub async fn end_many(
     let client = ctx.client().await?;
     let n_jobs = named.len();
     let mut many = Many { client, n_failed: 0, documents: Vec::new(), unknown: None };
-    // With --submit each is named with its number, as in Ganeti.
+    // With --submit, each job ID is printed with its name below, as in Ganeti.
     if options.print_jobid && !options.submit {
         for job in named.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
             ctx.say(&job.to_string())?;
@@ -160,7 +160,7 @@ struct Many {
 }
 
 impl Many {
-    /// Says which jobs there are.
+    /// Prints the ID and name of each job.
     fn show(&mut self, ctx: &mut Context<'_>, named: Submitted) -> Result<(), CommandError> {
         for (name, answer) in named {
             match answer {

@@ -1,4 +1,4 @@
-//! Jobs as commands use them: submit, wait and tell, one or many.
+//! Submits jobs, waits for them and reports their progress.
 
 mod many;
 mod one;

@@ -1,4 +1,4 @@
-//! One job: submit it, and wait for it unless asked not to.
+//! Submits a single job and waits for it, unless `--submit` or `--plan` is given.
 
 use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, Operation};
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::options::{OpOptions, SubmitArgs};
 /// Runs an opcode and returns its result; `None` if it was only submitted, planned or a dry run.
 ///
 /// # Errors
-/// If the job is refused or fails.
+/// As for [`run_job`].
 pub async fn run_op<O: Operation>(
     ctx: &mut Context<'_>,
     op: O,
@@ -30,7 +30,7 @@ pub async fn run_op<O: Operation>(
 /// Runs an opcode whose result is a list, and returns the list.
 ///
 /// # Errors
-/// If the job is refused or fails.
+/// As for [`run_job`].
 pub async fn run_query<Row, O: Operation<Output = Vec<Row>>>(
     ctx: &mut Context<'_>,
     op: O,
@@ -39,10 +39,10 @@ pub async fn run_query<Row, O: Operation<Output = Vec<Row>>>(
     Ok(run_op(ctx, op, op_options, SubmitArgs::default()).await?.unwrap_or_default())
 }
 
-/// Submits a job of one opcode and follows it. `None` when it was only submitted.
+/// Like [`run_job`], for a job with one opcode.
 ///
 /// # Errors
-/// When the job is refused or fails.
+/// As for [`run_job`].
 pub async fn run_one(
     ctx: &mut Context<'_>,
     request: OpRequest,
@@ -51,10 +51,11 @@ pub async fn run_one(
     run_job(ctx, vec![request], options).await
 }
 
-/// The same with several opcodes, one after the other.
+/// Submits a job and follows its log until it finishes. Returns `None` with `--submit` or `--plan`.
 ///
 /// # Errors
-/// The same.
+/// [`Failure::Refused`] if the job is rejected, [`Failure::Job`] if it fails, and
+/// [`Failure::JobCanceled`] if it is canceled.
 pub async fn run_job(
     ctx: &mut Context<'_>,
     ops: Vec<OpRequest>,
@@ -86,11 +87,11 @@ pub async fn run_job(
     end.into_result().map(Some)
 }
 
-/// Runs an opcode that answers with pairs of name and value, and lists them. `what` is its object,
-/// such as `node node1`.
+/// Runs an opcode that modifies an object, and prints the changed parameters. `object` is a
+/// description such as `node node1`.
 ///
 /// # Errors
-/// As [`run_one`].
+/// As for [`run_job`].
 pub async fn run_modify(
     ctx: &mut Context<'_>,
     what: &str,

@@ -1,4 +1,4 @@
-//! What jobs would do, in place of doing it (`--plan`).
+//! `--plan`: shows what jobs would do without running them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 /// Asks for the plan of each job and prints it. Nothing is submitted.
 ///
 /// # Errors
-/// When one would be refused, or there is no answer.
+/// [`Failure::Client`] if a job would be rejected or the master does not answer.
 pub(super) async fn show_plans(
     ctx: &mut Context<'_>,
     jobs: Vec<NewJob>,
@@ -68,7 +68,7 @@ fn section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = Str
     }
 }
 
-/// In the order in which they are waited for; a stage may depend on what those before it protect.
+/// Lists the locks in acquisition order. A stage may depend on data that earlier stages lock.
 fn locks(op: &OpPlan) -> Vec<String> {
     let mut lines = vec!["  Locks:".to_owned()];
     let mut seen = BTreeSet::new();
@@ -103,7 +103,7 @@ fn follow_up(op: &OpCode) -> String {
     op.summary() + &node.as_ref().map(|node| format!(" to {node}")).unwrap_or_default()
 }
 
-/// One value that is different.
+/// Formats one configuration change.
 pub fn change_line(change: &PlannedChange) -> String {
     let PlannedChange { object, field, before, after } = change;
     match (before, after) {

@@ -1,5 +1,7 @@
-//! Following a job: its log lines, notices when it waits for long (C215), and on a terminal a line
-//! that says what it does meanwhile.
+//! Follows a running job.
+//!
+//! Prints the job's log lines and a notice if it waits for a long time. On a terminal it also shows
+//! a status line.
 
 use std::time::Duration;
 
@@ -19,31 +21,30 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::output::json::{fault_document, log_document};
 use crate::output::time::format_log_time;
 
-/// Silence after which it is said what a job waits for. Lower says it of jobs that only queue
-/// behind a short one; higher leaves people wondering.
+/// How long a job must be silent before a notice says what it is waiting for. A shorter delay would
+/// also report jobs that only queue behind a short one; a longer one leaves users wondering.
 pub(super) const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 const _: () = assert!(NOTICE_AFTER.as_secs() < WAIT_MAX.as_secs());
 
-/// How a job ended, with its whole log.
+/// The outcome of a finished job, with its complete log.
 #[derive(Clone, Debug)]
 pub struct JobEnd {
     pub job: JobId,
-    /// A final state.
+    /// Always a final status.
     pub status: JobStatus,
-    /// Why it failed, if it failed.
+    /// The error, if the job failed or was canceled.
     pub fault: Option<Fault>,
-    /// What its opcodes answered, if it succeeded.
+    /// The result of each opcode, if the job succeeded.
     pub results: Vec<Value>,
-    /// All lines.
     pub log: Vec<LogLine>,
 }
 
 impl JobEnd {
-    /// The failure that it is, if it is one.
+    /// Converts an unsuccessful job into an error.
     ///
     /// # Errors
-    /// When the job did not succeed.
+    /// [`Failure::Job`] if the job failed, and [`Failure::JobCanceled`] if it was canceled.
     pub fn into_result(self) -> Result<Self, CommandError> {
         match (self.status, self.fault.clone()) {
             (JobStatus::Canceled, fault) => {
@@ -63,7 +64,7 @@ impl JobEnd {
     /// The result of the job's last opcode, which must be an `O`. `None` after a dry run.
     ///
     /// # Errors
-    /// If the master has sent a result of another shape.
+    /// [`Failure::Bug`] if the result does not have the type that `O` defines.
     pub fn output<O: Operation>(&self) -> Result<Option<O::Output>, CommandError> {
         let Some(stored) = self.results.last() else { return Ok(None) };
         O::decode_result(stored).map_err(|error| {
@@ -72,7 +73,7 @@ impl JobEnd {
         })
     }
 
-    /// For `--json`.
+    /// The outcome in the format of `--json`.
     #[must_use]
     pub fn document(&self) -> Value {
         json!({
@@ -85,13 +86,13 @@ impl JobEnd {
     }
 }
 
-/// Whether a job did what it should.
+/// Whether the job succeeded.
 #[must_use]
 pub fn is_success(end: &JobEnd) -> bool {
     end.status == JobStatus::Success
 }
 
-/// Why a job did not succeed, as text without hints.
+/// The job's error message without hints. Empty if the job succeeded.
 pub fn failure_of(end: JobEnd) -> String {
     match end.into_result() {
         Ok(_) => String::new(),
@@ -99,7 +100,7 @@ pub fn failure_of(end: JobEnd) -> String {
     }
 }
 
-/// A job that holds a lock for which `job` is waiting.
+/// Describes the job that holds a lock for which `job` is waiting.
 pub fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
     let wanted =
         locks.iter().filter(|lock| lock.pending.iter().any(|(_, jobs)| jobs.contains(&job)));
@@ -107,11 +108,14 @@ pub fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
     Some(format!("a lock that job {holder} holds"))
 }
 
-/// Waits for the end of a job; says its log lines and, after a silence, what it waits for, unless
-/// `quiet`. On a terminal the line in between says at which `place` among all of them it is.
+/// Waits until a job finishes.
+///
+/// Unless `quiet` is set, it prints the job's log lines and, after a silence, what the job is
+/// waiting for. On a terminal, a status line also shows the job's `position` in its batch.
 ///
 /// # Errors
-/// When the job does not exist, nobody answers, or the output cannot be written.
+/// [`Failure::Client`] if the job does not exist or the cluster does not answer, and
+/// [`Failure::Stream`] if the output cannot be written. A failed job is not an error.
 pub async fn follow(
     ctx: &mut Context<'_>,
     client: &Client,
@@ -143,7 +147,7 @@ pub async fn follow(
             !quiet && change.log.is_empty() && !notices.waiting && begun.elapsed() >= NOTICE_AFTER;
         if is_shown && let Some(WaitReason::Locks { blocker: found @ None }) = &mut change.waits_for
         {
-            // The holder is only a detail: without it the job is followed all the same.
+            // The lock holder is only a detail, so a failed query is ignored.
             *found = client.locks().await.ok().and_then(|locks| blocker(&locks, job));
         }
         status = Some(change.status);
@@ -159,7 +163,7 @@ pub async fn follow(
                 }
             }
         }
-        // Who has said what it waits for need not be in a hurry to say it again.
+        // Once the last notice has been printed, there is no need to wake up early.
         wait = if notices.is_over() { WAIT_MAX } else { NOTICE_AFTER };
         log.extend(change.log);
         if change.status.is_final() {
@@ -171,18 +175,18 @@ pub async fn follow(
     Err(CommandError::new(CommandErrorKind::Internal, Failure::Bug(text)))
 }
 
-/// The text with what its kind puts in front.
+/// Formats a log line with the prefix for its kind.
 fn line_text(line: &LogLine) -> String {
     match line.kind {
         LogKind::Message => line.text.clone(),
         LogKind::Info => format!(" - INFO: {}", line.text),
         LogKind::Warning => format!(" - WARNING: {}", line.text),
-        // As the arguments of a call, for programs.
+        // Formatted as a Python list, because programs parse it.
         LogKind::DelayTest => format!("['{}']", line.text),
     }
 }
 
-/// Notices that have been given: each only once.
+/// Tracks which notices have been printed, so that each appears only once.
 #[derive(Debug, Default)]
 struct Notices {
     known: Option<JobStatus>,
@@ -195,7 +199,7 @@ impl Notices {
         self.waiting
     }
 
-    /// What to say of a job that is still in the state it was in.
+    /// Returns the notices to print if the job's status has not changed since the last call.
     fn after_silence(&mut self, job: JobId, change: &JobChange) -> Vec<String> {
         let silent = self.known == Some(change.status);
         self.known = Some(change.status);
@@ -215,7 +219,7 @@ impl Notices {
         }
         if change.status == JobStatus::Waiting && !self.waiting {
             self.waiting = true;
-            // Ganeti's line, unless the job has its locks.
+            // Ganeti's message, which would be wrong if the job already has its locks.
             if !matches!(change.waits_for, Some(WaitReason::Answers { .. })) {
                 lines.push(format!("Job {job} is trying to acquire all necessary locks"));
             }

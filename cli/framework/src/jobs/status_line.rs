@@ -1,7 +1,7 @@
-//! One line on a terminal that says what a job does while nothing else is said of it.
+//! The status line that a terminal shows while a command waits for a job.
 //!
-//! Where it stands, and that it is gone before anything else is printed, is the context's matter;
-//! where nobody looks (no terminal, `--json`) it never is.
+//! [`Context`] draws the line and clears it before other output. It is disabled with `--json` and
+//! if stderr is not a terminal.
 
 use std::time::Duration;
 
@@ -12,25 +12,24 @@ use tokio::time::{Instant, sleep_until};
 use crate::context::Context;
 use crate::error::CommandError;
 
-/// Between two looks of the line, and before the first. Lower flickers behind jobs that are done at
-/// once, higher leaves people wondering.
+/// Interval between redraws, and the delay before the first. A shorter interval would flicker for
+/// jobs that finish immediately; a longer one leaves users wondering.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
-/// Which of how many jobs is waited for.
+/// A job's position in a batch, shown as `[2/3]`.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
-    /// Counted from one.
+    /// Starts at 1.
     pub nth: usize,
-    /// All of them.
     pub n_jobs: usize,
 }
 
 impl Place {
-    /// The only one.
+    /// The position of a job that is not part of a batch.
     pub const ALONE: Self = Self { nth: 1, n_jobs: 1 };
 }
 
-/// The line.
+/// Decides when to redraw the status line, and formats it.
 pub(super) struct StatusLine {
     began: Instant,
     next: Instant,
@@ -38,22 +37,22 @@ pub(super) struct StatusLine {
 }
 
 impl StatusLine {
-    /// Not shown before [`STATUS_EVERY`], and never where nobody looks.
+    /// The line first appears after [`STATUS_EVERY`]. It never appears if `quiet` is set.
     pub(super) fn begin(ctx: &Context<'_>, quiet: bool) -> Self {
         let began = Instant::now();
         let is_on = ctx.io.stderr_is_terminal && !ctx.json() && !quiet;
         Self { began, next: began + STATUS_EVERY, is_on }
     }
 
-    /// Ends when the line is to be drawn.
+    /// Completes when the line should be redrawn, or never if it is disabled.
     pub(super) async fn is_due(&self) {
         if self.is_on { sleep_until(self.next).await } else { std::future::pending().await }
     }
 
-    /// Shows what the job does.
+    /// Shows the job's current status.
     ///
     /// # Errors
-    /// When the terminal is gone.
+    /// `Failure::Stream` if the write fails.
     pub(super) fn draw(
         &mut self,
         ctx: &mut Context<'_>,

@@ -1,10 +1,12 @@
-//! Columns of lists that the command makes itself: `FIELD=HEADING`, and `tag/KEY` for the values of
-//! tags of the form `KEY:VALUE`. The master is only asked for ordinary fields.
+//! List columns that the client computes.
+//!
+//! `FIELD=HEADING` renames a column, and `tag/KEY` shows the values of tags of the form
+//! `KEY:VALUE`. The master is only asked for ordinary fields.
 
 use gantry_model::query::{Cell, FieldKind, Table};
 use serde_json::Value;
 
-/// A column as it is typed.
+/// One entry of `--output`.
 struct Typed<'a> {
     field: &'a str,
     heading: Option<&'a str>,
@@ -21,13 +23,13 @@ impl<'a> Typed<'a> {
     }
 }
 
-/// The fields that the master is asked for.
+/// Returns the field to query for each column.
 pub fn asked(columns: &[String]) -> Vec<String> {
     let field = |column: Typed<'_>| column.tag_key().map_or(column.field, |_| "tags").to_owned();
     columns.iter().map(|text| field(Typed::of(text))).collect()
 }
 
-/// Turns the answer into these columns.
+/// Applies the headings and tag keys of `columns` to the query result.
 pub fn shape(table: &mut Table, columns: &[String]) {
     let columns = columns.iter().map(|text| Typed::of(text));
     for (index, (column, field)) in columns.zip(&mut table.fields).enumerate() {
@@ -47,7 +49,7 @@ pub fn shape(table: &mut Table, columns: &[String]) {
     }
 }
 
-/// A tag that is only the key has the value `Y`.
+/// Joins the values of all `key:VALUE` tags. A tag that is just `key` has the value `Y`.
 fn values_of(tags: &[Value], key: &str) -> Cell {
     let rests = tags.iter().filter_map(|tag| tag.as_str()?.strip_prefix(key));
     let values = rests.filter_map(|rest| rest.strip_prefix(':').or(rest.is_empty().then_some("Y")));

@@ -1,4 +1,4 @@
-//! Listing anything that can be queried: what all `list` and `list-fields` commands share.
+//! The shared implementation of all `list` and `list-fields` commands.
 
 pub mod columns;
 pub mod rows;
@@ -16,30 +16,27 @@ use crate::output::json::table_document;
 use crate::output::table::{Column, format_table};
 use crate::parse::filter::Wanted;
 
-/// What a list shows.
+/// The rows, columns and format of a list.
 #[derive(Clone, Debug)]
 pub struct Listing<'a> {
-    /// Of what.
     pub resource: Resource,
-    /// Which rows.
+    /// The rows that the command-line arguments select.
     pub wanted: Wanted,
-    /// Which of these rows.
+    /// A further filter on those rows, from options such as `--running`.
     pub only: Option<Filter>,
-    /// Of jobs: archived ones too.
+    /// Whether to include archived jobs.
     pub archived: bool,
-    /// Which columns, if `args` does not say.
+    /// The columns to show without `--output`.
     pub default_fields: &'a [&'a str],
-    /// How.
     pub args: &'a ListArgs,
-    /// In which units.
     pub units: UnitsArgs,
 }
 
-/// Asks for a table and prints it.
+/// Queries a table and prints it.
 ///
 /// # Errors
-/// When a name or a field does not exist; the table has been printed in the second case. When a
-/// filter cannot be applied.
+/// [`Failure::Client`] if a name is unknown or the filter is invalid. [`Failure::UnknownFields`]
+/// if a field is unknown, after the table has been printed.
 pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), CommandError> {
     let Listing { resource, wanted, only, archived, default_fields, args, units } = listing;
     let (names, filter) = match (wanted, only) {
@@ -61,14 +58,13 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
     show(ctx, &table, &style)
 }
 
-/// The column that a list of archived jobs has in addition, as in Ganeti: without it nobody sees
-/// which they are.
+/// As in Ganeti, this column is added when archived jobs are included, to tell them apart.
 const ARCHIVED: &str = "archived";
 
-/// Prints a table, and warns of fields that do not exist.
+/// Prints a table and warns about unknown fields.
 ///
 /// # Errors
-/// When there were such fields.
+/// [`Failure::UnknownFields`] if the table has unknown fields.
 pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(), CommandError> {
     warn_unknown(ctx, &table.unknown_fields)?;
     if let Some(caveat) = &table.caveat {
@@ -77,7 +73,8 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {
-        // One write for all lines: with thousands of rows, a write for each takes most of the time.
+        // Write all lines at once. With thousands of rows, one write per line would dominate the
+        // run time.
         let mut lines = format_answer(table, style);
         lines.push(String::new());
         ctx.print(&lines.join("\n"))?;
@@ -85,10 +82,10 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
     refuse_unknown(table.unknown_fields.clone())
 }
 
-/// Lists the fields that there are, or these.
+/// Lists the named fields of a resource, or all fields if none is named.
 ///
 /// # Errors
-/// When one of them does not exist; the others have been listed then.
+/// [`Failure::UnknownFields`] if a field is unknown, after the list has been printed.
 pub async fn list_fields(
     ctx: &mut Context<'_>,
     resource: Resource,
@@ -125,7 +122,7 @@ pub async fn list_fields(
     refuse_unknown(answer.unknown_fields)
 }
 
-/// Ganeti's words.
+/// Ganeti's name for a field type.
 fn kind_word(kind: FieldKind) -> &'static str {
     match kind {
         FieldKind::Text => "Text",

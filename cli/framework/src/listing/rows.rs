@@ -1,7 +1,6 @@
-//! Tables of what nodes say of themselves: columns by name, filled here and not by the master.
+//! Tables that a command builds itself instead of querying the master, such as node diagnostics.
 //!
-//! Each command has its columns as a list of [`Column`]; which are shown, and how, is the same for
-//! all of them.
+//! Each command defines a list of [`Column`]s. This module selects and formats them.
 
 use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
 
@@ -10,7 +9,7 @@ use crate::error::CommandError;
 use crate::listing::show;
 use crate::options::{ListArgs, UnitsArgs};
 
-/// A column, and how a row fills it.
+/// A column definition. `cell` extracts the column's value from a row.
 pub struct Column<T> {
     pub name: &'static str,
     pub title: &'static str,
@@ -18,10 +17,10 @@ pub struct Column<T> {
     pub cell: fn(&T) -> Cell,
 }
 
-/// Prints the rows in the columns that are asked for, or in all.
+/// Prints the rows with the columns that `--output` selects, or with all columns.
 ///
 /// # Errors
-/// When one of them does not exist; the others have been printed then.
+/// `Failure::UnknownFields` if a column is unknown, after the table has been printed.
 pub fn show_rows<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
@@ -32,10 +31,10 @@ pub fn show_rows<T>(
     show_usual_rows(ctx, columns, &all, rows, args)
 }
 
-/// The same where sizes can be shown in other units.
+/// Like [`show_rows`], with sizes in the given units.
 ///
 /// # Errors
-/// The same.
+/// As for [`show_rows`].
 pub fn show_rows_in<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
@@ -48,10 +47,10 @@ pub fn show_rows_in<T>(
     show(ctx, &table(columns, rows, &args.fields(&all)), &style)
 }
 
-/// The same where only some columns are shown unless others are asked for.
+/// Like [`show_rows`], but shows only `default_fields` unless `--output` is given.
 ///
 /// # Errors
-/// The same.
+/// As for [`show_rows`].
 pub fn show_usual_rows<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
@@ -62,7 +61,7 @@ pub fn show_usual_rows<T>(
     show_usual_rows_in(ctx, columns, usual, rows, args, UnitsArgs::default())
 }
 
-/// The same with sizes in these units.
+/// Like [`show_usual_rows`], with sizes in the given units.
 pub fn show_usual_rows_in<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
@@ -105,7 +104,7 @@ fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
     }
 }
 
-/// One line of a list of columns.
+/// Defines a [`Column`] in one line.
 #[macro_export]
 macro_rules! column {
     ($name:literal, $title:literal, $kind:ident, $cell:expr) => {

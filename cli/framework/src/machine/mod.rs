@@ -1,8 +1,7 @@
-//! What commands need done on this machine, by whoever can: the daemon's wiring, given by the
-//! binary.
+//! The interface to operations on the local machine, which the `gantry` binary implements.
 //!
-//! Commands are only clients. What makes or changes a state directory, runs a daemon or starts a
-//! whole demo stands behind [`Machine`], so that this crate imports nothing that acts.
+//! Commands are only clients. Everything that creates or changes a state directory, runs a daemon
+//! or starts a demo is behind [`Machine`], so this crate does not depend on the daemon's crates.
 
 pub mod tools;
 
@@ -21,223 +20,207 @@ use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use gantry_model::storage_units::MachineDisk;
 use gantry_model::units::Timestamp;
 
-/// Port where daemons listen unless told otherwise: the one of Ganeti's node daemon, with UDP.
+/// The daemon's default UDP port. Ganeti's node daemon uses the same number for TCP.
 pub const DEFAULT_PORT: u16 = 1811;
 
-/// `gantry daemon`.
+/// Arguments of `gantry daemon`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DaemonArgs {
-    /// Its state.
     pub state_dir: PathBuf,
-    /// Where to listen; `None` is the address of the node in its state directory.
+    /// The address to listen on. `None` uses the node's address from the state directory.
     pub listen: Option<SocketAddr>,
-    /// Where metrics are answered, if anywhere.
+    /// The address to serve metrics on, if any.
     pub metrics: Option<SocketAddr>,
-    /// The group whose members may do everything through the daemon's socket.
+    /// The Unix group with full access to the daemon's socket.
     pub admin_group: String,
-    /// The group whose members may look.
+    /// The Unix group with read-only access.
     pub reader_group: String,
-    /// The group whose members may also look at serial consoles.
+    /// The Unix group that may also read serial consoles.
     pub console_group: String,
-    /// How much more is logged than usual.
+    /// How many times `--debug` was given.
     pub debug: u8,
-    /// Log lines as JSON.
+    /// Whether to log in JSON.
     pub log_json: bool,
-    /// The lowest level that is logged, where that was said.
+    /// The minimum log level, if one was given.
     pub log_level: Option<&'static str>,
 }
 
-/// `gantry cluster init`.
+/// Arguments of `gantry cluster init`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitArgs {
-    /// Where the state of the first node is made; must not hold any.
+    /// The first node's state directory. It must not contain any state yet.
     pub state_dir: PathBuf,
-    /// Name of the cluster.
     pub cluster_name: ClusterName,
-    /// Name of the first node; `None` is the host's name.
+    /// The first node's name. `None` uses the host name.
     pub node_name: Option<NodeName>,
-    /// Where the first node listens and is reached, `host:port`; `None` is the address of the
-    /// host's name, with [`DEFAULT_PORT`].
+    /// The first node's `host:port`. `None` uses the address of the host name and [`DEFAULT_PORT`].
     pub address: Option<String>,
-    /// Hypervisors in use; the first is the default.
+    /// The first entry is the default hypervisor.
     pub enabled_hypervisors: Vec<HypervisorKind>,
-    /// Disk templates in use.
     pub enabled_disk_templates: Vec<DiskTemplate>,
-    /// Directory of `file` disks; `None` is one in the state directory.
+    /// The directory for `file` disks. `None` uses a subdirectory of the state directory.
     pub file_storage_dir: Option<PathBuf>,
     /// Directory of `sharedfile` disks, the same on every node.
     pub shared_file_storage_dir: PathBuf,
-    /// Parameters of interfaces that have none of their own.
+    /// Default NIC parameters.
     pub nicparams: NicOverrides,
     /// First three bytes of generated MAC addresses.
     pub mac_prefix: String,
-    /// How many nodes should hold the log.
+    /// The target number of master candidates, which are the Raft members.
     pub candidate_pool_size: u32,
-    /// Defaults of hypervisor parameters.
+    /// Default hypervisor parameters.
     pub hvparams: HypervisorDefaults,
-    /// Defaults of backend parameters.
+    /// Default backend parameters.
     pub beparams: BackendParams,
-    /// What else an operator sets.
+    /// All other cluster settings.
     pub settings: ClusterSettings,
-    /// Address of the master; nothing said is that of the cluster's name, if it has one.
+    /// The master IP. `None` uses the address that the cluster name resolves to, if any.
     pub master_ip: Option<MasterIpChoice>,
-    /// What instances may be like.
+    /// The instance policy.
     pub policy: InstancePolicy,
-    /// Address of the first node to replicate disks over, where it is another one.
+    /// The first node's address for disk replication, if it differs from the primary address.
     pub secondary_ip: Option<IpAddr>,
 }
 
-/// What `gantry cluster init` made.
+/// The result of `gantry cluster init`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Initialised {
-    /// Id of the cluster.
     pub cluster: ClusterUuid,
-    /// Name of the first node.
+    /// The first node's name.
     pub node_name: NodeName,
-    /// Where its daemon will listen.
+    /// The address that the node's daemon will listen on.
     pub address: String,
-    /// Where clients will reach the master, if there is such an address.
+    /// The master IP, if the cluster has one.
     pub master_ip: Option<IpAddr>,
-    /// What interfaces of guests are connected to.
+    /// The default link for guest NICs, usually a bridge.
     pub link: String,
-    /// Whether this machine has it.
+    /// Whether `link` exists on this machine.
     pub has_link: bool,
 }
 
-/// `gantry join`.
+/// Arguments of `gantry join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinArgs {
-    /// Where the state of this node is made; must not hold that of another one.
+    /// This node's state directory. It must not contain another node's state.
     pub state_dir: PathBuf,
-    /// Where this node will listen and be reached, `host:port`; `None` is where it was reached
-    /// before, or the address of the host's name, with [`DEFAULT_PORT`].
+    /// This node's `host:port`. `None` uses its previous address, or else the address of the host
+    /// name and [`DEFAULT_PORT`].
     pub address: Option<String>,
     /// The token, as `gantry node add` printed it.
     pub token: String,
 }
 
-/// What `gantry join` made.
+/// The result of `gantry join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The name of the cluster.
     pub cluster_name: ClusterName,
-    /// Id of the cluster.
     pub cluster: ClusterUuid,
-    /// Name of this node.
     pub node_name: NodeName,
-    /// Where its daemon will listen.
+    /// The address that the node's daemon will listen on.
     pub address: String,
 }
 
-/// What a stopped node has of its cluster's log.
+/// A summary of the Raft log that a stopped node has on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptState {
-    /// The cluster.
     pub cluster_name: ClusterName,
-    /// This node.
     pub node_name: NodeName,
-    /// The last entry of its log.
+    /// The revision of the last log entry.
     pub last: Revision,
-    /// The last entry that this node has acted on, by its journal; `None` if that is lost.
+    /// The last revision that this node acted on, according to its journal. `None` if the journal
+    /// is lost.
     pub known: Option<Revision>,
-    /// When that was made.
+    /// The time of the last log entry.
     pub at: Timestamp,
-    /// Names of the nodes that have voted then.
+    /// The names of the Raft voters as of that entry.
     pub voters: Vec<String>,
-    /// How many nodes there are.
     pub n_nodes: usize,
-    /// How many instances there are.
     pub n_instances: usize,
-    /// How many jobs have not ended.
+    /// The number of unfinished jobs.
     pub n_unfinished: usize,
-    /// Whether the node can open the cluster's secrets.
+    /// Whether the node has the key that decrypts the cluster's secrets.
     pub has_cluster_key: bool,
 }
 
-/// `gantry state import`.
+/// Arguments of `gantry state import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportArgs {
-    /// Where the state of this node is made; must not hold any.
+    /// This node's state directory. It must not contain any state yet.
     pub state_dir: PathBuf,
-    /// The saved state.
+    /// The file that `gantry state export` wrote.
     pub file: PathBuf,
-    /// The file with the key of its secrets.
+    /// The file with the key that decrypts the exported secrets.
     pub cluster_key: PathBuf,
-    /// Which of its nodes this machine is; `None` is the one with the host's name.
+    /// The node that this machine becomes. `None` selects it by the host name.
     pub node_name: Option<NodeName>,
-    /// Where this node listens, if that is another address than before.
+    /// The node's new address, if it has changed.
     pub address: Option<String>,
 }
 
-/// What `gantry state import` made.
+/// The result of `gantry state import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Imported {
-    /// The cluster.
     pub cluster_name: ClusterName,
-    /// This node.
     pub node_name: NodeName,
-    /// Where its daemon will listen.
+    /// The address that the node's daemon will listen on.
     pub address: String,
     /// The other nodes of the cluster.
     pub others: Vec<NodeName>,
 }
 
-/// `gantry demo`.
+/// Arguments of `gantry demo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DemoArgs {
-    /// Where to put it; `None` is a temporary directory.
+    /// The directory for the demo cluster. `None` uses a temporary directory.
     pub directory: Option<PathBuf>,
-    /// Leave it running at the end.
+    /// Whether to leave the cluster running at the end.
     pub keep: bool,
 }
 
-/// Which exit code a [`MachineError`] deserves.
+/// The category of a [`MachineError`], which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MachineErrorKind {
-    /// It failed.
+    /// Any other failure.
     Failed,
-    /// What was given cannot be right.
+    /// The arguments are invalid.
     WrongInput,
     /// There is no cluster in the state directory.
     NotACluster,
     /// The state on disk is damaged.
     CorruptConfiguration,
-    /// This machine cannot become a node as it is.
+    /// This machine does not meet the requirements for a node.
     NodeSetup,
 }
 
-/// What to do when scripts of operators do not allow something.
+/// The hint for an operation that a hook script denied.
 pub const HOOKS_HINT: &str = "repair the script, or remove it from that node; hooks do not run on \
                               offline nodes (`gantry node modify --offline yes NODE`)";
 
-/// Why something could not be done on this machine.
+/// An error from an operation on the local machine.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct MachineError {
-    /// Its kind.
     pub kind: MachineErrorKind,
-    /// What was attempted, on what.
+    /// The failed operation and its object.
     pub message: String,
-    /// Why it failed.
     #[source]
     pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
-    /// What to do next; may be none.
+    /// Suggestions for what to do next. May be empty.
     pub hints: Vec<String>,
 }
 
-/// How a check of this machine came out.
+/// The severity of a `gantry doctor` finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Something will not work, or not well.
+    /// Some feature will not work, or not well.
     Warning,
-    /// The daemon cannot do its work.
+    /// The daemon cannot work.
     Failed,
 }
 
 impl Verdict {
-    /// The word for it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -248,117 +231,118 @@ impl Verdict {
     }
 }
 
-/// What one check of this machine has found.
+/// The result of one `gantry doctor` check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
+    /// The name of the check, such as `qemu`.
     pub check: &'static str,
-    /// How it came out.
     pub verdict: Verdict,
-    /// What there is.
+    /// What the check found.
     pub found: String,
-    /// What to do, unless all is well.
+    /// How to fix the problem, if there is one.
     pub advice: Option<String>,
 }
 
-/// `gantry backup extract`.
+/// Arguments of `gantry backup extract`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExtractArgs {
-    /// With its secrets.
+    /// The backup repository, including its secrets.
     pub repository: Repository,
-    /// Whose backup is read.
     pub instance: InstanceName,
-    /// `None` is the latest.
+    /// `None` selects the latest backup.
     pub id: Option<BackupId>,
-    /// A device as the guest's Linux would name it; `None` means those that the guest mounts.
+    /// A device name as the guest's Linux would show it. `None` uses the file systems that the
+    /// guest mounts.
     pub file_system: Option<String>,
-    /// What is wanted.
     pub what: Extraction,
 }
 
-/// What is taken from the file systems of a backup. Paths in the guest are absolute.
+/// What to read from the file systems in a backup. Guest paths are absolute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extraction {
-    /// Their devices and types.
+    /// List the devices and their file system types.
     FileSystems,
-    /// What `ls -l` says.
+    /// List a path as `ls -l` does.
     List {
-        /// In the guest.
+        /// The path in the guest.
         path: String,
     },
-    /// A file, or a directory as an archive.
+    /// Copy a file, or a directory as a tar archive.
     Copy {
-        /// In the guest.
+        /// The path in the guest.
         path: String,
-        /// A new file on this machine. It only appears when it is complete.
+        /// A new file on this machine. It appears only once it is complete.
         to: PathBuf,
-        /// Whether it is a directory.
+        /// Whether `path` is a directory.
         as_tar: bool,
     },
 }
 
-/// Does things on this machine.
+/// Operations on the local machine.
 pub trait Machine: crate::machine::tools::Tools + Send + Sync {
-    /// Runs a node's daemon until it is told to stop.
+    /// Runs the node daemon until it is told to stop.
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>>;
 
-    /// Makes the state of the first node of a new cluster.
+    /// Creates the state directory of the first node of a new cluster.
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>>;
 
-    /// Makes the state of a node that joins with a token.
+    /// Joins a cluster with a token and creates this node's state directory.
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>>;
 
-    /// What a node whose daemon does not run has of the cluster's log.
+    /// Summarizes the Raft log of a node whose daemon is stopped.
     fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>>;
 
-    /// The same as a document that can be imported.
+    /// Exports the cluster state from a stopped node's Raft log, in the format that
+    /// [`Self::import_state`] reads.
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>>;
 
-    /// Makes such a node the only one that votes. Gives where its old log was moved.
+    /// Makes a stopped node the only Raft voter. Returns the path that its old log was moved to.
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>>;
 
-    /// Makes the first node of a cluster out of a saved state.
+    /// Creates the first node of a cluster from an exported state.
     fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>>;
 
-    /// Looks at this machine as the place of a node, and tells what it finds, check by check.
+    /// Checks whether this machine can serve as a node, and calls `report` for each check.
     fn doctor<'a>(
         &'a self,
         state_dir: PathBuf,
         say: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>>;
 
-    /// Reads from the file systems in a backup. Gives its id, and the lines of a listing.
+    /// Reads from the file systems in a backup. Returns the backup's ID and the lines of any
+    /// listing.
     fn extract(
         &self,
         args: ExtractArgs,
     ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>>;
 
-    /// The disks of this machine.
+    /// Lists the block devices of this machine.
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>>;
 
-    /// Makes a volume group of disks, which are erased.
+    /// Creates an LVM volume group on `disks` and erases them.
     fn create_volume_group(
         &self,
         name: String,
         disks: Vec<String>,
     ) -> BoxFuture<'_, Result<(), MachineError>>;
 
-    /// The name of the node whose state this is; nothing where there is none, or it cannot be read
-    /// by this user.
+    /// The name of the node that owns `state_dir`. `None` if the directory has no state or this
+    /// user cannot read it.
     fn node_name(&self, state_dir: &Path) -> Option<NodeName>;
 
-    /// The text of the daemon's unit, if systemd runs this machine and the unit is installed.
+    /// The content of the daemon's systemd unit, if this machine runs systemd and the unit is
+    /// installed.
     fn installed_unit(&self) -> Option<String>;
 
-    /// Appends a line to the log of commands of a state directory (C223); `false` where there is no
-    /// cluster in it.
+    /// Appends a line to the command log in `state_dir`. Returns `false` if the directory contains
+    /// no cluster.
     ///
     /// # Errors
-    /// When this user may not write there, or the disk does not take it.
+    /// If this user lacks write access or the write fails.
     fn log_command(&self, state_dir: &Path, line: &str) -> io::Result<bool>;
 
-    /// Runs a cluster of three daemons through what an operator would do with it. It tells what
-    /// happens through `say`, line by line.
+    /// Starts a cluster of three daemons and runs typical operations on it. Calls `print` for each
+    /// line of progress.
     fn demo<'a>(
         &'a self,
         args: DemoArgs,

@@ -1,4 +1,4 @@
-//! What the administrator's tools need done by the daemon's code, given by the binary.
+//! The interface to the daemon code that administration tools need. The binary implements it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::machine::MachineError;
 
-/// `gantry gateway run`. Its help has the meaning of each field.
+/// Arguments of `gantry gateway run`. The command's help describes each field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "they are the command's options")]
 pub struct GatewayArgs {
@@ -47,7 +47,7 @@ pub struct ListedUser {
     /// `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
     pub login: &'static str,
     pub rights: String,
-    /// Why the line is ignored.
+    /// The reason why the line is ignored, if it is.
     pub problem: Option<String>,
 }
 
@@ -60,59 +60,60 @@ pub struct GatewayUser {
     pub rights: String,
 }
 
-/// A file of the gateways that is to be replaced.
+/// A gateway key or certificate to generate or load.
 #[derive(Clone)]
 pub enum GatewayKey {
-    /// `rapi.pem`, self-signed, for the cluster and these hosts.
+    /// A new self-signed `rapi.pem` for the cluster and these host names.
     NewCertificate(Box<Cluster>, Vec<String>),
-    /// `rapi.pem`, from this file.
+    /// A `rapi.pem` loaded from this file.
     Certificate(PathBuf),
-    /// `hmac.key`.
+    /// A new `hmac.key` for confd.
     Confd,
 }
 
-/// A confd, and how to sign the questions to it.
+/// The address of a confd server and the HMAC key that signs queries to it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Confd {
     /// `HOST:PORT`.
     pub address: String,
-    /// Instead of the content of `key_file`.
+    /// Overrides the content of `key_file`.
     pub key: Option<String>,
     pub key_file: PathBuf,
 }
 
-/// The work behind `simulate` and Ganeti's tools.
+/// The operations behind `gantry simulate`, the gateway commands and Ganeti's tools.
 pub trait Tools {
-    /// The configuration in a saved state, without secrets: an object with `cluster`, and with
-    /// `groups`, `nodes`, `instances`, `networks`, `filters` and `disks` by name or id.
+    /// Returns the configuration in an exported state, without secrets. The result is an object
+    /// with `cluster`, and with `groups`, `nodes`, `instances`, `networks`, `filters` and `disks`
+    /// keyed by name or ID.
     ///
     /// # Errors
-    /// When it is no saved state of this version.
+    /// If `state` was not exported by this version.
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError>;
 
-    /// The cluster for which a directory has a certificate.
+    /// Returns the cluster that issued the certificate in `directory`.
     ///
     /// # Errors
-    /// When it has none for an administrator.
+    /// If the directory has no administrator certificate.
     fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError>;
 
-    /// Plays a failure through in a simulated copy of a cluster.
+    /// Simulates a node failure on a copy of the cluster.
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>>;
 
     /// Runs the scripts in the hook directory `watcher`, and returns a line for each that fails.
     fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>>;
 
-    /// Runs a program of this machine for the user, and returns its output.
+    /// Runs a local program and returns its output. `argv` includes the program's path.
     fn run_program(
         &self,
         words: Vec<String>,
         time: std::time::Duration,
     ) -> BoxFuture<'_, Result<String, MachineError>>;
 
-    /// Creates a group of this machine; false if it exists already.
+    /// Creates a Unix group. Returns `false` if it already exists.
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>>;
 
-    /// Creates an account for a service, in an existing group; false if it exists already.
+    /// Creates a service account in an existing group. Returns `false` if it already exists.
     fn create_user(
         &self,
         name: &'static str,
@@ -126,10 +127,11 @@ pub trait Tools {
         args: GatewayArgs,
     ) -> BoxFuture<'_, Result<(), MachineError>>;
 
-    /// Sets a user of a gateway, or with `None` removes it. Returns whether it existed.
+    /// Adds or replaces a gateway user, or removes it if `user` is `None`. Returns whether it
+    /// existed.
     ///
     /// # Errors
-    /// When the name or the rights are invalid, or the file cannot be written.
+    /// If the name or the rights are invalid, or the users file cannot be written.
     fn change_gateway_user(
         &self,
         directory: &Path,
@@ -137,10 +139,10 @@ pub trait Tools {
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError>;
 
-    /// Checks all of a user of a gateway but its password.
+    /// Validates everything about a gateway user except the password.
     ///
     /// # Errors
-    /// When the name or the rights are invalid.
+    /// If the name or the rights are invalid.
     fn check_gateway_user(
         &self,
         name: &str,
@@ -148,36 +150,37 @@ pub trait Tools {
         rights: &str,
     ) -> Result<(), MachineError>;
 
-    /// The users of a gateway, in the order of their lines.
+    /// Lists the gateway's users in file order.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// If the users file cannot be read.
     fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError>;
 
-    /// The content of that file.
+    /// Generates or loads `key` and returns the content for its file.
     ///
     /// # Errors
-    /// When a given certificate cannot be read, has no key, or is not valid now.
+    /// If a supplied certificate cannot be read, has no private key, or is not currently valid.
     fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError>;
 
-    /// When the first certificate in a PEM file expires.
+    /// Returns the expiry time of the first certificate in a PEM file.
     ///
     /// # Errors
-    /// When the file cannot be read, or has no certificate.
+    /// If the file cannot be read or contains no certificate.
     fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError>;
 
-    /// Sends a question of this type (row X173). The inner error is confd's refusal.
+    /// Sends a confd query, given as request type and payload. The inner `Err` is confd's error
+    /// reply.
     fn ask_confd<'a>(
         &'a self,
         confd: &'a Confd,
         question: (u8, Value),
     ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>>;
 
-    /// The report of one collector of the monitoring agent.
+    /// Returns the report of one data collector of the monitoring agent.
     fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>>;
 
     /// Starts a cluster of `n_nodes` daemons on loopback, with all their files in `directory`, and
-    /// leaves it running. It tells what happens through `say`, line by line.
+    /// leaves it running. Calls `print` for each line of progress.
     fn virtual_cluster<'a>(
         &'a self,
         directory: PathBuf,

@@ -1,4 +1,4 @@
-//! Values of a query as text (C206, C207).
+//! Formats the cells of a query result as text.
 
 use std::borrow::Cow;
 
@@ -12,24 +12,24 @@ use super::table::{Column, format_table};
 use super::time::{format_time, format_time_exact};
 use crate::parse::size::{Unit, format_size};
 
-/// How a list is wanted.
+/// Formatting options for a list.
 #[derive(Clone, Debug)]
 pub struct ListStyle {
-    /// With the header line.
+    /// Whether to print the header line.
     pub headers: bool,
-    /// Between values, for machines.
+    /// The field separator for machine-readable output. `None` aligns the columns.
     pub separator: Option<String>,
-    /// Of sizes.
+    /// The unit for sizes.
     pub unit: Unit,
-    /// Words in place of marks for missing values.
+    /// Whether to print words instead of symbols for missing values.
     pub verbose: bool,
-    /// For times.
+    /// Returns the time zone for timestamps.
     pub time_zone: fn() -> TimeZone,
-    /// What is listed; `None` for a table that the command has built itself.
+    /// The listed resource. `None` for a table that the command has built itself.
     pub resource: Option<Resource>,
 }
 
-/// Lays out the answer of a query.
+/// Formats a query result as lines of text.
 #[must_use]
 pub fn format_answer(table: &Table, style: &ListStyle) -> Vec<String> {
     let columns: Vec<Column> = table
@@ -88,7 +88,7 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
             };
             groups.iter().map(shown).collect::<Vec<_>>().join(", ")
         }
-        // Ganeti writes those of a node as a dictionary, and only those of a group like this.
+        // Ganeti prints a group's ndparams as key=value pairs, but a node's as a Python dict.
         (_, Value::Object(values))
             if field.name == "ndparams" && style.resource == Some(Resource::Group) =>
         {
@@ -104,7 +104,7 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
     }
 }
 
-/// Lists that are written with commas alone.
+/// List fields that are printed comma-separated instead of as Python lists.
 const JOINED: [&str; 18] = [
     "node_list",
     "inst_list",
@@ -126,7 +126,7 @@ const JOINED: [&str; 18] = [
     "summary",
 ];
 
-/// Of locks: nothing is a dash, lists are written with commas.
+/// The fields of the lock table. An empty value is a dash, and lists are comma-separated.
 const OF_LOCKS: [&str; 3] = ["mode", "owner", "pending"];
 
 fn of_lock(value: &Value) -> String {
@@ -151,7 +151,7 @@ fn joined(list: &Value, separator: &str) -> String {
     texts.join(separator)
 }
 
-/// Lists of moments, each of which is a pair of seconds and microseconds.
+/// Fields that are lists of timestamps, each a pair of seconds and microseconds.
 const MOMENTS: [&str; 3] = ["opstart", "opexec", "opend"];
 
 fn moment(pair: &Value, zone: &TimeZone) -> Value {
@@ -165,10 +165,10 @@ fn moment(pair: &Value, zone: &TimeZone) -> Value {
     }
 }
 
-/// A value of no special kind: text as it is, everything else as Python writes it.
+/// Formats a string as it is, and any other value as Python's `repr()` does.
 fn plain(value: &Value) -> String {
     match value {
-        // A line of a table is one line whatever is in it.
+        // Keep each table row on one line.
         Value::String(text) => text.replace(['\n', '\r'], " "),
         other => python(other),
     }

@@ -1,4 +1,4 @@
-//! Trees of text that are also YAML (C218), as the `info` commands print them.
+//! The tree format that the `info` commands print, which is also valid YAML.
 //!
 //! ```text
 //! - Instance name: web1
@@ -6,7 +6,7 @@
 //!     - primary: node1
 //! ```
 //!
-//! A blank follows every colon, also at the end of a line: scripts compare whole lines.
+//! A space follows every colon, even at the end of a line, because scripts compare whole lines.
 
 use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
@@ -17,21 +17,21 @@ use super::time::format_time;
 
 const INDENT: &str = "  ";
 
-/// A tree.
+/// A node of the output tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Info {
     /// A leaf.
     Text(String),
     /// A leaf whose value is not set on the object itself, written as `default (VALUE)`.
     Inherited(String),
-    /// Items, each behind a dash.
+    /// Items, each printed after a dash.
     List(Vec<Info>),
-    /// Keys in this order.
+    /// Key-value entries, printed in order.
     Map(Vec<(String, Info)>),
 }
 
 impl Info {
-    /// A leaf.
+    /// A leaf with the `Display` form of `text`.
     pub fn text(text: impl ToString) -> Self {
         Self::Text(text.to_string())
     }
@@ -42,25 +42,25 @@ impl Info {
         Self::Text(if value { "True" } else { "False" }.to_owned())
     }
 
-    /// A leaf with a point in time.
+    /// A leaf with a timestamp.
     #[must_use]
     pub fn time(at: Timestamp, zone: &TimeZone) -> Self {
         Self::Text(format_time(at, zone))
     }
 
-    /// Keys in this order.
+    /// A map that keeps the order of `entries`.
     #[must_use]
     pub fn map<K: Into<String>>(entries: Vec<(K, Self)>) -> Self {
         Self::Map(entries.into_iter().map(|(key, value)| (key.into(), value)).collect())
     }
 
-    /// The words, or `(none)`.
+    /// A leaf with a comma-separated list, or `(none)` if the list is empty.
     #[must_use]
     pub fn words(words: &[String]) -> Self {
         if words.is_empty() { Self::text("(none)") } else { Self::Text(words.join(", ")) }
     }
 
-    /// Any JSON value; keys are sorted.
+    /// Converts any JSON value. Object keys are sorted.
     #[must_use]
     pub fn json(value: &Value) -> Self {
         match value {
@@ -78,8 +78,8 @@ impl Info {
         }
     }
 
-    /// The same with whole numbers as the Romans wrote them, also those that are defaults. Names
-    /// stay what they are.
+    /// Converts integers to Roman numerals, including inherited values. Values whose key ends in
+    /// `name` stay unchanged.
     #[must_use]
     pub fn in_roman(self) -> Self {
         match self {
@@ -95,7 +95,7 @@ impl Info {
         }
     }
 
-    /// The text, every line ended.
+    /// Renders the tree. Every line ends with a newline.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut out = String::new();
@@ -103,7 +103,7 @@ impl Info {
         out
     }
 
-    /// `after_key`: the line has been begun with a key, so that a block must begin a new one.
+    /// `after_key` means that the current line already has a key, so a block must start a new line.
     fn write(&self, out: &mut String, level: usize, after_key: bool) {
         match self {
             Self::Text(text) => write_leaf(out, text),
@@ -124,7 +124,7 @@ fn roman_text(text: String) -> String {
     text.parse().ok().and_then(roman).unwrap_or(text)
 }
 
-/// A leaf is one line: a line feed in it would be read as structure.
+/// Escapes newlines, which a YAML parser would read as structure.
 fn write_leaf(out: &mut String, text: &str) {
     out.push_str(&text.replace('\n', "\\n"));
     out.push('\n');
@@ -148,7 +148,7 @@ fn write_block<'a>(
     }
 }
 
-/// Parameters with what is set and what is the default: `default (X)` (C218).
+/// Builds a sorted map of parameters. Those for which `is_set` is false appear as `default (X)`.
 #[must_use]
 pub fn parameters(filled: &[(String, String)], is_set: impl Fn(&str) -> bool) -> Info {
     let mut entries: Vec<(String, Info)> = filled

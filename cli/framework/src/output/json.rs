@@ -1,11 +1,11 @@
-//! Results as JSON: one document per command, values with their types.
+//! JSON output: one document per command, with typed values.
 
 use gantry_model::errors::Fault;
 use gantry_model::jobs::LogLine;
 use gantry_model::query::{Cell, Table};
 use serde_json::{Map, Value, json};
 
-/// A table as a list of objects. What is missing is `null`, and `_missing` says why.
+/// Converts a table to a list of objects. A missing value is `null`, and `_missing` has the reason.
 #[must_use]
 pub fn table_document(table: &Table) -> Value {
     let rows = table.rows.iter().map(|row| {
@@ -29,7 +29,7 @@ pub fn table_document(table: &Table) -> Value {
     Value::Array(rows.collect())
 }
 
-/// Why a value is missing, in Ganeti's words.
+/// Ganeti's name for the status of a cell.
 fn word(cell: &Cell) -> &'static str {
     match cell {
         Cell::Value(_) => "normal",
@@ -40,7 +40,7 @@ fn word(cell: &Cell) -> &'static str {
     }
 }
 
-/// A refusal.
+/// Converts a fault to JSON.
 #[must_use]
 pub fn fault_document(fault: &Fault) -> Value {
     json!({
@@ -51,7 +51,7 @@ pub fn fault_document(fault: &Fault) -> Value {
     })
 }
 
-/// Lines of a job's log.
+/// Converts a job's log to JSON.
 #[must_use]
 pub fn log_document(lines: &[LogLine]) -> Value {
     let lines = lines.iter().map(|line| {

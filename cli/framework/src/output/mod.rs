@@ -1,7 +1,6 @@
-//! How results are written: tables, trees, times, JSON.
+//! Output formats: tables, trees, timestamps and JSON.
 //!
-//! Programs read this output, so tables and trees are Ganeti's byte for byte. Deliberately absent:
-//! anything that decides what is shown.
+//! Programs parse this output, so tables and trees match Ganeti's byte for byte.
 
 pub mod cells;
 pub mod info;
@@ -12,10 +11,10 @@ pub mod table;
 pub mod time;
 pub mod values;
 
-/// Most objects that a sentence names.
+/// Maximum number of names that a message lists.
 const NAMED_MAX: usize = 10;
 
-/// Names for a sentence: the first few, and how many more there are.
+/// Joins names for a message: the first few, followed by the number of remaining ones.
 pub fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
     match names.split_at(names.len().min(NAMED_MAX)) {

@@ -1,4 +1,4 @@
-//! Values as Python writes them: Ganeti prints structures so, and scripts cut them apart.
+//! Formats values as Python does, because Ganeti prints them that way and scripts parse them.
 
 use serde_json::Value;
 
@@ -25,12 +25,12 @@ pub fn python(value: &Value) -> String {
     }
 }
 
-/// `str()` of a value: a text has no quotes.
+/// `str()` of a value. Unlike in `repr()`, a string has no quotes.
 pub fn python_str(value: &Value) -> String {
     value.as_str().map_or_else(|| python(value), str::to_owned)
 }
 
-/// In single quotes, or in double ones when that saves escaping.
+/// Quotes a string with single quotes, or with double quotes if that avoids escaping.
 fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     let mut out = String::from(quote);

@@ -1,8 +1,8 @@
-//! Whole numbers as the Romans wrote them: `--roman` of the `info` commands.
+//! Roman numerals for the `--roman` option of the `info` commands.
 //!
-//! Ganeti does it where a library for it is installed, and otherwise not at all.
+//! Ganeti supports the option only if an optional Python library is installed.
 
-/// The symbols, with those of four and nine, from large to small.
+/// The symbols in descending order, including the subtractive pairs such as `IV`.
 const SYMBOLS: [(u64, &str); 13] = [
     (1000, "M"),
     (900, "CM"),
@@ -19,10 +19,10 @@ const SYMBOLS: [(u64, &str); 13] = [
     (1, "I"),
 ];
 
-/// There is no symbol for 5000, so nothing from four thousands on.
+/// There is no symbol for 5000, so 4000 and above cannot be written.
 const LARGEST: u64 = 3999;
 
-/// A number in Roman symbols; `None` for those that have none.
+/// Converts a number to a Roman numeral. `None` for 0 and for numbers above 3999.
 #[must_use]
 pub(crate) fn roman(number: u64) -> Option<String> {
     if number == 0 || number > LARGEST {
@@ -43,7 +43,7 @@ pub(crate) fn roman(number: u64) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Reads it the other way: a smaller symbol before a larger one is taken away.
+    /// Parses a Roman numeral. A smaller symbol before a larger one is subtracted.
     fn read(text: &str) -> u64 {
         let value = |c: char| {
             let symbol = SYMBOLS.into_iter().find(|(_, symbol)| *symbol == c.to_string());

@@ -1,30 +1,29 @@
-//! Tables of text (C206).
+//! Plain-text tables in Ganeti's format.
 
-/// A column.
+/// The header and alignment of a table column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// Its header.
     pub title: String,
-    /// Whether values and header stand at its right edge.
+    /// Applies to both the header and the values.
     pub align_right: bool,
 }
 
 impl Column {
-    /// A column whose values stand at the left edge.
+    /// A left-aligned column.
     #[must_use]
     pub fn left(title: impl Into<String>) -> Self {
         Self { title: title.into(), align_right: false }
     }
 
-    /// A column whose values stand at the right edge.
+    /// A right-aligned column.
     #[must_use]
     pub fn right(title: impl Into<String>) -> Self {
         Self { title: title.into(), align_right: true }
     }
 }
 
-/// Lays out a table: with a separator for machines, in aligned columns for people. The last column
-/// is not padded unless it stands to the right.
+/// Formats a table, with `separator` between the values or else in aligned columns. The last column
+/// is padded only if it is right-aligned.
 #[must_use]
 pub fn format_table<T: AsRef<str>>(
     columns: &[Column],
@@ -70,7 +69,7 @@ impl Layout<'_> {
             if index > 0 {
                 line.push_str(self.separator);
             }
-            // Not by `{:width$}`, which panics where a value has more than 65,535 characters.
+            // Pad by hand, because `{:width$}` panics for a width above 65,535.
             let blanks = std::iter::repeat_n(' ', width.saturating_sub(value.chars().count()));
             if column.align_right {
                 line.extend(blanks);

@@ -1,4 +1,4 @@
-//! Points in time as text, in local time.
+//! Formats timestamps in local time.
 
 use gantry_model::units::Timestamp;
 use jiff::ZonedDateTime;
@@ -16,13 +16,13 @@ pub fn format_time_exact(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%Y-%m-%d %H:%M:%S.%6f")
 }
 
-/// `Sun Nov 22 06:07:54 2026`, as before each line of a job's log (C215).
+/// `Sun Nov 22 06:07:54 2026`, the prefix of each line in a job's log.
 #[must_use]
 pub fn format_log_time(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%a %b %e %H:%M:%S %Y")
 }
 
-/// `2026-11-22 06:07:54,773`, as before each line of the log of commands (C223).
+/// `2026-11-22 06:07:54,773`, the prefix of each line in the command log.
 #[must_use]
 pub fn format_command_time(at: Timestamp, zone: &TimeZone) -> String {
     format(at, zone, "%Y-%m-%d %H:%M:%S,%3f")
@@ -31,7 +31,7 @@ pub fn format_command_time(at: Timestamp, zone: &TimeZone) -> String {
 fn format(at: Timestamp, zone: &TimeZone, pattern: &str) -> String {
     match zoned(at, zone) {
         Some(zoned) => zoned.strftime(pattern).to_string(),
-        // Beyond the year 9999: a broken clock somewhere. The number says more than nothing.
+        // A time after the year 9999 means a broken clock. The raw number helps to diagnose it.
         None => format!("{} us", at.0),
     }
 }

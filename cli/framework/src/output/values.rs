@@ -1,4 +1,4 @@
-//! Reads and shows JSON values that have no fixed type, such as sets of parameters.
+//! Helpers for JSON values without a fixed type, such as parameter sets.
 
 use serde_json::{Map, Value};
 
@@ -7,7 +7,7 @@ use crate::output::info::{Info, parameters};
 /// Parameters by name, as queries return them.
 pub type Parameters = Map<String, Value>;
 
-/// Shows `all` parameters; those that are not the object's `own` are marked as defaults (C218).
+/// Builds a map of the `effective` parameters. Those not in `overrides` are marked as defaults.
 #[must_use]
 pub fn filled(all: &Parameters, own: &Parameters) -> Info {
     let rows: Vec<(String, String)> =
@@ -15,7 +15,7 @@ pub fn filled(all: &Parameters, own: &Parameters) -> Info {
     parameters(&rows, |name| own.contains_key(name))
 }
 
-/// A value in one line.
+/// Formats a value on one line.
 #[must_use]
 pub fn leaf(value: &Value) -> String {
     match Info::json(value) {
@@ -30,12 +30,12 @@ pub fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
-/// The elements of a list; none if it is something else.
+/// The elements of an array. Empty for any other value.
 pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The entries of an object; none if it is something else.
+/// The entries of an object. Empty for any other value.
 pub fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }

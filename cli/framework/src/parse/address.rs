@@ -1,4 +1,4 @@
-//! Addresses to listen on.
+//! Parses listen addresses.
 
 use std::net::SocketAddr;
 

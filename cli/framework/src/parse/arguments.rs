@@ -1,15 +1,15 @@
-//! Value parsers for clap that commands of several nouns share.
+//! Value parsers for clap that several commands share.
 
 use gantry_model::params::HypervisorKind;
 
 use super::ParseError;
 use super::keyval::{KeyValues, parse_key_values};
 
-/// A list in a type of its own: clap would take a `Vec` for an option given several times.
+/// A newtype for one key-value list, because clap would treat a `Vec` as a repeated option.
 #[derive(Clone, Debug, Default)]
 pub struct KeyValuesArgument(pub KeyValues);
 
-/// What `--help` says of hypervisor parameters: with their names.
+/// Appends the parameter names of each hypervisor to the help text `summary`.
 pub fn hypervisor_help(summary: &str) -> String {
     let of = |kind: HypervisorKind| {
         let mut names: Vec<_> = kind.specs().iter().map(|spec| spec.name).collect();
@@ -19,12 +19,12 @@ pub fn hypervisor_help(summary: &str) -> String {
     format!("{summary}{}", HypervisorKind::ALL.map(of).concat())
 }
 
-/// Reads a key=value list for clap.
+/// Parses a key=value list for clap.
 pub fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
     parse_key_values(text).map(KeyValuesArgument)
 }
 
-/// Reads `host:port` for clap; that the host exists is not checked here.
+/// Parses `host:port` for clap. It does not check that the host exists.
 pub fn address_argument(text: &str) -> Result<String, ParseError> {
     let refuse = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
     let (host, port) = text.rsplit_once(':').ok_or_else(refuse)?;

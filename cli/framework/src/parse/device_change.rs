@@ -1,4 +1,4 @@
-//! Changes of disks and interfaces (C202): `add:…`, `remove`, or `DEVICE:[ACTION],…`.
+//! Parses disk and NIC changes: `add:…`, `remove`, or `DEVICE:[ACTION],…`.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::ids::DiskUuid;
@@ -41,12 +41,12 @@ fn change<V>(
     Ok(DeviceChange { action, device, values: values(pairs)? })
 }
 
-/// Reads one `--net` option of `instance modify`.
+/// Parses one `--net` option of `instance modify`.
 pub fn parse_nic_change(text: &str) -> Result<DeviceChange<NicRequest>, ParseError> {
     change(text, |pairs| nic_values("interface", pairs)).map_err(ParseError::in_command)
 }
 
-/// Reads one `--disk` option of `instance modify`.
+/// Parses one `--disk` option of `instance modify`.
 pub fn parse_disk_change(text: &str) -> Result<DeviceChange<DiskValues>, ParseError> {
     change(text, disk_values).map_err(ParseError::in_command)
 }

@@ -1,5 +1,6 @@
-//! Disks of a new instance (C202, C220): `-s SIZE`, or `--disk N:size=…,mode=…,name=…,vg=…`, or
-//! `--disk N:adopt=…,vg=…`.
+//! Parses the disk options of a new instance.
+//!
+//! The forms are `-s SIZE`, `--disk N:size=…,mode=…,name=…,vg=…` and `--disk N:adopt=…,vg=…`.
 
 use std::collections::BTreeMap;
 
@@ -13,42 +14,40 @@ use super::ParseError;
 use super::keyval::{KeyValue, parse_key_values, parse_named_key_values};
 use super::size::parse_size;
 
-/// What `--disk` accepts.
+/// The keys that `--disk` accepts.
 pub const KEYS: &str = "size, mode, name, vg, metavg, spindles, adopt, access, provider";
 
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOption {
-    /// Its place.
     pub index: u32,
-    /// The rest.
     pub request: DiskRequest,
 }
 
-/// What is wrong with the disks taken together.
+/// An invalid combination of disk options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DisksError {
-    /// Both ways to say it.
+    /// Both `-s` and `--disk` were given.
     #[error("Please use either the '--disk' or '-s' option")]
     BothForms,
-    /// Disks where there are none.
+    /// Disks were given for the `diskless` template.
     #[error("Diskless instance but disk information passed")]
     Diskless,
-    /// None where there should be some.
+    /// No disks were given for a template that needs them.
     #[error("No disk information specified")]
     None(DiskTemplate),
-    /// A place given twice.
+    /// This index was given twice.
     #[error("disk {0} is given twice")]
     Twice(u32),
-    /// A place left out.
+    /// This index was skipped.
     #[error("disk {0} is missing: disks are numbered from 0 without gaps")]
     Gap(u32),
 }
 
-/// Reads one `--disk` option.
+/// Parses one `--disk` option.
 ///
 /// # Errors
-/// When the index, a key or a value is none that disks have.
+/// If the index, a key or a value is invalid.
 pub fn parse_disk(text: &str) -> Result<DiskOption, ParseError> {
     read_disk(text).map_err(ParseError::in_command)
 }
@@ -91,10 +90,10 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
     Ok(DiskOption { index, request })
 }
 
-/// Reads `N`, or `N:size=…,mode=…`.
+/// Parses a `--disk` option of `recreate-disks`: `N` or `N:size=…,mode=…`.
 ///
 /// # Errors
-/// When the number, a key or a value is none that a disk can be created with again.
+/// If the index or a value is invalid, or a key is not `size`, `mode` or `spindles`.
 pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
     let (index, pairs) = parse_named_key_values(text)?;
     let unknown = |_| ParseError::new("disk index", &index, "a number from 0 to 15");
@@ -117,10 +116,10 @@ pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
     Ok(RecreatedDisk::Changed(index, values))
 }
 
-/// Reads `provider=NAME,KEY=VALUE,…`.
+/// Parses `provider=NAME,KEY=VALUE,…`.
 ///
 /// # Errors
-/// When a key has no value.
+/// If the list is malformed or a key has no value.
 pub fn parse_ext_params(text: &str) -> Result<BTreeMap<String, String>, ParseError> {
     let pair = |(key, value): (String, _)| match value {
         KeyValue::Text(value) => Ok((key, value)),
@@ -129,10 +128,10 @@ pub fn parse_ext_params(text: &str) -> Result<BTreeMap<String, String>, ParseErr
     parse_key_values(text)?.into_iter().map(pair).collect()
 }
 
-/// Reads a size of more than 0.
+/// Parses a disk size.
 ///
 /// # Errors
-/// When it is none.
+/// If `text` is not a size greater than 0.
 pub fn disk_size(text: &str) -> Result<MiB, ParseError> {
     match parse_size(text)? {
         MiB(0) => Err(ParseError::new("disk size", text, "more than 0").in_command()),
@@ -161,10 +160,10 @@ pub(super) fn disk_name(text: &str) -> Result<Option<String>, ParseError> {
     }
 }
 
-/// Puts the options together.
+/// Combines `-s` and the `--disk` options into a list of disks in index order.
 ///
 /// # Errors
-/// When they contradict each other or the template.
+/// A [`DisksError`] if the options contradict each other or the template.
 pub fn collect_disks(
     template: DiskTemplate,
     os_size: Option<MiB>,

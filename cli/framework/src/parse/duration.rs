@@ -1,4 +1,4 @@
-//! Times: seconds, or a number with `s`, `m`, `h`, `d`, `w` (C204).
+//! Parses durations: plain seconds, or a number with the unit `s`, `m`, `h`, `d` or `w`.
 
 use gantry_model::units::Millis;
 
@@ -9,17 +9,17 @@ const EXPECTED_LESS: &str = "at most 5200w";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
 const EXPECTED_FEWER: &str = "at most 3144960000 (5200 weeks)";
 
-/// The longest time that is taken: 5,200 weeks, a hundred years. Less would refuse somebody's way
-/// to say "for ever"; more is a slip of the keyboard, and ends where instants overflow.
+/// The longest accepted duration: 5,200 weeks, or about a hundred years. That is long enough to
+/// mean "forever". Anything longer is a typo and could overflow an `Instant`.
 const TIME_MAX: Millis = Millis(5200 * 7 * 24 * 3600 * 1000);
 
-/// Digits after the point that are kept: milliseconds.
+/// The number of decimal places in millisecond precision.
 const FRACTION_DIGITS: usize = 3;
 
-/// Reads a time in whole units.
+/// Parses a whole number with an optional unit.
 ///
 /// # Errors
-/// When the text is no whole number with one of the units, or too long a time.
+/// If `text` has another format or exceeds 5,200 weeks.
 pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
     let refuse = || ParseError::time(text, EXPECTED);
     let trimmed = text.trim();
@@ -44,10 +44,10 @@ pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
         .ok_or_else(too_long)
 }
 
-/// Reads seconds with a fraction, also with an exponent; more than 0.
+/// Parses a positive number of seconds, optionally with a fraction and an exponent.
 ///
 /// # Errors
-/// When the text is no such number, or finer than milliseconds.
+/// If `text` is not such a number, is more precise than a millisecond, or exceeds 5,200 weeks.
 pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
     let refuse = || ParseError::new("duration", text, EXPECTED_FRACTION);
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
@@ -59,7 +59,7 @@ pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(refuse());
     }
-    // Where the milliseconds end, counted from the first digit.
+    // How many leading digits make up the whole milliseconds.
     let Some(end) = (whole.len() + FRACTION_DIGITS).checked_add_signed(exponent.into()) else {
         return Err(refuse());
     };
@@ -72,7 +72,7 @@ pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
         Ok(Millis(0)) => Err(refuse()),
         Ok(time) if time <= TIME_MAX => Ok(time),
         _ if millis.is_empty() => Err(refuse()),
-        // Digits alone, so there are too many.
+        // The text is all digits, so the number must be too large.
         _ => Err(ParseError::new("duration", text, EXPECTED_FEWER)),
     }
 }

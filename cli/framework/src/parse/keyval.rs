@@ -1,4 +1,4 @@
-//! Key=value lists (C201): `a=b,c=d`, with `\,` for a comma and `\\` for a backslash.
+//! Parses key=value lists: `a=b,c=d`, with `\,` for a comma and `\\` for a backslash.
 
 use super::ParseError;
 
@@ -11,19 +11,19 @@ pub enum KeyValue {
     True,
     /// `no_key`.
     False,
-    /// `-key`: take it away.
+    /// `-key`: remove the value.
     Removed,
 }
 
-/// Keys with their values, in the order in which they were given; no key twice.
+/// Key-value pairs in input order. Keys are unique.
 pub type KeyValues = Vec<(String, KeyValue)>;
 
 const EXPECTED: &str = "a list such as key=value,key2=value2";
 
-/// Reads a list. An empty text is an empty list.
+/// Parses a list. An empty text is an empty list.
 ///
 /// # Errors
-/// When a key is empty or given twice.
+/// If a key is empty or appears twice.
 pub fn parse_key_values(text: &str) -> Result<KeyValues, ParseError> {
     let mut pairs: KeyValues = Vec::new();
     if text.is_empty() {
@@ -42,10 +42,10 @@ pub fn parse_key_values(text: &str) -> Result<KeyValues, ParseError> {
     Ok(pairs)
 }
 
-/// Reads `name` or `name:key=value,…`, as hypervisor parameters and disks are given.
+/// Parses `name` or `name:key=value,…`, the syntax for hypervisor parameters and disks.
 ///
 /// # Errors
-/// When the name is empty, or the list behind it is none.
+/// If the name is empty or the list after it is invalid.
 pub fn parse_named_key_values(text: &str) -> Result<(String, KeyValues), ParseError> {
     let (name, rest) = text.split_once(':').unwrap_or((text, ""));
     if name.is_empty() {
@@ -68,7 +68,7 @@ fn key_value(piece: &str) -> (String, KeyValue) {
     (piece.to_owned(), KeyValue::True)
 }
 
-/// Splits at separators that no backslash precedes, then takes the backslashes away.
+/// Splits at unescaped separators and removes the escaping backslashes.
 fn split_escaped(text: &str, separator: char) -> Vec<String> {
     let mut pieces = vec![String::new()];
     let mut escaped = false;
@@ -85,7 +85,7 @@ fn split_escaped(text: &str, separator: char) -> Vec<String> {
         }
     }
     if escaped {
-        // A backslash before nothing means itself.
+        // A trailing backslash is literal.
         pieces.last_mut().expect("there is always one piece").push('\\');
     }
     pieces

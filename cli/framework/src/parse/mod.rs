@@ -1,7 +1,7 @@
-//! The small languages of option values: sizes, times, key=value lists, disks, filters.
+//! Parsers for option values: sizes, durations, key=value lists, disks, NICs and filters.
 //!
-//! Pure functions from text to values of the model. Whatever they refuse, they say what was given
-//! and what is accepted.
+//! All parsers are pure functions from text to model types. Their errors name the invalid input and
+//! what would be accepted.
 
 pub mod address;
 pub mod arguments;
@@ -18,33 +18,31 @@ pub mod size;
 pub mod template;
 pub mod words;
 
-/// Who notices in Ganeti that a value is wrong, which decides its exit code and first words (C200,
-/// C213).
+/// The class that Ganeti gives an invalid value, which determines the exit code and message prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoticedBy {
-    /// Its option parser: the usage, and 2.
+    /// Rejected by the option parser: prints the usage and exits with 2.
     OptionParser,
-    /// Whoever takes lists of keys apart: an unknown or wrong parameter name, and 1.
+    /// A duplicate key in a list: prints `unknown/wrong parameter name` and exits with 1.
     Keys,
-    /// Whoever compares the keys of a list with those that there are: a parameter error, and 1.
+    /// An unknown key in a list: prints `Parameter Error` and exits with 1.
     Types,
-    /// The command, reading what a list says: a failed prerequisite, and 1.
+    /// Rejected by the command itself: prints `prerequisites not met` and exits with 1.
     Command,
 }
 
-/// A text that is not what an option takes.
+/// An invalid option value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.sentence())]
 pub struct ParseError {
-    /// The option or key.
+    /// The option or key that the value belongs to.
     pub what: String,
-    /// What was given.
+    /// The invalid input, truncated to 80 characters.
     pub given: String,
-    /// What is accepted.
+    /// Describes the valid values.
     pub expected: &'static str,
-    /// Who would notice.
     pub noticed_by: NoticedBy,
-    /// Whether a time was expected. Ganeti has separate messages for times.
+    /// Whether a duration was expected. Ganeti has separate messages for durations.
     pub is_time: bool,
 }
 
@@ -59,22 +57,22 @@ impl ParseError {
         }
     }
 
-    /// A text that is not an acceptable time.
+    /// An error for an invalid duration.
     pub fn time(given: &str, expected: &'static str) -> Self {
         Self { is_time: true, ..Self::new("time", given, expected) }
     }
 
-    /// A key that a list has twice.
+    /// An error for a key that appears twice in a list.
     pub fn duplicate(key: &str) -> Self {
         Self { noticed_by: NoticedBy::Keys, ..Self::new("key", key, "given only once") }
     }
 
-    /// A key that a list cannot have; `expected` are those that it can.
+    /// An error for an unknown key. `expected` lists the valid keys.
     pub fn unknown_key(what: String, key: &str, expected: &'static str) -> Self {
         Self { noticed_by: NoticedBy::Types, ..Self::new(what, key, expected) }
     }
 
-    /// The same as part of what a command reads out of an option.
+    /// Reclassifies a usage error as a failed prerequisite. Errors about keys keep their class.
     #[must_use]
     pub fn in_command(self) -> Self {
         match self.noticed_by {

@@ -1,4 +1,4 @@
-//! Interfaces of a new instance (C202, C221): `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
+//! Parses the NIC options of a new instance: `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
 use gantry_model::config::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
@@ -7,7 +7,7 @@ use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 use super::ParseError;
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 
-/// What `--net` accepts.
+/// The keys that `--net` accepts.
 pub const KEYS: &str = "mac, ip, network, mode, link, vlan, name";
 
 const MODES: &str = "one of bridged, routed, openvswitch, default";
@@ -15,27 +15,25 @@ const MODES: &str = "one of bridged, routed, openvswitch, default";
 /// One `--net` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NicOption {
-    /// Its place.
     pub index: u32,
-    /// The rest.
     pub request: NicRequest,
 }
 
-/// What is wrong with the interfaces taken together.
+/// An invalid combination of NIC options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NicsError {
-    /// Both ways to say it.
+    /// Both `--net` and `--no-nics` were given.
     #[error("--net and --no-nics cannot be used together")]
     BothForms,
-    /// A place given twice.
+    /// This index was given twice.
     #[error("interface {0} is given twice")]
     Twice(u32),
 }
 
-/// Reads one `--net` option.
+/// Parses one `--net` option.
 ///
 /// # Errors
-/// When the index, a key or a value is none that interfaces have.
+/// If the index, a key or a value is invalid.
 pub fn parse_nic(text: &str) -> Result<NicOption, ParseError> {
     read_nic(text).map_err(ParseError::in_command)
 }
@@ -49,7 +47,8 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
     Ok(NicOption { index, request: nic_values(&format!("interface {index}"), pairs)? })
 }
 
-/// The values of an interface. Words such as `none` are kept: they remove what one has.
+/// Parses the values of one NIC. Keywords such as `none` are kept, because in a modification they
+/// remove the current value.
 pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
     let mut request = NicRequest::default();
     let mut how = NicOverrides::default();
@@ -79,10 +78,10 @@ pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, Par
     Ok(request)
 }
 
-/// Reads what the cluster's defaults are to be (`-N mode=…,link=…,vlan=…`).
+/// Parses the cluster's default NIC parameters (`-N mode=…,link=…,vlan=…`).
 ///
 /// # Errors
-/// When a key or a value is none that interfaces have.
+/// If a key or a value is invalid.
 pub fn nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
     let mut own = NicOverrides::default();
     for (key, value) in pairs {
@@ -110,7 +109,7 @@ fn set(own: &mut NicOverrides, key: &str, value: &str) -> Result<(), ParseError>
             own.mode = Some(mode.ok_or_else(refuse)?);
         }
         ("link", given) => own.link = given.map(str::to_owned),
-        // A number alone is what an untagged interface is in, which Ganeti writes with a point.
+        // A bare number is the VLAN of an untagged interface, which Ganeti writes as `.ID`.
         (_, Some(id)) if id.parse::<u16>().is_ok_and(|id| id <= VLAN_MAX) => {
             own.vlan = Some(format!(".{id}"));
         }
@@ -142,11 +141,11 @@ fn name(text: &str) -> Result<Option<String>, ParseError> {
     }
 }
 
-/// Puts the options together: one interface as the cluster's defaults say if nothing is given, and
-/// such ones in gaps.
+/// Combines the `--net` options into a list of NICs in index order. Gaps are filled with default
+/// NICs, and without any option there is one default NIC.
 ///
 /// # Errors
-/// When they contradict each other.
+/// A [`NicsError`] if the options contradict each other.
 pub fn collect_nics(no_nics: bool, nics: &[NicOption]) -> Result<Vec<NicRequest>, NicsError> {
     if no_nics {
         return if nics.is_empty() { Ok(Vec::new()) } else { Err(NicsError::BothForms) };

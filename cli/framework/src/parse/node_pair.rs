@@ -1,22 +1,22 @@
-//! Node pairs (C205): `-n primary:secondary`.
+//! Parses node pairs: `-n primary:secondary`.
 
 use gantry_model::names::NodeName;
 
 use super::ParseError;
 
-/// Where an instance runs, and where the mirror of its disks is.
+/// The nodes of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePair {
-    /// Where it runs.
+    /// The node that runs the instance.
     pub primary: NodeName,
-    /// The other one.
+    /// The node with the disk replicas, if one was given.
     pub secondary: Option<NodeName>,
 }
 
-/// Reads a node, or two with a colon between them.
+/// Parses `primary` or `primary:secondary`.
 ///
 /// # Errors
-/// When one is no name, or both are the same.
+/// If a name is invalid or both names are the same.
 pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
     let refuse = |given: &str, expected| ParseError::new("node", given, expected).in_command();
     let name = |given: &str| {
@@ -24,7 +24,7 @@ pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
         NodeName::new(given).map_err(|_| refuse(given, expected))
     };
     let (primary, secondary) = match text.split_once(':') {
-        // Nothing after a colon was to be something: a variable of a script is empty.
+        // An empty name after the colon is an error: it usually comes from an unset shell variable.
         Some((primary, secondary)) => (name(primary)?, Some(name(secondary)?)),
         None => (name(text)?, None),
     };

@@ -1,11 +1,10 @@
-//! Whole numbers between bounds, as clap reads them: whoever types another one is told the bounds,
-//! and not which type the program keeps numbers in.
+//! A clap parser for bounded integers whose error states the bounds instead of the Rust type.
 
 use std::fmt;
 
 use super::ParseError;
 
-/// A reader of whole numbers between these, both included.
+/// Returns a parser for integers in `min..=max`. `expected` describes that range in the error.
 pub fn whole_number<T>(
     least: u64,
     most: u64,

@@ -1,4 +1,4 @@
-//! Parameters as typed into overrides: `-H kvm:acpi=false`, `-B maxmem=1G,vcpus=2`.
+//! Parses hypervisor and backend parameters: `-H kvm:acpi=false`, `-B maxmem=1G,vcpus=2`.
 
 use std::collections::BTreeMap;
 
@@ -12,51 +12,48 @@ use super::ParseError;
 use super::keyval::{KeyValue, KeyValues};
 use super::size::parse_size;
 
-/// The word that leaves a parameter at its default (C201).
+/// The value that leaves a parameter at its default.
 const DEFAULT: &str = "default";
 
-/// The word that empties a parameter that names a place (C201).
+/// The value that clears a path, URL or listen address.
 const NONE: &str = "none";
 
-/// Why parameters cannot be taken.
+/// An error in hypervisor or backend parameters.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParamsError {
-    /// The model refuses one.
+    /// The parameter's name or value is invalid.
     #[error("cannot set a parameter")]
     Param(#[source] ParamError),
-    /// A value that is no size.
+    /// A memory value is not a valid size.
     #[error("'{name}' (value {}) is not a valid size", source.given)]
     Size {
-        /// The parameter.
         name: String,
-        /// What is wrong with it.
         #[source]
         source: ParseError,
     },
-    /// No such hypervisor.
+    /// The hypervisor is unknown.
     #[error("unknown hypervisor {name:?}; known hypervisors: {known}")]
     Hypervisor {
-        /// What was given.
         name: String,
-        /// All there are.
+        /// The valid names, comma-separated.
         known: String,
     },
-    /// A name alone, of a parameter that is neither on nor off.
+    /// A parameter that is not a boolean was given without a value.
     #[error("parameter {0} needs a value: {0}=VALUE")]
     NoValue(String),
-    /// Nothing to take away.
+    /// `-name` was given for a new object, which has no value to remove.
     #[error("parameter {0} cannot be removed from something that is being created")]
     Removed(String),
 }
 
-/// Backend parameters. `memory` sets `minmem` and `maxmem`; memory is a size with a unit.
+/// Parses backend parameters. `memory` sets both `minmem` and `maxmem`. Memory sizes accept units.
 ///
 /// # Errors
-/// When a name or a value is none that backend parameters have.
+/// A [`ParamsError`] if a name or a value is invalid.
 pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsError> {
     let mut overrides = BackendOverrides::default();
     for (name, value) in pairs {
-        // What stands for both bounds is of their kind.
+        // `memory` has no spec of its own, but has the same type as `maxmem`.
         let known = if name == "memory" { "maxmem" } else { name };
         let Some(text) = text_of(BackendParams::SPECS, known, value)? else { continue };
         set_backend(&mut overrides, name, &text)?;
@@ -64,12 +61,12 @@ pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsEr
     Ok(overrides)
 }
 
-/// Whether a parameter is to have the cluster's value again.
+/// Whether the value resets the parameter to the cluster's default.
 fn is_reset(value: &KeyValue) -> bool {
     matches!(value, KeyValue::Removed) || *value == KeyValue::Text(DEFAULT.to_owned())
 }
 
-/// Changes of the backend parameters of an instance, as an opcode has them.
+/// Parses changes to an instance's backend parameters into the form that opcodes use.
 pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let (reset, set): (KeyValues, KeyValues) =
         pairs.iter().cloned().partition(|it| is_reset(&it.1));
@@ -78,7 +75,8 @@ pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, Pa
     Ok(reset.into_iter().map(|(name, _)| (name, DEFAULT.to_owned())).chain(set).collect())
 }
 
-/// The same for its hypervisor parameters, which the cluster checks: only it knows the hypervisor.
+/// Like [`backend_changes`], for hypervisor parameters. The master validates them, because only it
+/// knows the instance's hypervisor.
 pub fn hypervisor_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let change = |(name, value): &(String, KeyValue)| {
         let mut all = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
@@ -113,10 +111,10 @@ fn set_backend(
     }
 }
 
-/// Hypervisor parameters: which hypervisor, and how it differs.
+/// Parses the parameters of the hypervisor `name`.
 ///
 /// # Errors
-/// When the hypervisor, a name or a value is none that exists.
+/// A [`ParamsError`] if the hypervisor, a parameter name or a value is invalid.
 pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides, ParamsError> {
     let kind = hypervisor(name)?;
     let mut overrides = HvOverrides::none(kind);
@@ -128,10 +126,10 @@ pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides
     Ok(overrides)
 }
 
-/// A hypervisor by its word.
+/// Parses a hypervisor name.
 ///
 /// # Errors
-/// When there is no such hypervisor.
+/// [`ParamsError::Hypervisor`] if the name is unknown.
 pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
     HypervisorKind::from_word(name).ok_or_else(|| {
         let known = HypervisorKind::ALL.map(HypervisorKind::as_str).join(", ");
@@ -139,8 +137,8 @@ pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
     })
 }
 
-/// The value as text; `None` where the default is wanted. A name alone is a flag that is on, and a
-/// name with `no_` one that is off, or a text that is empty.
+/// Returns the value as text, or `None` for `default`. A bare `name` turns a flag on. `no_name`
+/// turns a flag off or empties a text.
 fn text_of(
     specs: &[ParamSpec],
     name: &str,
@@ -154,7 +152,7 @@ fn text_of(
             Ok(Some(String::new()))
         }
         KeyValue::Text(text) => Ok(Some(text.clone())),
-        // An unknown name is refused as such by whoever sets it.
+        // An unknown name passes here and is reported when the caller sets it.
         KeyValue::True if kind.is_none_or(|kind| kind == ParamKind::Flag) => {
             Ok(Some("true".to_owned()))
         }
@@ -167,7 +165,7 @@ fn text_of(
     }
 }
 
-/// Whether `none` is nothing. Of other texts it may be a value: a graphics card is `none`, too.
+/// Whether `none` means empty. For other parameters it can be a real value, as in `vga=none`.
 fn is_a_place(kind: ParamKind) -> bool {
     matches!(kind, ParamKind::Path | ParamKind::PathOrUrl | ParamKind::Listen)
 }

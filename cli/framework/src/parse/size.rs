@@ -1,30 +1,29 @@
-//! Sizes: a number with `m`, `g` or `t`, MiB without (C203).
+//! Parses and formats sizes: a number with the unit `m`, `g` or `t`. The default unit is MiB.
 //!
-//! As in Ganeti, fractions are allowed and the result is rounded up to whole 4 MiB, because that is
-//! what LVM would make of it anyway. Calculated in whole numbers: no size depends on rounding of
-//! floats.
+//! As in Ganeti, fractions are allowed and the result is rounded up to a multiple of 4 MiB, as LVM
+//! would do anyway. All arithmetic uses integers, so no size depends on floating-point rounding.
 
 use gantry_model::units::MiB;
 
 use super::ParseError;
 
-/// What is rounded up to, in MiB.
+/// Sizes are rounded up to a multiple of this.
 const GRANULE_MIB: u128 = 4;
 
-/// Most digits before or after the point. More would overflow, and no disk needs them.
+/// Maximum number of digits before or after the point. More could overflow, and no disk needs them.
 const DIGITS_MAX: usize = 15;
 
-/// The largest size that is taken, in MiB: what the offset into a file can name, 8 EiB. More cannot
-/// be made, and sizes in bytes would overflow.
+/// The largest accepted size: just under 8 EiB, the limit of a file offset. Larger sizes would
+/// overflow when converted to bytes.
 const SIZE_MIB_MAX: u64 = (1 << 43) - 4;
 
 const EXPECTED: &str = "a size such as 512, 512M, 1.5G or 2T";
 const EXPECTED_LESS: &str = "less than 8388608T";
 
-/// Reads a size.
+/// Parses a size.
 ///
 /// # Errors
-/// When the text is no number with one of the units.
+/// If `text` is not a number with an optional unit, or the size is 8 EiB or more.
 pub fn parse_size(text: &str) -> Result<MiB, ParseError> {
     let refuse = || ParseError::new("size", text, EXPECTED);
     let trimmed = text.trim();
@@ -49,7 +48,7 @@ pub fn parse_size(text: &str) -> Result<MiB, ParseError> {
     }
 }
 
-/// The digits before and after the point; at least one digit in all.
+/// Splits a decimal number into the digits before and after the point. One part may be empty.
 fn split_decimal(number: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_digits =
@@ -71,7 +70,7 @@ pub enum Unit {
     T,
 }
 
-/// Writes a size in a unit.
+/// Formats a size in the given unit.
 #[must_use]
 pub fn format_size(size: MiB, unit: Unit) -> String {
     let mib = size.0;
@@ -85,8 +84,8 @@ pub fn format_size(size: MiB, unit: Unit) -> String {
     }
 }
 
-/// With one digit behind the point. What is exactly between two is rounded to the even one, as
-/// Python does for Ganeti: 256 MiB are 0.2 GiB, 768 MiB are 0.8 GiB.
+/// Formats `mib / per_unit` with one decimal place. Ties round to even, as in Python and therefore
+/// Ganeti: 256 MiB is 0.2 GiB, and 768 MiB is 0.8 GiB.
 fn tenths(mib: u64, per_unit: u64) -> String {
     let scaled = u128::from(mib) * 10;
     let unit = u128::from(per_unit);

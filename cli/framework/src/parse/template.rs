@@ -1,10 +1,10 @@
-//! Words for disk templates.
+//! Parses disk template names.
 //!
-//! What a cluster has enabled is not known here.
+//! The parser does not check whether the cluster has enabled the template.
 
 use gantry_model::config::DiskTemplate;
 
-/// A word that is no disk template.
+/// An unknown disk template name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown disk template; known templates: {}", known())]
 pub struct TemplateError;
@@ -13,10 +13,10 @@ fn known() -> String {
     DiskTemplate::ALL.map(DiskTemplate::as_str).join(", ")
 }
 
-/// Reads a disk template.
+/// Parses a disk template name.
 ///
 /// # Errors
-/// When there is none of this name.
+/// [`TemplateError`] if the name is unknown.
 pub fn parse_template(text: &str) -> Result<DiskTemplate, TemplateError> {
     DiskTemplate::from_word(text).ok_or(TemplateError)
 }

@@ -1,8 +1,6 @@
-//! Words of a line as a shell splits them: blanks between words, quotes, backslashes.
-//!
-//! Deliberately absent: everything else that a shell does with a line.
+//! Splits a line into words as a shell does, with quotes and backslashes but without expansions.
 
-/// A line that has no end.
+/// An unterminated quote or escape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
     /// A quote is opened and not closed.
@@ -13,15 +11,15 @@ pub enum WordsError {
     OpenEscape,
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for the shell.
 pub fn shell_word(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Splits a line.
+/// Splits a line into words.
 ///
 /// # Errors
-/// When a quote or a backslash has nothing that ends it.
+/// A [`WordsError`] if a quote is not closed or the line ends with a backslash.
 pub fn split_words(line: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -40,7 +38,7 @@ pub fn split_words(line: &str) -> Result<Vec<String>, WordsError> {
                         end if end == c => break,
                         '\\' if c == '"' => {
                             let next = chars.next().ok_or(WordsError::OpenQuote)?;
-                            // Elsewhere it is a character as any other.
+                            // Before any other character, the backslash is literal.
                             if !matches!(next, '"' | '\\') {
                                 word.push('\\');
                             }

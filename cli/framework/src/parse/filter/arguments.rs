@@ -1,4 +1,4 @@
-//! Whether the arguments of a list are names, globs or a filter (C211).
+//! Interprets the arguments of a list command as names, globs or a filter.
 
 use gantry_model::ids::JobId;
 use gantry_model::query::{Filter, FilterValue, Pattern, PatternError};
@@ -6,61 +6,60 @@ use gantry_model::query::{Filter, FilterValue, Pattern, PatternError};
 use super::error::FilterError;
 use super::grammar::parse_filter;
 
-/// Characters of which a single argument that has one is a filter. No name has one.
+/// A single argument that contains one of these characters is a filter. Names never contain them.
 const FILTER_CHARS: &[char] = &[
     '\t', '\n', '\u{b}', '\u{c}', '\r', ' ', '!', '"', '\'', '(', ')', '/', '<', '=', '>', '\\',
     '~',
 ];
 
-/// Characters of which a name that has one stands for several.
+/// A name that contains one of these characters is a glob.
 const GLOB_CHARS: &[char] = &['*', '?'];
 
-/// Which rows are wanted.
+/// The rows that a list command selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// These, each of which must exist; none is all.
+    /// The rows with these names, all of which must exist. An empty list selects all rows.
     Names(Vec<String>),
-    /// Those that a filter wants, which may be none.
+    /// The rows that match the filter, possibly none.
     Filter(Filter),
 }
 
-/// What rows are named by.
+/// How the rows of a resource are identified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NamedBy {
-    /// Names, or globs of names.
+    /// By name. Globs are allowed.
     Name,
-    /// Numbers of jobs.
+    /// By job ID.
     JobId,
 }
 
-/// Why arguments cannot be taken.
+/// An error in the arguments of a list command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WantedError {
-    /// `--filter` with several arguments, or none.
+    /// `--filter` was given with no argument or with several.
     #[error("Exactly one argument must be given as a filter")]
     NotOne,
-    /// It is no filter.
+    /// The filter has a syntax error.
     #[error("the filter cannot be read")]
     Filter(#[source] FilterError),
-    /// It is no number of a job.
+    /// An argument is not a job ID.
     #[error("Invalid job ID passed: {0:?} is not a job number")]
     NoJobId(String),
-    /// It is no glob that can be used.
+    /// A glob is invalid.
     #[error("the pattern {glob:?} cannot be used")]
     Glob {
-        /// What was given.
         glob: String,
-        /// Why not.
         #[source]
         source: PatternError,
     },
 }
 
-/// Reads the arguments: with `is_filter` one filter, otherwise one filter if it cannot be a name,
-/// otherwise names.
+/// Parses the arguments of a list command. A single argument is a filter if `is_filter` is set or
+/// if it cannot be a name. Otherwise the arguments are names or globs.
 ///
 /// # Errors
-/// When a filter is none, or there are several; when a name cannot be one.
+/// A [`WantedError`] if a filter, glob or job ID is invalid, or if `is_filter` is set without
+/// exactly one argument.
 pub fn wanted(args: &[String], is_filter: bool, by: NamedBy) -> Result<Wanted, WantedError> {
     match args {
         [text] if is_filter || text.contains(FILTER_CHARS) => {

@@ -1,26 +1,26 @@
-//! Where a filter cannot be read, and why.
+//! Syntax errors in filters, with their position.
 
-/// A text that is no filter.
+/// A syntax error in a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.sentence())]
 pub struct FilterError {
-    /// The text.
+    /// The whole filter text.
     pub text: String,
-    /// Where: the number of characters before.
+    /// The position of the error, in characters from the start.
     pub at: usize,
-    /// What is expected there.
+    /// Describes what was expected at that position.
     pub expected: String,
 }
 
-/// Longest line that is shown. What is further from the place is cut off: more would wrap on a
-/// terminal, and the mark would stand under something else.
+/// Maximum length of an excerpt. A longer line would wrap on a terminal, and the caret would point
+/// at the wrong character.
 const SHOWN_CHARS_MAX: usize = 76;
 
-/// Most characters before the place in a line that is cut.
+/// Maximum number of characters shown before the error position.
 const SHOWN_BEFORE_MAX: usize = 60;
 
 impl FilterError {
-    /// The line of the text that is meant, as much as fits, and a mark under the place.
+    /// Returns an excerpt of the line with the error, and a line with a caret under the position.
     #[must_use]
     pub fn marked(&self) -> [String; 2] {
         let (start, column) = self.line_start();
@@ -33,7 +33,7 @@ impl FilterError {
         [shown, mark]
     }
 
-    /// What is expected, with the place in Ganeti's words.
+    /// The error message with its position, in Ganeti's format.
     #[must_use]
     pub fn sentence(&self) -> String {
         let (start, column) = self.line_start();
@@ -41,7 +41,7 @@ impl FilterError {
         format!("{}  (at char {}), (line:{line}, col:{})", self.expected, self.at, column + 1)
     }
 
-    /// The text, as much of it as a message can take.
+    /// The filter text on one line, truncated to fit into a message.
     #[must_use]
     pub fn shown(&self) -> String {
         let blank = |c: char| if c.is_control() { ' ' } else { c };
@@ -52,7 +52,7 @@ impl FilterError {
         shown
     }
 
-    /// Where the line of the place begins, in bytes, and the number of characters before the place.
+    /// Returns the byte offset of the line with the error, and the error's column in characters.
     fn line_start(&self) -> (usize, usize) {
         let bytes = self.text.char_indices().nth(self.at).map_or(self.text.len(), |(at, _)| at);
         let start = self.text[..bytes].rfind('\n').map_or(0, |line_feed| line_feed + 1);

@@ -1,4 +1,4 @@
-//! Whatever is typed: a filter within its limits, or an error within the text.
+//! Fuzz test: any input is either a filter within the limits or an error positioned in the input.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The grammar, one function for each of its rules.
+//! A recursive-descent parser for filters, with one function per grammar rule.
 
 use gantry_model::query::{Comparison, FILTER_DEPTH_MAX, Filter, FilterValue, Pattern};
 
@@ -6,14 +6,14 @@ use super::FILTER_INPUT_BYTES_MAX;
 use super::error::FilterError;
 use super::lexer::{Lexer, Token};
 
-/// Most characters of a text in the message about it. Less hides what is meant, more buries the
-/// sentence.
+/// Maximum length of a token quoted in an error message. Less would hide which token is meant; more
+/// would bury the message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Reads a filter.
+/// Parses a filter.
 ///
 /// # Errors
-/// When the text is none, or beyond a limit.
+/// If `text` has a syntax error or exceeds a size or nesting limit.
 pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
     let refused = |at, expected: String| {
         let text = text.chars().take(FILTER_INPUT_BYTES_MAX).collect();
@@ -32,7 +32,7 @@ pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
     parsed.map_err(|Unexpected { at, expected }| refused(at, expected))
 }
 
-/// What is expected at a place.
+/// A syntax error: the position in characters, and what was expected there.
 struct Unexpected {
     at: usize,
     expected: String,
@@ -48,7 +48,7 @@ impl Parser<'_> {
         self.joined("or", Filter::Any, |parser| parser.joined("and", Filter::All, Self::negated))
     }
 
-    /// Parts with a word between them; one alone is itself.
+    /// Parses operands separated by the keyword `word`. A single operand is returned unwrapped.
     fn joined(
         &mut self,
         word: &str,
@@ -101,7 +101,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What may follow a field.
+    /// Parses the optional operator and operand after a field name.
     fn of_field(&mut self, field: String) -> Result<Filter, Unexpected> {
         let Token::Operator(operator) = self.peek() else {
             return Ok(Filter::IsTrue { field });
@@ -121,7 +121,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What must follow a value that stands first.
+    /// Parses the `in FIELD` or `not in FIELD` after a leading value.
     fn contained(&mut self, value: FilterValue) -> Result<Filter, Unexpected> {
         let negated = self.skip("not");
         if !self.skip("in") {
@@ -200,12 +200,12 @@ impl Parser<'_> {
         }
     }
 
-    /// The next token, without taking it.
+    /// Returns the next token without consuming it.
     fn peek(&self) -> Token {
         self.lexer.clone().next()
     }
 
-    /// Takes this word if it is next.
+    /// Consumes the next token if it is `word`.
     fn skip(&mut self, word: &str) -> bool {
         let found = matches!(self.peek(), Token::Word(next) if next == word);
         if found {
@@ -214,7 +214,7 @@ impl Parser<'_> {
         found
     }
 
-    /// What is expected in place of the next token.
+    /// Builds the error for finding the next token instead of `expected`.
     fn unexpected(&mut self, expected: &str) -> Unexpected {
         let at = self.lexer.place();
         let found = match self.peek() {
@@ -234,18 +234,18 @@ impl Parser<'_> {
     }
 }
 
-/// A piece of the text within a message, which is one line whatever stands in the text.
+/// Quotes a token for an error message, truncated and without control characters.
 fn shown(text: &str) -> String {
     let blank = |c: char| if c.is_control() { ' ' } else { c };
     format!("'{}'", text.chars().take(SHOWN_CHARS_MAX).map(blank).collect::<String>())
 }
 
-/// No field is called so.
+/// Keywords cannot be field names.
 fn is_word_of_the_language(word: &str) -> bool {
     matches!(word, "and" | "or" | "not" | "in")
 }
 
-/// The flags in Ganeti's order, as often as they were given.
+/// Validates regular expression flags and returns them in Ganeti's order, without duplicates.
 fn known_flags(flags: &str, at: usize) -> Result<String, Unexpected> {
     let unknown: String = flags.chars().filter(|flag| !matches!(flag, 's' | 'i')).collect();
     if !unknown.is_empty() {

@@ -1,41 +1,40 @@
-//! Words, numbers, quoted texts and operators, each with its place.
+//! The lexer for filters.
 
-/// A piece of the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token {
-    /// A field, or one of the words of the language.
+    /// A field name or a keyword.
     Word(String),
-    /// A whole number; `None` when it has too many digits.
+    /// An integer. `None` if it does not fit into an `i64`.
     Number(Option<i64>),
-    /// What stands between quotes.
+    /// A string, without its quotes.
     Quoted(String),
-    /// `==`, `<` and so on, with `=*` and `!*`.
+    /// An operator such as `==`, `<` or `=*`.
     Operator(&'static str),
     /// `(`
     Open,
     /// `)`
     Close,
-    /// A regular expression, which only an operator before it makes one.
+    /// A regular expression. Only [`Lexer::pattern`] returns this token.
     Pattern { text: String, flags: String },
-    /// A number, text or pattern that is incomplete; says what was expected.
+    /// An incomplete number, string or pattern, with a description of what was expected.
     Wrong(&'static str),
-    /// A character that begins no token.
+    /// A character that cannot start a token.
     Unknown,
-    /// There is no more.
+    /// The end of the input.
     End,
 }
 
-/// Reads token after token. Places are counted in characters.
+/// Splits a filter into tokens. Positions are counted in characters.
 #[derive(Clone, Debug)]
 pub(super) struct Lexer<'a> {
     rest: &'a str,
     at: usize,
 }
 
-/// Longer ones first.
+/// Longer operators come first, so that the longest match wins.
 const OPERATORS: [&str; 11] = ["==", "=~", "=*", "!=", "!~", "!*", "<=", ">=", "=", "<", ">"];
 
-/// What can stand around a regular expression.
+/// The characters that can delimit a regular expression.
 const DELIMITERS: [char; 4] = ['/', '#', '^', '|'];
 
 impl<'a> Lexer<'a> {
@@ -43,16 +42,16 @@ impl<'a> Lexer<'a> {
         Self { rest: text, at: 0 }
     }
 
-    /// The place of the next token, which is that of its first character.
+    /// Skips whitespace and returns the position of the next token.
     pub(super) fn place(&mut self) -> usize {
         let blank = |c: char| matches!(c, ' ' | '\t' | '\n' | '\r');
         let n_blanks = self.rest.chars().take_while(|&c| blank(c)).count();
-        // All of them are one byte.
+        // Each whitespace character is one byte long.
         self.take(n_blanks, n_blanks);
         self.at
     }
 
-    /// The next token.
+    /// Consumes and returns the next token.
     pub(super) fn next(&mut self) -> Token {
         self.place();
         let Some(first) = self.rest.chars().next() else { return Token::End };
@@ -70,7 +69,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The next token where a regular expression must stand.
+    /// Consumes the next token as a regular expression.
     pub(super) fn pattern(&mut self) -> Token {
         self.place();
         let rest = self.rest.strip_prefix('m').unwrap_or(self.rest);
@@ -95,7 +94,7 @@ impl<'a> Lexer<'a> {
         let after = chars.as_str().trim_start_matches([' ', '\t', '\n', '\r']);
         let n_flags = after.bytes().take_while(u8::is_ascii_alphabetic).count();
         let flags = &after[..n_flags];
-        // A word of the language is no set of flags.
+        // `and` and `or` after the pattern are keywords, not flags.
         let (flags, left) = match flags {
             "and" | "or" => ("", chars.as_str()),
             flags => (flags, &after[n_flags..]),
@@ -106,7 +105,7 @@ impl<'a> Lexer<'a> {
         Token::Pattern { text, flags }
     }
 
-    /// What has not been read.
+    /// The input that has not been consumed.
     pub(super) fn rest(&self) -> &'a str {
         self.rest
     }
@@ -140,7 +139,8 @@ impl<'a> Lexer<'a> {
         Token::Number(number)
     }
 
-    /// Two quotes, and a quote after a backslash, do not end it; both stay as they stand.
+    /// Reads a string. A doubled quote or a quote after a backslash does not end the string, and
+    /// both are kept verbatim.
     fn quoted(&mut self, quote: char) -> Token {
         let mut chars = self.rest.chars();
         chars.next();
@@ -170,7 +170,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// What stands for a character after a backslash: blanks by their letters, everything else itself.
+/// Resolves a backslash escape. Only `\t`, `\n`, `\f` and `\r` are special.
 fn unescaped(c: char) -> char {
     match c {
         't' => '\t',

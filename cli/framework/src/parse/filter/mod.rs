@@ -1,4 +1,4 @@
-//! The language of filters as people type it (C211): from text to a [`Filter`].
+//! Parses the query filter language into a [`Filter`].
 //!
 //! ```text
 //! filter    = all, { "or", all } ;
@@ -8,14 +8,14 @@
 //!           | value, [ "not" ], "in", field ;
 //! field     = letter, { letter | digit | "_" | "/" | "." } ;
 //! value     = [ "+" | "-" ], digit, { digit } | quoted ;
-//! quoted    = text between ' or ", kept as it stands, backslashes too ;
-//! pattern   = [ "m" ], text between two of one of / # ^ |, { letter of the flags "s" and "i" } ;
+//! quoted    = text between ' or ", kept verbatim including backslashes ;
+//! pattern   = [ "m" ], text between a pair of / # ^ or |, { "s" | "i" } ;
 //! ```
 //!
-//! What is accepted and what it becomes is Ganeti's, down to the backslash that is taken from
-//! before any character of a pattern (write `\\d` for a digit). Words are whole words: `notname` is
-//! a field. Every error has a place in the text. Nothing here recurses deeper than
-//! [`FILTER_DEPTH_MAX`](gantry_model::query::FILTER_DEPTH_MAX).
+//! The syntax and the results match Ganeti's, including that a pattern drops the backslash before
+//! any character (write `\\d` for a digit). Keywords match only whole words, so `notname` is a
+//! field. Every error has a position in the text. Recursion is limited to
+//! [`FILTER_DEPTH_MAX`](gantry_model::query::FILTER_DEPTH_MAX) levels.
 //!
 //! [`Filter`]: gantry_model::query::Filter
 
@@ -32,6 +32,6 @@ pub use arguments::{NamedBy, Wanted, WantedError, wanted};
 pub use error::FilterError;
 pub use grammar::parse_filter;
 
-/// Longest text of a filter. Lower refuses what a script puts together from many names; higher is
-/// read only to be refused, because no filter within the limits of its parts is as long.
+/// Maximum length of a filter. A lower limit would reject filters that scripts build from many
+/// names. Longer filters would exceed the limits on their parts anyway.
 pub const FILTER_INPUT_BYTES_MAX: usize = 64 * 1024;

@@ -1,4 +1,4 @@
-//! What the language accepts, what it becomes, and where it is refused.
+//! Tests of the filter parser: accepted input, results and error positions.
 
 use gantry_model::query::{Comparison, FILTER_DEPTH_MAX, FILTER_NODES_MAX, Filter, FilterValue};
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ fn refused(text: &str) -> FilterError {
     parse_filter(text).expect_err(text)
 }
 
-/// Texts with what Ganeti 3.0.2 makes of them.
+/// Pairs of a filter and the result of Ganeti 3.0.2's parser.
 const ACCEPTED: &str = include_str!("accepted.jsonl");
 
 // covers: C211 C212
@@ -38,7 +38,7 @@ fn a_word_after_a_regular_expression_is_no_flag() {
     assert_eq!(serial("name =~ /a/ i and master")[1], json!(["=~", "name", "(?i)a"]));
 }
 
-/// Texts with the characters before the place where they are refused, and what is expected there.
+/// Invalid filters with the position and the message of their error.
 const REFUSED: &[(&str, usize, &str)] = &[
     ("", 0, "Expected a field, a value, 'not' or '(', found end of text"),
     ("   ", 3, "Expected a field, a value, 'not' or '(', found end of text"),
@@ -172,7 +172,7 @@ fn jobs_are_named_by_numbers() {
     }
 }
 
-/// Writes a filter as one would type it.
+/// Writes a filter in the syntax that the parser accepts.
 fn typed(filter: &Filter, out: &mut String) {
     let value = |value: &FilterValue| match value {
         FilterValue::Number(number) => number.to_string(),
@@ -241,7 +241,7 @@ fn filters() -> impl Strategy<Value = Filter> {
     })
 }
 
-/// Pieces of the language, so that nonsense comes near to sense.
+/// Random sequences of tokens, which get further into the parser than random characters.
 fn nonsense() -> impl Strategy<Value = String> {
     let pieces = [
         "a", "name", "not", "and", "or", "in", "(", ")", "=", "==", "!=", "=~", "!~", "=*", "!*",
