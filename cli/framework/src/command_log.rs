@@ -70,39 +70,41 @@ fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
 
 /// Formats a command line as a single shell-quoted line with secrets redacted.
 fn shown(args: &[OsString]) -> String {
-    let mut shown = String::new();
+    let mut line = String::new();
     let mut is_secret = false;
     let mut follows_secret = false;
-    for (place, arg) in args.iter().enumerate() {
+    for (index, arg) in args.iter().enumerate() {
         let arg = arg.to_string_lossy();
         // Log only the program's name, because users do not type its path.
-        let arg = if place == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
+        let arg = if index == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
         let option = arg.split_once('=').map_or(arg, |(option, _)| option);
         // If the user typed a space instead of a comma, the secret list continues in this argument.
         is_secret |= follows_secret && arg.contains('=') && !arg.starts_with('-');
         follows_secret = is_secret || takes_secret(option);
-        let arg = match takes_secret(option) {
-            true if arg.contains('=') => format!("{option}={REDACTED}"),
-            _ if is_secret || arg.starts_with(TOKEN_PREFIX) => REDACTED.to_owned(),
-            _ => quoted(&without_secrets(arg)),
+        let arg = if takes_secret(option) && arg.contains('=') {
+            format!("{option}={REDACTED}")
+        } else if is_secret || arg.starts_with(TOKEN_PREFIX) {
+            REDACTED.to_owned()
+        } else {
+            quoted(&without_secrets(arg))
         };
         is_secret = takes_secret(&arg);
-        if place > 0 {
-            shown.push(' ');
+        if index > 0 {
+            line.push(' ');
         }
-        shown.push_str(&arg);
-        if shown.len() > LINE_BYTES_MAX {
-            shown.truncate(shown.floor_char_boundary(LINE_BYTES_MAX));
-            return shown + "...";
+        line.push_str(&arg);
+        if line.len() > LINE_BYTES_MAX {
+            line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
+            return line + "...";
         }
     }
-    shown
+    line
 }
 
 /// Whether `option` is one of [`SECRET_OPTIONS`] or an abbreviation of one.
 fn takes_secret(option: &str) -> bool {
     let is_long_enough = option.starts_with("--os-parameters-") || option.starts_with("--hm");
-    is_long_enough && SECRET_OPTIONS.iter().any(|it| it.starts_with(option))
+    is_long_enough && SECRET_OPTIONS.iter().any(|name| name.starts_with(option))
 }
 
 /// Quotes a word for the shell and escapes control characters.
@@ -111,15 +113,15 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    let mut quoted = String::from("'");
+    let mut text = String::from("'");
     for c in word.chars() {
         match c {
-            '\'' => quoted.push_str("'\\''"),
-            c if c.is_control() => quoted.extend(c.escape_default()),
-            c => quoted.push(c),
+            '\'' => text.push_str("'\\''"),
+            c if c.is_control() => text.extend(c.escape_default()),
+            c => text.push(c),
         }
     }
-    quoted + "'"
+    text + "'"
 }
 
 #[cfg(test)]
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_can_be_typed_again() {
+    fn arguments_are_shell_quoted() {
         let words = ["/usr/sbin/gnt-instance", "list", "-F", "name == \"a\"", "it's", "", "a\nb"];
         let expected = r#"gnt-instance list -F 'name == "a"' 'it'\''s' '' 'a\nb'"#;
         assert_eq!(line(&words), expected);
@@ -139,7 +141,7 @@ mod tests {
 
     // covers: C223 Q13
     #[test]
-    fn secrets_do_not_stand_in_it() {
+    fn secrets_are_redacted() {
         let words = ["gantry", "instance", "add", "--os-parameters-secret", "key=1", "web1"];
         assert_eq!(line(&words), "gantry instance add --os-parameters-secret <redacted> web1");
         let words = ["gantry", "instance", "add", "--os-parameters-private=key=1", "web1"];
@@ -151,17 +153,21 @@ mod tests {
     }
 
     #[test]
-    fn secrets_that_a_space_separates_are_hidden_too() {
+    fn space_separated_secrets_are_redacted() {
         let words = ["g", "--os-parameters-private", "a=1", "b=2", "c=3", "-O", "d=4", "web1"];
         let hidden = "g --os-parameters-private <redacted> <redacted> <redacted> -O d=4 web1";
         assert_eq!(line(&words), hidden);
     }
 
     #[test]
-    fn a_long_line_is_cut() {
+    fn a_long_line_is_truncated() {
         let name = "x".repeat(100);
         let words = vec![name.as_str(); 100];
-        let cut = line(&words);
-        assert!(cut.len() == LINE_BYTES_MAX + 3 && cut.ends_with("x..."), "{}", cut.len());
+        let truncated = line(&words);
+        assert!(
+            truncated.len() == LINE_BYTES_MAX + 3 && truncated.ends_with("x..."),
+            "{}",
+            truncated.len()
+        );
     }
 }

@@ -41,13 +41,14 @@ pub async fn select(
     question: &str,
     entries: &[String],
 ) -> Result<Option<String>, CommandError> {
-    let list: String = entries.iter().enumerate().map(|(n, it)| format!("{n}: {it}\n")).collect();
+    let list: String =
+        entries.iter().enumerate().map(|(index, entry)| format!("{index}: {entry}\n")).collect();
     for _ in 0..QUESTIONS_MAX {
         ctx.prompt(&format!("{list}{question}"))?;
-        let typed = answer(ctx).await.filter(|it| !matches!(it.as_str(), "" | "x"));
+        let typed = answer(ctx).await.filter(|line| !matches!(line.as_str(), "" | "x"));
         let Some(typed) = typed else { break };
-        if let Some(chosen) = typed.parse().ok().and_then(|n: usize| entries.get(n)) {
-            return Ok(Some(chosen.clone()));
+        if let Some(selected) = typed.parse().ok().and_then(|index: usize| entries.get(index)) {
+            return Ok(Some(selected.clone()));
         }
     }
     Ok(None)
@@ -61,7 +62,7 @@ pub async fn select(
 pub async fn confirm_typed(
     ctx: &mut Context<'_>,
     risk: &str,
-    what: &str,
+    object_kind: &str,
     name: &str,
 ) -> Result<bool, CommandError> {
     ctx.warn(risk)?;
@@ -69,7 +70,7 @@ pub async fn confirm_typed(
         ctx.warn("Not confirmed: there is no terminal. Use --yes-do-it to skip the question.")?;
         return Ok(false);
     }
-    ctx.prompt(&format!("Type the name of the {what} to continue: "))?;
+    ctx.prompt(&format!("Type the name of the {object_kind} to continue: "))?;
     let typed = answer(ctx).await;
     if typed.as_deref() == Some(name) {
         return Ok(true);
@@ -90,23 +91,23 @@ async fn choose(
         ctx.warn("Not confirmed: there is no terminal.")?;
         return Ok(None);
     }
-    let Some(((last, _), others)) = choices.split_last() else { return Ok(None) };
+    let Some(((default, _), others)) = choices.split_last() else { return Ok(None) };
     let mut keys: String = others.iter().map(|(key, _)| format!("{key}/")).collect();
-    keys.push_str(&format!("[{last}]/?: "));
+    keys.push_str(&format!("[{default}]/?: "));
     for _ in 0..QUESTIONS_MAX {
         ctx.prompt(&format!("{question}\n{keys}"))?;
-        let Some(typed) = answer(ctx).await else { return Ok(Some(*last)) };
+        let Some(typed) = answer(ctx).await else { return Ok(Some(*default)) };
         let typed = typed.to_lowercase();
         if typed.is_empty() {
-            return Ok(Some(*last));
+            return Ok(Some(*default));
         }
-        let long = |key: char| match key {
+        let long_form = |key: char| match key {
             'y' => "yes",
             'n' => "no",
             _ => "",
         };
-        let is = |key: char| typed == key.to_string() || typed == long(key);
-        if let Some((key, _)) = choices.iter().find(|(key, _)| is(*key)) {
+        let is_chosen = |key: char| typed == key.to_string() || typed == long_form(key);
+        if let Some((key, _)) = choices.iter().find(|(key, _)| is_chosen(*key)) {
             return Ok(Some(*key));
         }
         for (key, meaning) in choices {
@@ -114,7 +115,7 @@ async fn choose(
         }
         ctx.warn(" ? - Show this help")?;
     }
-    Ok(Some(*last))
+    Ok(Some(*default))
 }
 
 /// Maximum number of objects listed with the prompt. A longer list is shown on request.
@@ -128,21 +129,21 @@ const LISTED_MAX: usize = 20;
 pub async fn confirm_listed(
     ctx: &mut Context<'_>,
     verb: &str,
-    what: &str,
+    object_kind: &str,
     names: &[String],
     extra: &str,
 ) -> Result<bool, CommandError> {
     let question = format!(
-        "The {verb} will operate on {} {what}.\n{extra}Do you want to continue?",
+        "The {verb} will operate on {} {object_kind}.\n{extra}Do you want to continue?",
         names.len()
     );
     let list = names.iter().map(|name| format!("  {name}")).collect::<Vec<_>>().join("\n");
-    let listed = format!("{question}\nAffected {what}:\n{list}");
+    let listed = format!("{question}\nAffected {object_kind}:\n{list}");
     let yes = format!("Yes, execute the {verb}");
     let no = format!("No, abort the {verb}");
     let choices = [('y', yes.as_str()), ('n', no.as_str())];
     if names.len() > LISTED_MAX && ctx.io.stdin_is_terminal {
-        let view = format!("View the list of affected {what}");
+        let view = format!("View the list of affected {object_kind}");
         let choices = [('y', yes.as_str()), ('v', view.as_str()), ('n', no.as_str())];
         match choose(ctx, &question, &choices).await? {
             Some('v') => {}

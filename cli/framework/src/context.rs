@@ -95,7 +95,7 @@ pub struct Context<'a> {
     /// Whether a status line is on the terminal and must be cleared before any other output.
     status_is_shown: bool,
     /// The object names that the user typed. Used to suggest corrections for an unknown name.
-    typed: Option<(Resource, Vec<String>)>,
+    typed_names: Option<(Resource, Vec<String>)>,
     /// Printed on Ctrl-C: what is left half done, and how to recover.
     pub hint_if_interrupted: Option<String>,
 }
@@ -106,7 +106,8 @@ impl<'a> Context<'a> {
         globals: GlobalArgs,
         machine: Arc<dyn Machine>,
         connect: Arc<dyn Connect>,
-        (noun, verb): (&'static str, String),
+        noun: &'static str,
+        verb: String,
     ) -> Self {
         Self {
             io,
@@ -118,7 +119,7 @@ impl<'a> Context<'a> {
             verb,
             document: None,
             status_is_shown: false,
-            typed: None,
+            typed_names: None,
             hint_if_interrupted: None,
         }
     }
@@ -127,8 +128,8 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         let from_env = || self.io.var(STATE_DIR_VARIABLE).map(PathBuf::from);
-        let given = self.globals.state_dir.clone().or_else(from_env);
-        given.unwrap_or_else(|| DEFAULT_STATE_DIR.into())
+        let configured = self.globals.state_dir.clone().or_else(from_env);
+        configured.unwrap_or_else(|| DEFAULT_STATE_DIR.into())
     }
 
     /// Returns the cluster client, and connects on the first call.
@@ -142,10 +143,10 @@ impl<'a> Context<'a> {
         let endpoint = self.globals.endpoint.clone();
         let client = self.connect.connect(self.state_dir(), endpoint).await?;
         let notice = Arc::clone(&self.io.notice);
-        let client = client.telling(Arc::new(move |why, left| {
-            let left = left.as_secs();
+        let client = client.telling(Arc::new(move |reason, left| {
+            let left_s = left.as_secs();
             notice(&format!(
-                "No master is reachable: {why}. Guests keep running. Waiting up to {left} s.\n\
+                "No master is reachable: {reason}. Guests keep running. Waiting up to {left_s} s.\n\
                  `gantry local list` shows the guests of this node. If the other nodes are lost \
                  for good, see `gantry state recover --help`."
             ));
@@ -202,13 +203,13 @@ impl<'a> Context<'a> {
 
     /// Records the names that the user typed, for "did you mean" suggestions.
     pub fn typed(&mut self, resource: Resource, names: &[String]) {
-        self.typed = Some((resource, names.to_vec()));
+        self.typed_names = Some((resource, names.to_vec()));
     }
 
     /// The names to suggest corrections for. `None` for `remove` commands, because a user who
     /// follows a suggestion in a hurry would remove the wrong object.
     pub fn typed_names(&self) -> Option<(Resource, Vec<String>)> {
-        self.typed.clone().filter(|_| self.verb != "remove")
+        self.typed_names.clone().filter(|_| self.verb != "remove")
     }
 
     /// The reason trail for opcodes: the `--reason` text, the command, and the user.

@@ -57,7 +57,7 @@ mod tests {
 
     // covers: C200 C224
     #[test]
-    fn the_numbers_are_ganetis() {
+    fn exit_codes_match_ganeti() {
         for (kind, number) in [
             (CommandErrorKind::Failed, 1),
             (CommandErrorKind::NoSubcommand, 1),

@@ -13,11 +13,11 @@ use crate::error::CommandError;
 /// Rewords an unknown-instance error as `Instance 'NAME' <suffix>`, because Ganeti's commands on a
 /// single instance use another message than its lists. With several names it is unclear which one
 /// is unknown, so the error stays unchanged.
-pub fn in_words(error: ClientError, typed: &[String], said: &str) -> CommandError {
+pub fn in_words(error: ClientError, typed: &[String], suffix: &str) -> CommandError {
     let is_unknown = error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity);
     match typed {
         [name] if is_unknown => {
-            Fault::new(FaultCode::UnknownEntity, format!("Instance '{name}' {said}")).into()
+            Fault::new(FaultCode::UnknownEntity, format!("Instance '{name}' {suffix}")).into()
         }
         _ => error.into(),
     }

@@ -35,7 +35,10 @@ impl AtArgs {
         let Some(revision) = self.at else { return Ok(()) };
         let client = ctx.look_back(Revision(revision)).await?;
         let caveat = client.query(Resource::Group, &["name"], &[]).await?.caveat;
-        caveat.iter().try_for_each(|caveat| ctx.warn(&format!("Note: {caveat}.")))
+        if let Some(caveat) = caveat {
+            ctx.warn(&format!("Note: {caveat}."))?;
+        }
+        Ok(())
     }
 }
 
@@ -60,7 +63,7 @@ pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
 
 /// Describes a guest's state transition and names the node.
 pub fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
-    let what = match cause {
+    let description = match cause {
         TransitionCause::Stopped if signal.is_some() => "stopped by force",
         TransitionCause::Started => "started",
         TransitionCause::Moved => "moved, now running",
@@ -74,7 +77,7 @@ pub fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> S
         TransitionCause::UserDown => "shut down from inside",
     };
     match signal.filter(|_| cause == TransitionCause::Died) {
-        Some(signal) => format!("{what} on {node} (signal {signal})"),
-        None => format!("{what} on {node}"),
+        Some(signal) => format!("{description} on {node} (signal {signal})"),
+        None => format!("{description} on {node}"),
     }
 }

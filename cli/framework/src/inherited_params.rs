@@ -56,11 +56,11 @@ pub fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandError> {
 /// # Errors
 /// If a parameter is unknown or its value is invalid.
 pub fn cluster_node_parameters(
-    given: Option<&KeyValuesArgument>,
+    args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
-    let Some(KeyValuesArgument(pairs)) = given else { return Ok(NodeOverrides::default()) };
-    let read = read_all("node parameter", NodeParams::SPECS, pairs)?;
-    node_overrides(&without_defaults(NodeParams::SPECS, read))
+    let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
+    let values = read_all("node parameter", NodeParams::SPECS, pairs)?;
+    node_overrides(&without_defaults(NodeParams::SPECS, values))
 }
 
 fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
@@ -75,11 +75,11 @@ fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
 /// # Errors
 /// If a parameter is unknown or cluster-wide, or its value is invalid.
 pub fn own_node_parameters(
-    given: Option<&KeyValuesArgument>,
+    args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
-    let Some(KeyValuesArgument(pairs)) = given else { return Ok(NodeOverrides::default()) };
-    let read = read_all("node parameter", NodeParams::SPECS, pairs)?;
-    node_overrides(&of_one_node(read)?)
+    let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
+    let values = read_all("node parameter", NodeParams::SPECS, pairs)?;
+    node_overrides(&of_one_node(values)?)
 }
 
 /// Parses changes to the parameters of one node. Unlike [`own_node_parameters`], it keeps the value
@@ -87,8 +87,8 @@ pub fn own_node_parameters(
 ///
 /// # Errors
 /// As for [`own_node_parameters`].
-pub fn changed_node_parameters(given: &KeyValuesArgument) -> Result<Plain, CommandError> {
-    of_one_node(read_changes("node parameter", NodeParams::SPECS, &given.0)?)
+pub fn changed_node_parameters(args: &KeyValuesArgument) -> Result<Plain, CommandError> {
+    of_one_node(read_changes("node parameter", NodeParams::SPECS, &args.0)?)
 }
 
 /// Changes of what the nodes and disks of the cluster or of a group inherit.
@@ -111,26 +111,26 @@ pub struct InheritedArgs {
 
 impl InheritedArgs {
     pub fn ndparams(&self) -> Result<Option<Plain>, CommandError> {
-        let given = self.node_parameters.as_ref();
-        given.map(|given| read_changes("node parameter", NodeParams::SPECS, &given.0)).transpose()
+        let args = self.node_parameters.as_ref();
+        args.map(|args| read_changes("node parameter", NodeParams::SPECS, &args.0)).transpose()
     }
 
     pub fn diskparams(&self) -> Result<Option<BTreeMap<String, Plain>>, CommandError> {
-        let mut all: BTreeMap<String, Plain> = BTreeMap::new();
+        let mut by_template: BTreeMap<String, Plain> = BTreeMap::new();
         for (template, pairs) in &self.disk_parameters {
-            let what = format!("parameter of disk template {template}");
-            let read = read_changes(&what, parameters_of(template)?, pairs)?;
-            all.entry(template.clone()).or_default().extend(read);
+            let label = format!("parameter of disk template {template}");
+            let values = read_changes(&label, parameters_of(template)?, pairs)?;
+            by_template.entry(template.clone()).or_default().extend(values);
         }
-        Ok(Some(all).filter(|all| !all.is_empty()))
+        Ok(Some(by_template).filter(|by_template| !by_template.is_empty()))
     }
 
     pub fn hv_state(&self) -> Result<Option<States>, CommandError> {
-        Ok(Some(hypervisor_states(&self.hypervisor_state)?).filter(|all| !all.is_empty()))
+        Ok(Some(hypervisor_states(&self.hypervisor_state)?).filter(|states| !states.is_empty()))
     }
 
     pub fn disk_state(&self) -> Result<Option<States>, CommandError> {
-        Ok(Some(disk_states(&self.disk_state)?).filter(|all| !all.is_empty()))
+        Ok(Some(disk_states(&self.disk_state)?).filter(|states| !states.is_empty()))
     }
 }
 
@@ -145,28 +145,28 @@ fn parameters_of(template: &str) -> Result<&'static [InheritedSpec], CommandErro
 }
 
 fn read_changes(
-    what: &str,
+    label: &str,
     known: &[InheritedSpec],
     pairs: &KeyValues,
 ) -> Result<Plain, CommandError> {
-    let mut read = Plain::new();
+    let mut values = Plain::new();
     for (name, value) in pairs {
         let value = match value {
             KeyValue::Removed => KeyValue::Text(PARAMETER_DEFAULT.to_owned()),
             other => other.clone(),
         };
-        let one = read_all(what, known, &vec![(name.clone(), value)])?;
-        let value = one.get(name).map_or(PARAMETER_DEFAULT, String::as_str);
-        read.insert(name.clone(), value.to_owned());
+        let parsed = read_all(label, known, &vec![(name.clone(), value)])?;
+        let value = parsed.get(name).map_or(PARAMETER_DEFAULT, String::as_str);
+        values.insert(name.clone(), value.to_owned());
     }
-    Ok(read)
+    Ok(values)
 }
 
-fn of_one_node(read: Plain) -> Result<Plain, CommandError> {
+fn of_one_node(values: Plain) -> Result<Plain, CommandError> {
     let global: Vec<&str> =
-        CLUSTER_NODE_PARAMETERS.into_iter().filter(|name| read.contains_key(*name)).collect();
+        CLUSTER_NODE_PARAMETERS.into_iter().filter(|name| values.contains_key(*name)).collect();
     if global.is_empty() {
-        return Ok(read);
+        return Ok(values);
     }
     let text = format!(
         "The following node parameters are global and cannot be customized at node level, please \
@@ -181,26 +181,28 @@ fn of_one_node(read: Plain) -> Result<Plain, CommandError> {
 /// # Errors
 /// If a template or parameter is unknown, or a value is invalid.
 pub fn disk_parameters(
-    given: &[(String, KeyValues)],
+    args: &[(String, KeyValues)],
     vg_name: Option<&str>,
 ) -> Result<DiskOverrides, CommandError> {
-    let mut all: BTreeMap<String, Plain> = BTreeMap::new();
-    for (template, pairs) in given {
+    let mut by_template: BTreeMap<String, Plain> = BTreeMap::new();
+    for (template, pairs) in args {
         let known = parameters_of(template)?;
-        let read = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
-        all.entry(template.clone()).or_default().extend(read);
+        let values = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
+        by_template.entry(template.clone()).or_default().extend(values);
     }
     // By default, DRBD metadata is in the same volume group as the data.
     if let Some(group) = vg_name.filter(|name| !name.is_empty()) {
-        let drbd = all.entry("drbd".to_owned()).or_default();
+        let drbd = by_template.entry("drbd".to_owned()).or_default();
         drbd.entry("metavg".to_owned()).or_insert_with(|| group.to_owned());
     }
     // Drop defaults only now, so that the last value wins even if it equals the default.
     let mut overrides = DiskOverrides::default();
-    for (template, read) in all {
-        if let Some(own) = overrides.get_mut(&template) {
-            let changes = without_defaults(own.specs(), read);
-            own.apply(&changes).map_err(|error| parameter_error(&error.to_string()))?;
+    for (template, values) in by_template {
+        if let Some(template_overrides) = overrides.get_mut(&template) {
+            let changes = without_defaults(template_overrides.specs(), values);
+            template_overrides
+                .apply(&changes)
+                .map_err(|error| parameter_error(&error.to_string()))?;
         }
     }
     Ok(overrides)
@@ -210,23 +212,23 @@ pub fn disk_parameters(
 ///
 /// # Errors
 /// If a hypervisor or key is unknown, or a value is not a whole number.
-pub fn hypervisor_states(given: &[(String, KeyValues)]) -> Result<States, CommandError> {
-    states(given, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
+pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
+    states(args, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
 }
 
 /// Parses `--disk-state`: the node resources that each storage unit uses.
 ///
 /// # Errors
 /// If a storage type or key is unknown, or a value is not a whole number.
-pub fn disk_states(given: &[(String, KeyValues)]) -> Result<States, CommandError> {
-    states(given, &DISK_STATE_KEYS, storage)
+pub fn disk_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
+    states(args, &DISK_STATE_KEYS, storage)
 }
 
-fn without_defaults(known: &[InheritedSpec], mut set: Plain) -> Plain {
-    set.retain(|name, value| {
+fn without_defaults(known: &[InheritedSpec], mut values: Plain) -> Plain {
+    values.retain(|name, value| {
         !known.iter().any(|spec| spec.name == name && (spec.default)() == *value)
     });
-    set
+    values
 }
 
 /// An error in Ganeti's `Parameter Error` class.
@@ -235,51 +237,57 @@ fn parameter_error(text: &str) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
 }
 
-fn read_all(what: &str, known: &[InheritedSpec], pairs: &KeyValues) -> Result<Plain, CommandError> {
-    let mut read = Plain::new();
+fn read_all(
+    label: &str,
+    known: &[InheritedSpec],
+    pairs: &KeyValues,
+) -> Result<Plain, CommandError> {
+    let mut values = Plain::new();
     for (name, value) in pairs {
         let Some(param) = known.iter().find(|param| param.name == name) else {
             let names: Vec<&str> = known.iter().map(|param| param.name).collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(parameter_error(&format!("unknown {what} '{name}'; valid names: {names}")));
+            return Err(parameter_error(&format!(
+                "unknown {label} '{name}'; valid names: {names}"
+            )));
         };
         let text = text_of(name, value)?;
         if text == PARAMETER_DEFAULT {
-            read.remove(name);
+            values.remove(name);
             continue;
         }
         let stored = (param.normalize)(&text).ok_or_else(|| {
-            parameter_error(&format!("{what} {name}: {text:?} is not {}", param.expected))
+            parameter_error(&format!("{label} {name}: {text:?} is not {}", param.expected))
         })?;
-        read.insert(name.clone(), stored);
+        values.insert(name.clone(), stored);
     }
-    Ok(read)
+    Ok(values)
 }
 
 /// Parses `NAME:KEY=NUMBER,...` options. `check` validates the hypervisor or storage name.
 fn states(
-    given: &[(String, KeyValues)],
+    args: &[(String, KeyValues)],
     known: &[&str],
     check: impl Fn(&str) -> Result<(), CommandError>,
 ) -> Result<States, CommandError> {
-    let mut all = States::new();
-    for (of, pairs) in given {
-        check(of)?;
+    let mut by_owner = States::new();
+    for (owner, pairs) in args {
+        check(owner)?;
         for (name, value) in pairs {
             if !known.contains(&name.as_str()) {
                 let known = known.join(", ");
-                let text = format!("unknown state '{name}' of {of}; valid names: {known}");
+                let text = format!("unknown state '{name}' of {owner}; valid names: {known}");
                 return Err(parameter_error(&text));
             }
             let text = text_of(name, value)?;
             let number = text.parse().map_err(|_| {
                 let expected = "a whole number (0 or more)";
-                parameter_error(&format!("state {name} of {of}: {text:?} is not {expected}"))
+                parameter_error(&format!("state {name} of {owner}: {text:?} is not {expected}"))
             })?;
-            all.entry(of.clone()).or_default().insert(name.clone(), number);
+            by_owner.entry(owner.clone()).or_default().insert(name.clone(), number);
         }
     }
-    Ok(all)
+    Ok(by_owner)
 }
 
 /// Checks a `TYPE/NAME` storage name. As in Ganeti, only `plain` has a disk state.
@@ -305,7 +313,7 @@ mod tests {
 
     // covers: P12
     #[test]
-    fn a_node_keeps_what_is_the_default_of_all_clusters_but_not_of_its_own() {
+    fn ganeti_defaults_are_kept_for_a_node_but_dropped_for_the_cluster() {
         let own = own_node_parameters(Some(&given("ssh_port=22,ovs=default"))).expect("known");
         assert_eq!(own.to_texts(), Plain::from([("ssh_port".to_owned(), "22".to_owned())]));
         assert!(cluster_node_parameters(Some(&given("ssh_port=22"))).expect("known").is_empty());
@@ -313,13 +321,13 @@ mod tests {
 
     // covers: P15
     #[test]
-    fn what_is_said_last_of_a_template_counts_also_where_it_is_the_default() {
-        let all = ["drbd:c-min-rate=1,protocol=A", "drbd:c-min-rate=4096", "drbd:metavg=xenvg"];
-        let all = all.map(|text| parse_named_key_values(text).expect("parses"));
-        let set = disk_parameters(&all, Some("data")).expect("known");
+    fn the_last_disk_parameter_wins_even_if_it_is_the_default() {
+        let options = ["drbd:c-min-rate=1,protocol=A", "drbd:c-min-rate=4096", "drbd:metavg=xenvg"];
+        let options = options.map(|text| parse_named_key_values(text).expect("parses"));
+        let overrides = disk_parameters(&options, Some("data")).expect("known");
         let protocol = Plain::from([("protocol".to_owned(), "A".to_owned())]);
-        assert_eq!(set.to_texts(), BTreeMap::from([("drbd".to_owned(), protocol)]));
-        let set = disk_parameters(&[], Some("data")).expect("known");
-        assert_eq!(set.drbd.metavg.as_deref(), Some("data"));
+        assert_eq!(overrides.to_texts(), BTreeMap::from([("drbd".to_owned(), protocol)]));
+        let overrides = disk_parameters(&[], Some("data")).expect("known");
+        assert_eq!(overrides.drbd.metavg.as_deref(), Some("data"));
     }
 }

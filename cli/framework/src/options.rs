@@ -223,12 +223,12 @@ impl ListArgs {
     #[must_use]
     pub fn style(&self, units: UnitsArgs, io: &Io) -> ListStyle {
         // As in Ganeti, an empty separator does not change the default unit.
-        let machine = self.separator.as_ref().is_some_and(|text| !text.is_empty());
-        let usual = if machine { Unit::M } else { Unit::H };
+        let is_machine_readable = self.separator.as_ref().is_some_and(|text| !text.is_empty());
+        let default_unit = if is_machine_readable { Unit::M } else { Unit::H };
         ListStyle {
             headers: !self.no_headers,
             separator: self.separator.clone(),
-            unit: units.units.unwrap_or(usual),
+            unit: units.units.unwrap_or(default_unit),
             verbose: self.verbose,
             time_zone: io.time_zone,
             resource: None,
@@ -244,9 +244,9 @@ impl ListArgs {
             None => default.iter().map(|&field| field.to_owned()).collect(),
             Some("all") => Vec::new(),
             Some(text) => match text.strip_prefix('+') {
-                Some(more) => {
-                    let more = split(more);
-                    default.iter().map(|&field| field.to_owned()).chain(more).collect()
+                Some(extra) => {
+                    let extra = split(extra);
+                    default.iter().map(|&field| field.to_owned()).chain(extra).collect()
                 }
                 None => split(text),
             },
@@ -321,7 +321,8 @@ mod tests {
     // covers: Q30
     #[test]
     fn priorities_have_ganetis_numbers() {
-        let numbers: Vec<i8> = Priority::value_variants().iter().map(|p| p.number()).collect();
+        let numbers: Vec<i8> =
+            Priority::value_variants().iter().map(|priority| priority.number()).collect();
         assert_eq!(numbers, [10, 0, -10]);
     }
 }

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_part_of_the_path_decides() {
+    fn the_file_name_selects_the_program() {
         for (path, program) in [
             ("gantry", Program::Gantry),
             ("/usr/sbin/gnt-instance", Program::Instance),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_uses_a_link_reads_of_links() {
+    fn messages_use_link_names_if_invoked_through_a_link() {
         let text = "see `gantry job info 7`, then `gantry daemon`; gantry instance-like";
         assert_eq!(Program::Gantry.in_words_of(text), text);
         let expected = "see `gnt-job info 7`, then `gantry daemon`; gantry instance-like";
@@ -246,7 +246,7 @@ mod tests {
 
     // covers: C224
     #[test]
-    fn the_version_line_has_ganetis_form_under_ganetis_names() {
+    fn links_print_the_version_in_ganetis_format() {
         let version = env!("CARGO_PKG_VERSION");
         let line = Program::Instance.version_line();
         assert_eq!(line, format!("gnt-instance (ganeti gantry-v{version}) {version}"));

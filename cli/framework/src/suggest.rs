@@ -20,9 +20,10 @@ pub async fn suggest_names(
         return suggest_fields(client, *resource, &unknown, error).await;
     }
     let is_unknown = error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity);
-    let (Some(client), Some((resource, typed)), true) = (client, typed, is_unknown) else {
+    if !is_unknown {
         return error;
-    };
+    }
+    let (Some(client), Some((resource, typed))) = (client, typed) else { return error };
     let Ok(names) = client.column::<String>(resource, "name", &[]).await else { return error };
     let known: Vec<&str> = names.iter().map(String::as_str).collect();
     typed.iter().filter(|name| !known.contains(&name.as_str())).fold(error, |error, name| {

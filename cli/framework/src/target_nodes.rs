@@ -72,16 +72,19 @@ pub fn show_output(
     if !prefixed {
         ctx.say(&format!("node: {node}"))?;
     }
-    output.lines().try_for_each(|line| ctx.say(&format!("{prefix}{line}")))
+    for line in output.lines() {
+        ctx.say(&format!("{prefix}{line}"))?;
+    }
+    Ok(())
 }
 
 /// Fails with `message` followed by the names of the `failed` nodes, unless there are none.
-pub fn all_done(failed: &[impl ToString], what: &str) -> Result<(), CommandError> {
+pub fn all_done(failed: &[impl ToString], message: &str) -> Result<(), CommandError> {
     if failed.is_empty() {
         return Ok(());
     }
     let names: Vec<String> = failed.iter().map(ToString::to_string).collect();
-    let text = format!("Failure: {what} {}", names.join(", "));
+    let text = format!("Failure: {message} {}", names.join(", "));
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
 }
 

@@ -24,11 +24,11 @@ struct Restore(Termios);
 impl Terminal for RealTerminal {
     fn raw(&self) -> io::Result<Box<dyn Send>> {
         let stdin = io::stdin();
-        let before = tcgetattr(stdin.as_fd())?;
-        let mut raw = before.clone();
+        let saved = tcgetattr(stdin.as_fd())?;
+        let mut raw = saved.clone();
         cfmakeraw(&mut raw);
         tcsetattr(stdin.as_fd(), SetArg::TCSANOW, &raw)?;
-        Ok(Box::new(Restore(before)))
+        Ok(Box::new(Restore(saved)))
     }
 }
 

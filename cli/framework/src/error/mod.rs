@@ -126,10 +126,7 @@ pub enum Failure {
     },
     /// Checks of the local machine failed. The results have already been printed.
     #[error("{n_failed} checks failed")]
-    Checks {
-        /// How many.
-        n_failed: usize,
-    },
+    Checks { n_failed: usize },
     /// A search had no matches. Only the exit code reports this.
     #[error("nothing found")]
     NothingFound,
@@ -258,10 +255,11 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
         ClientError::NotACluster { .. } => {
             let create = "create a cluster with `gantry cluster init NAME`, or join one with \
                           `gantry join TOKEN`";
-            let where_else = "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
+            let other_state_dir =
+                "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
             let remote = "to manage a cluster from here, get a certificate with `gantry cluster \
                           issue-certificate` on one of its nodes";
-            (CommandErrorKind::NotACluster, hints(&[create, remote, where_else]))
+            (CommandErrorKind::NotACluster, hints(&[create, remote, other_state_dir]))
         }
         ClientError::NoEndpoint { .. } | ClientError::NoDaemon { .. } => {
             (CommandErrorKind::Failed, start_hints())
@@ -287,31 +285,31 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
         }
         ClientError::Ask { source, .. } => (CommandErrorKind::Failed, ask_hints(source)),
         ClientError::GaveUp { last, message, .. } => {
-            let (kind, mut all) = client_kind(last);
+            let (kind, mut hints) = client_kind(last);
             if last.is_daemon_gone() {
                 let mut hints = start_hints();
                 hints.push("jobs that were submitted continue: see `gantry job list`".to_owned());
                 return (CommandErrorKind::Failed, hints);
             }
             if kind == CommandErrorKind::NotMaster {
-                all.push(
+                hints.push(
                     "a majority of the master candidates must be up and reach each other".into(),
                 );
             }
             if last.no_master().is_some() {
-                all.push(
+                hints.push(
                     "guests keep running: `gantry local list` shows the guests of a node".into(),
                 );
-                all.push(
+                hints.push(
                     "start the missing nodes; if they are lost for good, `gantry state recover` \
                      lets one remaining node continue alone"
                         .into(),
                 );
             }
             if *message == SubmitJobs::WIRE_NAME {
-                all.push("`gantry job list` shows the jobs of the cluster".to_owned());
+                hints.push("`gantry job list` shows the jobs of the cluster".to_owned());
             }
-            (kind, all)
+            (kind, hints)
         }
         ClientError::Protocol { .. } | ClientError::Codec { .. } => {
             (CommandErrorKind::Failed, hints(&[OTHER_VERSION]))
@@ -381,7 +379,7 @@ impl From<ParamsError> for CommandError {
             _ => None,
         };
         let error = Self::new(CommandErrorKind::Failed, Failure::Params(error));
-        hint.into_iter().fold(error, Self::hint)
+        Self { hints: hint.into_iter().collect(), ..error }
     }
 }
 
@@ -417,7 +415,7 @@ impl From<DisksError> for CommandError {
             DisksError::Twice(_) | DisksError::Gap(_) => None,
         };
         let error = Self::new(CommandErrorKind::Failed, Failure::Disks(error));
-        hint.into_iter().fold(error, Self::hint)
+        Self { hints: hint.into_iter().collect(), ..error }
     }
 }
 

@@ -48,15 +48,15 @@ const WORD_ENDS: (usize, usize) = (60, 20);
 /// Replaces the middle of each overlong word with `...`.
 #[must_use]
 pub fn shortened(text: &str) -> String {
-    let short = |word: &str| {
+    let shorten = |word: &str| {
         let n_chars = word.chars().count();
         if n_chars <= WORD_CHARS_MAX {
             return word.to_owned();
         }
-        let begin = word.chars().take(WORD_ENDS.0);
-        begin.chain("...".chars()).chain(word.chars().skip(n_chars - WORD_ENDS.1)).collect()
+        let head = word.chars().take(WORD_ENDS.0);
+        head.chain("...".chars()).chain(word.chars().skip(n_chars - WORD_ENDS.1)).collect()
     };
-    text.split_inclusive(char::is_whitespace).map(short).collect()
+    text.split_inclusive(char::is_whitespace).map(shorten).collect()
 }
 
 fn failure_text(failure: &Failure) -> Option<String> {
@@ -187,8 +187,8 @@ fn prerequisites(code: FaultCode, details: &str) -> String {
 }
 
 /// Ganeti's message for an invalid parameter name. `text` is a name or a whole message.
-pub fn wrong_name(sentence: &str) -> String {
-    format!("Failure: unknown/wrong parameter name '{sentence}'")
+pub fn wrong_name(text: &str) -> String {
+    format!("Failure: unknown/wrong parameter name '{text}'")
 }
 
 fn timeout(submitted: bool, details: &str) -> String {
@@ -219,12 +219,12 @@ fn fault_details(fault: &Fault) -> String {
 fn wanted_text(error: &WantedError) -> String {
     match error {
         WantedError::Filter(error) => {
-            let shown = error.shown();
-            let sentence = error.sentence();
-            let [line, mark] = error.marked();
+            let excerpt = error.shown();
+            let message = error.message();
+            let [line, caret] = error.marked();
             format!(
-                "Error while parsing query filter: Failed to parse query filter '{shown}': \
-                 {sentence}\n{line}\n{mark}\n{sentence}"
+                "Error while parsing query filter: Failed to parse query filter '{excerpt}': \
+                 {message}\n{line}\n{caret}\n{message}"
             )
         }
         WantedError::NotOne | WantedError::NoJobId(_) | WantedError::Glob { .. } => {
@@ -276,8 +276,8 @@ fn client_text(error: &ClientError) -> String {
         }
         ClientError::GaveUp { last, waited, message } if last.no_master().is_some() => {
             let waited = waited.as_secs();
-            let why = last.no_master().unwrap_or_default();
-            let details = format!("No master was reachable for {waited} s: {why}");
+            let reason = last.no_master().unwrap_or_default();
+            let details = format!("No master was reachable for {waited} s: {reason}");
             timeout(*message == SubmitJobs::WIRE_NAME, &details)
         }
         ClientError::GaveUp { last, waited, message } => {
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn long_words_lose_their_middle() {
+    fn long_words_are_elided() {
         let text = format!("invalid name '{}x'\nat all", "7".repeat(5000));
         let expected = format!("invalid name '{}...{}x'\nat all", "7".repeat(59), "7".repeat(17));
         assert_eq!(shortened(&text), expected);
@@ -364,7 +364,7 @@ mod tests {
 
     // covers: C213 X98
     #[test]
-    fn scripts_that_refuse_have_a_line_each() {
+    fn each_failed_hook_script_gets_a_line() {
         let failure = |script: &str, output: &str| HookFailure {
             node: "node1".into(),
             script: format!("instance-start-pre.d/{script}"),
@@ -381,7 +381,7 @@ mod tests {
 
     // covers: C213
     #[test]
-    fn parameters_have_their_own_words() {
+    fn parameter_errors_have_their_own_prefix() {
         let unknown = ParamError::Unknown { name: "acpy".into(), known: "acpi".into() };
         let unknown = text(ParamsError::Param(unknown));
         let expected = "Parameter Error: Unknown parameter 'acpy'\nHint: did you mean 'acpi'?";
@@ -395,7 +395,7 @@ mod tests {
 
     // covers: C213
     #[test]
-    fn a_missing_daemon_is_said_with_how_to_start_it() {
+    fn a_missing_daemon_is_reported_with_a_start_hint() {
         let text = text(ClientError::NoDaemon {
             address: "127.0.0.1:1811".into(),
             reason: "no answer".into(),
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_are_only_used_where_wanted() {
+    fn colours_are_used_only_if_enabled() {
         let error = CommandError::argument("x").hint("y");
         assert!(!error_lines(&error, false).join("").contains('\u{1b}'));
         assert!(error_lines(&error, true).join("").contains('\u{1b}'));

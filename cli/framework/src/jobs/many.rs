@@ -26,10 +26,10 @@ pub async fn run_many(
     ctx: &mut Context<'_>,
     requests: Vec<(String, OpRequest)>,
     options: SubmitArgs,
-    several: bool,
+    print_ids: bool,
 ) -> Result<(), CommandError> {
     let jobs = requests.into_iter().map(|(name, op)| (name, vec![op])).collect();
-    run_named(ctx, jobs, options, several).await
+    run_named(ctx, jobs, options, print_ids).await
 }
 
 /// Like [`run_many`], but each job can have several opcodes.
@@ -40,7 +40,7 @@ pub async fn run_named(
     ctx: &mut Context<'_>,
     requests: Vec<(String, Vec<OpRequest>)>,
     options: SubmitArgs,
-    several: bool,
+    print_ids: bool,
 ) -> Result<(), CommandError> {
     let (names, jobs): (Vec<String>, Vec<NewJob>) =
         requests.into_iter().map(|(name, ops)| (name, NewJob { ops })).unzip();
@@ -49,7 +49,7 @@ pub async fn run_named(
     }
     let answers = ctx.client().await?.submit(jobs).await?;
     let named = names.into_iter().zip(answers).collect();
-    end_many(ctx, named, options, several).await
+    end_many(ctx, named, options, print_ids).await
 }
 
 /// Submits jobs at once and waits for all of them without showing their logs. For commands that
@@ -61,13 +61,14 @@ pub async fn run_quietly(
     ctx: &mut Context<'_>,
     jobs: Vec<Vec<OpRequest>>,
 ) -> Result<Vec<JobEnd>, CommandError> {
-    let own = |mut op: OpRequest| {
+    let with_common_fields = |mut op: OpRequest| {
         op.common.reason.splice(..0, ctx.reason());
         op.common.debug_level = ctx.globals.debug.into();
         op
     };
     let jobs = jobs.into_iter().filter(|ops| !ops.is_empty());
-    let jobs: Vec<_> = jobs.map(|ops| NewJob { ops: ops.into_iter().map(own).collect() }).collect();
+    let jobs: Vec<_> =
+        jobs.map(|ops| NewJob { ops: ops.into_iter().map(with_common_fields).collect() }).collect();
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
@@ -75,7 +76,7 @@ pub async fn run_quietly(
     let mut ends = Vec::new();
     for answer in client.submit(jobs).await? {
         ends.push(match answer {
-            Ok(job) => follow(ctx, &client, (job, Place::ALONE), true).await?.into_result(),
+            Ok(job) => follow(ctx, &client, job, Place::ALONE, true).await?.into_result(),
             Err(fault) => Err(fault.into()),
         });
     }
@@ -126,11 +127,11 @@ pub async fn end_many(
     ctx: &mut Context<'_>,
     named: Submitted,
     options: SubmitArgs,
-    several: bool,
+    print_ids: bool,
 ) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let n_jobs = named.len();
-    let mut many = Many { client, n_failed: 0, documents: Vec::new(), unknown: None };
+    let mut batch = Many { client, n_failed: 0, documents: Vec::new(), unknown: None };
     // With --submit, each job ID is printed with its name below, as in Ganeti.
     if options.print_jobid && !options.submit {
         for job in named.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
@@ -138,15 +139,15 @@ pub async fn end_many(
         }
     }
     if options.submit {
-        many.show(ctx, named)?;
+        batch.show(ctx, named)?;
     } else {
-        many.wait(ctx, named, several).await?;
+        batch.wait(ctx, named, print_ids).await?;
     }
-    ctx.set_document(json!({"jobs": many.documents}));
-    match many.n_failed {
+    ctx.set_document(json!({"jobs": batch.documents}));
+    match batch.n_failed {
         0 => Ok(()),
         n_failed => {
-            let error = Failure::SomeJobs { n_failed, n_jobs, unknown: many.unknown };
+            let error = Failure::SomeJobs { n_failed, n_jobs, unknown: batch.unknown };
             Err(CommandError::new(CommandErrorKind::Failed, error))
         }
     }
@@ -181,14 +182,14 @@ impl Many {
         &mut self,
         ctx: &mut Context<'_>,
         named: Submitted,
-        several: bool,
+        print_ids: bool,
     ) -> Result<(), CommandError> {
         let ids: Vec<String> = named
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok())
             .map(ToString::to_string)
             .collect();
-        if several && !ids.is_empty() {
+        if print_ids && !ids.is_empty() {
             ctx.say(&format!("Submitted jobs {}", ids.join(", ")))?;
         }
         let n_jobs = ids.len();
@@ -197,7 +198,7 @@ impl Many {
             match answer {
                 Ok(job) => {
                     nth += 1;
-                    self.wait_one(ctx, &name, (job, Place { nth, n_jobs })).await?;
+                    self.wait_one(ctx, &name, job, Place { nth, n_jobs }).await?;
                 }
                 Err(fault) => {
                     let text = fault_text(&fault);
@@ -213,10 +214,11 @@ impl Many {
         &mut self,
         ctx: &mut Context<'_>,
         name: &str,
-        (job, place): (JobId, Place),
+        job: JobId,
+        position: Place,
     ) -> Result<(), CommandError> {
         ctx.say(&format!("Waiting for job {job} for {name} ..."))?;
-        let end = follow(ctx, &self.client, (job, place), false).await?;
+        let end = follow(ctx, &self.client, job, position, false).await?;
         let mut document = end.document();
         document["name"] = json!(name);
         self.documents.push(document);

@@ -82,7 +82,7 @@ pub async fn run_job(
         ctx.warn(&format!("JobID: {job}"))?;
         return Ok(None);
     }
-    let end = follow(ctx, &client, (job, Place::ALONE), false).await?;
+    let end = follow(ctx, &client, job, Place::ALONE, false).await?;
     ctx.set_document(end.document());
     end.into_result().map(Some)
 }
@@ -94,7 +94,7 @@ pub async fn run_job(
 /// As for [`run_job`].
 pub async fn run_modify(
     ctx: &mut Context<'_>,
-    what: &str,
+    object: &str,
     request: OpRequest,
     options: SubmitArgs,
 ) -> Result<(), CommandError> {
@@ -104,7 +104,7 @@ pub async fn run_modify(
     if ctx.json() || changes.is_empty() {
         return Ok(());
     }
-    ctx.say(&format!("Modified {what}"))?;
+    ctx.say(&format!("Modified {object}"))?;
     for change in changes {
         match change.pending_restart() {
             Some(names) => ctx.say(&format!("The guest needs a restart for {names}."))?,

@@ -28,7 +28,9 @@ pub(super) async fn show_plans(
             })?;
             documents.push(document);
         } else {
-            lines(&plan).iter().try_for_each(|line| ctx.say(line))?;
+            for line in lines(&plan) {
+                ctx.say(&line)?;
+            }
         }
     }
     ctx.set_document(json!({ "plans": documents }));

@@ -102,9 +102,9 @@ pub fn failure_of(end: JobEnd) -> String {
 
 /// Describes the job that holds a lock for which `job` is waiting.
 pub fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
-    let wanted =
+    let awaited =
         locks.iter().filter(|lock| lock.pending.iter().any(|(_, jobs)| jobs.contains(&job)));
-    let holder = wanted.flat_map(|lock| &lock.owners).find(|owner| **owner != job)?;
+    let holder = awaited.flat_map(|lock| &lock.owners).find(|owner| **owner != job)?;
     Some(format!("a lock that job {holder} holds"))
 }
 
@@ -119,7 +119,8 @@ pub fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
 pub async fn follow(
     ctx: &mut Context<'_>,
     client: &Client,
-    (job, place): (JobId, Place),
+    job: JobId,
+    position: Place,
     quiet: bool,
 ) -> Result<JobEnd, CommandError> {
     let mut watch = client.watch(job);
@@ -129,7 +130,7 @@ pub async fn follow(
     let mut waits_for = None;
     let mut log = Vec::new();
     let mut wait = NOTICE_AFTER;
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     loop {
         let mut next = std::pin::pin!(watch.next(wait));
         let change = loop {
@@ -137,18 +138,20 @@ pub async fn follow(
                 biased;
                 change = &mut next => break change,
                 () = status_line.is_due() => {
-                    let now: (_, Option<&str>) = (status, waits_for.as_deref());
-                    status_line.draw(ctx, (job, place), now)?;
+                    status_line.draw(ctx, job, position, status, waits_for.as_deref())?;
                 }
             }
         };
         let Some(mut change) = change? else { break };
-        let is_shown =
-            !quiet && change.log.is_empty() && !notices.waiting && begun.elapsed() >= NOTICE_AFTER;
-        if is_shown && let Some(WaitReason::Locks { blocker: found @ None }) = &mut change.waits_for
+        let is_notice_due = !quiet
+            && change.log.is_empty()
+            && !notices.waiting
+            && started.elapsed() >= NOTICE_AFTER;
+        if is_notice_due
+            && let Some(WaitReason::Locks { blocker: holder @ None }) = &mut change.waits_for
         {
             // The lock holder is only a detail, so a failed query is ignored.
-            *found = client.locks().await.ok().and_then(|locks| blocker(&locks, job));
+            *holder = client.locks().await.ok().and_then(|locks| blocker(&locks, job));
         }
         status = Some(change.status);
         waits_for = change.waits_for.as_ref().map(WaitReason::to_string);
@@ -201,9 +204,9 @@ impl Notices {
 
     /// Returns the notices to print if the job's status has not changed since the last call.
     fn after_silence(&mut self, job: JobId, change: &JobChange) -> Vec<String> {
-        let silent = self.known == Some(change.status);
+        let is_unchanged = self.known == Some(change.status);
         self.known = Some(change.status);
-        if !silent {
+        if !is_unchanged {
             return Vec::new();
         }
         let mut lines = Vec::new();
@@ -211,11 +214,12 @@ impl Notices {
             self.queued = true;
             lines.push(format!("Job {job} is waiting in queue"));
         }
-        if let (JobStatus::Running, Some(what), false) =
-            (change.status, &change.waits_for, self.waiting)
+        if change.status == JobStatus::Running
+            && !self.waiting
+            && let Some(reason) = &change.waits_for
         {
             self.waiting = true;
-            lines.push(format!("Job {job} is waiting for {what}"));
+            lines.push(format!("Job {job} is waiting for {reason}"));
         }
         if change.status == JobStatus::Waiting && !self.waiting {
             self.waiting = true;
@@ -223,8 +227,8 @@ impl Notices {
             if !matches!(change.waits_for, Some(WaitReason::Answers { .. })) {
                 lines.push(format!("Job {job} is trying to acquire all necessary locks"));
             }
-            if let Some(what) = &change.waits_for {
-                lines.push(format!("Job {job} is waiting for {what}"));
+            if let Some(reason) = &change.waits_for {
+                lines.push(format!("Job {job} is waiting for {reason}"));
             }
         }
         lines

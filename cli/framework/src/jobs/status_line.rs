@@ -56,15 +56,17 @@ impl StatusLine {
     pub(super) fn draw(
         &mut self,
         ctx: &mut Context<'_>,
-        (job, place): (JobId, Place),
-        (status, waits_for): (Option<JobStatus>, Option<&str>),
+        job: JobId,
+        position: Place,
+        status: Option<JobStatus>,
+        waits_for: Option<&str>,
     ) -> Result<(), CommandError> {
-        let Place { nth, n_jobs } = place;
-        let of = if n_jobs > 1 { format!("[{nth}/{n_jobs}] ") } else { String::new() };
-        let what = status.map_or("submitted", |status| status.as_str());
-        let waits = waits_for.map(|what| format!(" for {what}")).unwrap_or_default();
-        let waited = self.began.elapsed().as_secs();
-        let text = format!("{of}job {job}: {waited} s, {what}{waits}");
+        let Place { nth, n_jobs } = position;
+        let prefix = if n_jobs > 1 { format!("[{nth}/{n_jobs}] ") } else { String::new() };
+        let status = status.map_or("submitted", |status| status.as_str());
+        let suffix = waits_for.map(|reason| format!(" for {reason}")).unwrap_or_default();
+        let elapsed_s = self.began.elapsed().as_secs();
+        let text = format!("{prefix}job {job}: {elapsed_s} s, {status}{suffix}");
         self.next = Instant::now() + STATUS_EVERY;
         ctx.show_status(&text)
     }

@@ -51,8 +51,9 @@ pub fn shape(table: &mut Table, columns: &[String]) {
 
 /// Joins the values of all `key:VALUE` tags. A tag that is just `key` has the value `Y`.
 fn values_of(tags: &[Value], key: &str) -> Cell {
-    let rests = tags.iter().filter_map(|tag| tag.as_str()?.strip_prefix(key));
-    let values = rests.filter_map(|rest| rest.strip_prefix(':').or(rest.is_empty().then_some("Y")));
+    let suffixes = tags.iter().filter_map(|tag| tag.as_str()?.strip_prefix(key));
+    let values =
+        suffixes.filter_map(|suffix| suffix.strip_prefix(':').or(suffix.is_empty().then_some("Y")));
     match values.collect::<Vec<_>>() {
         values if values.is_empty() => Cell::Unavailable,
         values => Cell::Value(values.join(",").into()),

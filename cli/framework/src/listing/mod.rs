@@ -38,22 +38,32 @@ pub struct Listing<'a> {
 /// [`Failure::Client`] if a name is unknown or the filter is invalid. [`Failure::UnknownFields`]
 /// if a field is unknown, after the table has been printed.
 pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), CommandError> {
-    let Listing { resource, wanted, only, archived, default_fields, args, units } = listing;
-    let (names, filter) = match (wanted, only) {
-        (Wanted::Names(names), only) => (names, only),
+    let Listing {
+        resource,
+        wanted: selection,
+        only: extra_filter,
+        archived,
+        default_fields,
+        args,
+        units,
+    } = listing;
+    let (names, filter) = match (selection, extra_filter) {
+        (Wanted::Names(names), extra) => (names, extra),
         (Wanted::Filter(filter), None) => (Vec::new(), Some(filter)),
-        (Wanted::Filter(filter), Some(only)) => (Vec::new(), Some(Filter::All(vec![filter, only]))),
+        (Wanted::Filter(filter), Some(extra)) => {
+            (Vec::new(), Some(Filter::All(vec![filter, extra])))
+        }
     };
     ctx.typed(resource, &names);
     let mut fields = args.fields(default_fields);
     if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED) {
         fields.push(ARCHIVED.to_owned());
     }
-    let shown = &fields;
+    let column_specs = &fields;
     let fields = columns::asked(&fields);
-    let asked = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
-    let mut table = ctx.client().await?.table(&asked).await?;
-    columns::shape(&mut table, shown);
+    let query = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
+    let mut table = ctx.client().await?.table(&query).await?;
+    columns::shape(&mut table, column_specs);
     let style = ListStyle { resource: Some(resource), ..args.style(units, ctx.io) };
     show(ctx, &table, &style)
 }
@@ -89,9 +99,9 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
 pub async fn list_fields(
     ctx: &mut Context<'_>,
     resource: Resource,
-    wanted: &FieldsArgs,
+    fields_args: &FieldsArgs,
 ) -> Result<(), CommandError> {
-    let FieldsArgs { fields: names, headers: args } = wanted;
+    let FieldsArgs { fields: names, headers: args } = fields_args;
     ctx.typed(resource, &[]);
     let answer = ctx.client().await?.fields(resource, names).await?;
     warn_unknown(ctx, &answer.unknown_fields)?;
@@ -136,16 +146,14 @@ fn kind_word(kind: FieldKind) -> &'static str {
 }
 
 fn warn_unknown(ctx: &mut Context<'_>, unknown: &[String]) -> Result<(), CommandError> {
-    match unknown {
-        [] => Ok(()),
-        some => {
-            // Ganeti's words; only what would not be seen is quoted.
-            let seen = |name: &String| if name.is_empty() { "''".into() } else { name.clone() };
-            let names: Vec<String> = some.iter().map(seen).collect();
-            let names = shortened(&names.join(", "));
-            ctx.warn(&format!("Warning: Queried for unknown fields {names}"))
-        }
+    if unknown.is_empty() {
+        return Ok(());
     }
+    // Ganeti's message, except that an empty name is quoted to make it visible.
+    let visible = |name: &String| if name.is_empty() { "''".into() } else { name.clone() };
+    let names: Vec<String> = unknown.iter().map(visible).collect();
+    let names = shortened(&names.join(", "));
+    ctx.warn(&format!("Warning: Queried for unknown fields {names}"))
 }
 
 fn refuse_unknown(unknown: Vec<String>) -> Result<(), CommandError> {

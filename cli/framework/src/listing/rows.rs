@@ -27,8 +27,8 @@ pub fn show_rows<T>(
     rows: &[T],
     args: &ListArgs,
 ) -> Result<(), CommandError> {
-    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    show_usual_rows(ctx, columns, &all, rows, args)
+    let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    show_usual_rows(ctx, columns, &all_fields, rows, args)
 }
 
 /// Like [`show_rows`], with sizes in the given units.
@@ -42,9 +42,9 @@ pub fn show_rows_in<T>(
     args: &ListArgs,
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
-    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
     let style = args.style(units, ctx.io);
-    show(ctx, &table(columns, rows, &args.fields(&all)), &style)
+    show(ctx, &table(columns, rows, &args.fields(&all_fields)), &style)
 }
 
 /// Like [`show_rows`], but shows only `default_fields` unless `--output` is given.
@@ -54,25 +54,25 @@ pub fn show_rows_in<T>(
 pub fn show_usual_rows<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
-    usual: &[&str],
+    default_fields: &[&str],
     rows: &[T],
     args: &ListArgs,
 ) -> Result<(), CommandError> {
-    show_usual_rows_in(ctx, columns, usual, rows, args, UnitsArgs::default())
+    show_usual_rows_in(ctx, columns, default_fields, rows, args, UnitsArgs::default())
 }
 
 /// Like [`show_usual_rows`], with sizes in the given units.
 pub fn show_usual_rows_in<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
-    usual: &[&str],
+    default_fields: &[&str],
     rows: &[T],
     args: &ListArgs,
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
-    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    let fields = match args.fields(usual) {
-        fields if fields.is_empty() => all.iter().map(|&name| name.to_owned()).collect(),
+    let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    let fields = match args.fields(default_fields) {
+        fields if fields.is_empty() => all_fields.iter().map(|&name| name.to_owned()).collect(),
         fields => fields,
     };
     let style = args.style(units, ctx.io);
@@ -80,11 +80,11 @@ pub fn show_usual_rows_in<T>(
 }
 
 fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
-    let chosen: Vec<(&String, Option<&Column<T>>)> = fields
+    let selected: Vec<(&String, Option<&Column<T>>)> = fields
         .iter()
         .map(|field| (field, columns.iter().find(|column| column.name == field)))
         .collect();
-    let def = |(name, column): &(&String, Option<&Column<T>>)| FieldDef {
+    let field_def = |(name, column): &(&String, Option<&Column<T>>)| FieldDef {
         name: (*name).clone(),
         title: column.map_or_else(|| (*name).clone(), |column| column.title.to_owned()),
         kind: column.map_or(FieldKind::Text, |column| column.kind),
@@ -92,11 +92,11 @@ fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
     };
     let cells = |row: &T| -> Vec<Cell> {
         let cell = |column: &Column<T>| (column.cell)(row);
-        chosen.iter().map(|(_, column)| column.map_or(Cell::Unknown, cell)).collect()
+        selected.iter().map(|(_, column)| column.map_or(Cell::Unknown, cell)).collect()
     };
-    let unknown = chosen.iter().filter(|(_, column)| column.is_none());
+    let unknown = selected.iter().filter(|(_, column)| column.is_none());
     Table {
-        fields: chosen.iter().map(def).collect(),
+        fields: selected.iter().map(field_def).collect(),
         rows: rows.iter().map(cells).collect(),
         caveat: None,
         unknown_fields: unknown.map(|(name, _)| (*name).clone()).collect(),

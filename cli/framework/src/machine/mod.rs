@@ -306,7 +306,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn doctor<'a>(
         &'a self,
         state_dir: PathBuf,
-        say: &'a mut (dyn FnMut(Finding) + Send),
+        report: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>>;
 
     /// Reads from the file systems in a backup. Returns the backup's ID and the lines of any
@@ -346,6 +346,6 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn demo<'a>(
         &'a self,
         args: DemoArgs,
-        say: &'a mut (dyn FnMut(&str) + Send),
+        print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>>;
 }

@@ -106,8 +106,8 @@ pub trait Tools {
     /// Runs a local program and returns its output. `argv` includes the program's path.
     fn run_program(
         &self,
-        words: Vec<String>,
-        time: std::time::Duration,
+        argv: Vec<String>,
+        timeout: std::time::Duration,
     ) -> BoxFuture<'_, Result<String, MachineError>>;
 
     /// Creates a Unix group. Returns `false` if it already exists.
@@ -160,7 +160,7 @@ pub trait Tools {
     ///
     /// # Errors
     /// If a supplied certificate cannot be read, has no private key, or is not currently valid.
-    fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError>;
+    fn gateway_key(&self, key: GatewayKey) -> Result<Vec<u8>, MachineError>;
 
     /// Returns the expiry time of the first certificate in a PEM file.
     ///
@@ -173,7 +173,7 @@ pub trait Tools {
     fn ask_confd<'a>(
         &'a self,
         confd: &'a Confd,
-        question: (u8, Value),
+        query: (u8, Value),
     ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>>;
 
     /// Returns the report of one data collector of the monitoring agent.
@@ -185,6 +185,6 @@ pub trait Tools {
         &'a self,
         directory: PathBuf,
         n_nodes: usize,
-        say: &'a mut (dyn FnMut(&str) + Send),
+        print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>>;
 }

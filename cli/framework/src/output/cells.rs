@@ -41,7 +41,10 @@ pub fn format_answer(table: &Table, style: &ListStyle) -> Vec<String> {
         .rows
         .iter()
         .map(|row| {
-            row.iter().zip(&table.fields).map(|(c, field)| cell_text(c, field, style)).collect()
+            row.iter()
+                .zip(&table.fields)
+                .map(|(cell, field)| cell_text(cell, field, style))
+                .collect()
         })
         .collect();
     format_table(&columns, &rows, style.headers, style.separator.as_deref())
@@ -55,16 +58,18 @@ fn is_right(kind: FieldKind) -> bool {
 }
 
 fn cell_text<'a>(cell: &'a Cell, field: &FieldDef, style: &ListStyle) -> Cow<'a, str> {
-    let mark = |mark, word| Cow::Borrowed(if style.verbose { word } else { mark });
+    let placeholder = |symbol, word| Cow::Borrowed(if style.verbose { word } else { symbol });
     match cell {
-        Cell::Value(Value::String(text)) if !text.bytes().any(|it| matches!(it, b'\n' | b'\r')) => {
+        Cell::Value(Value::String(text))
+            if !text.bytes().any(|byte| matches!(byte, b'\n' | b'\r')) =>
+        {
             Cow::Borrowed(text)
         }
         Cell::Value(value) => Cow::Owned(value_text(value, field, style)),
-        Cell::Unknown => mark("??", "(unknown)"),
-        Cell::NoData => mark("?", "(nodata)"),
-        Cell::Unavailable => mark("-", "(unavail)"),
-        Cell::Offline => mark("*", "(offline)"),
+        Cell::Unknown => placeholder("??", "(unknown)"),
+        Cell::NoData => placeholder("?", "(nodata)"),
+        Cell::Unavailable => placeholder("-", "(unavail)"),
+        Cell::Offline => placeholder("*", "(offline)"),
     }
 }
 
@@ -82,11 +87,11 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
         },
         (_, value) if OF_LOCKS.contains(&field.name.as_str()) => of_lock(value),
         (_, Value::Array(groups)) if field.name == "group_list" => {
-            let shown = |of: &Value| {
-                let [name, mode, link, vlan] = [0, 1, 2, 3].map(|at| plain(&of[at]));
+            let format_group = |group: &Value| {
+                let [name, mode, link, vlan] = [0, 1, 2, 3].map(|index| plain(&group[index]));
                 format!("{name} ({mode}, {link}, {vlan})")
             };
-            groups.iter().map(shown).collect::<Vec<_>>().join(", ")
+            groups.iter().map(format_group).collect::<Vec<_>>().join(", ")
         }
         // Ganeti prints a group's ndparams as key=value pairs, but a node's as a Python dict.
         (_, Value::Object(values))
@@ -195,16 +200,16 @@ mod tests {
 
     // covers: C207
     #[test]
-    fn missing_values_have_marks_and_words() {
+    fn missing_values_are_shown_as_symbols_or_words() {
         let text = field("name", FieldKind::Text);
         let verbose = ListStyle { verbose: true, ..style() };
-        for (cell, mark, word) in [
+        for (cell, symbol, word) in [
             (Cell::Unknown, "??", "(unknown)"),
             (Cell::NoData, "?", "(nodata)"),
             (Cell::Unavailable, "-", "(unavail)"),
             (Cell::Offline, "*", "(offline)"),
         ] {
-            assert_eq!(cell_text(&cell, &text, &style()), mark);
+            assert_eq!(cell_text(&cell, &text, &style()), symbol);
             assert_eq!(cell_text(&cell, &text, &verbose), word);
         }
     }
@@ -229,12 +234,12 @@ mod tests {
 
     // covers: C206
     #[test]
-    fn some_lists_are_joined_and_some_are_of_times() {
+    fn tags_are_joined_and_timestamp_lists_are_formatted() {
         let text = |name, value| value_text(&value, &field(name, FieldKind::Other), &style());
         assert_eq!(text("tags", serde_json::json!(["a", "b"])), "a,b");
         assert_eq!(text("tags", serde_json::json!([])), "");
-        let moments = serde_json::json!([[1_795_327_674, 773_264], null]);
-        assert_eq!(text("opend", moments), "['2026-11-22 06:07:54.773264', None]");
+        let timestamps = serde_json::json!([[1_795_327_674, 773_264], null]);
+        assert_eq!(text("opend", timestamps), "['2026-11-22 06:07:54.773264', None]");
     }
 
     #[test]

@@ -139,11 +139,11 @@ fn write_block<'a>(
     if after_key || lines.len() == 0 {
         out.push('\n');
     }
-    for (i, (start, value, is_key)) in lines.enumerate() {
-        if after_key || i > 0 {
+    for (index, (prefix, value, is_key)) in lines.enumerate() {
+        if after_key || index > 0 {
             out.push_str(&INDENT.repeat(level));
         }
-        out.push_str(&start);
+        out.push_str(&prefix);
         value.write(out, level + 1, is_key);
     }
 }
@@ -171,7 +171,7 @@ mod tests {
 
     // covers: C218
     #[test]
-    fn blocks_begin_under_their_key_and_empty_ones_leave_a_blank() {
+    fn blocks_start_below_their_key_and_empty_ones_leave_a_space() {
         let info = Info::map(vec![
             ("Name", Info::text("x")),
             ("Empty", Info::Map(Vec::new())),
@@ -183,7 +183,7 @@ mod tests {
 
     // covers: C218
     #[test]
-    fn items_of_lists_go_on_under_their_first_key() {
+    fn list_items_continue_below_their_first_key() {
         let nic = Info::map(vec![("nic/0", Info::text("")), ("MAC", Info::text("aa"))]);
         let info = Info::List(vec![Info::map(vec![
             ("Instance", Info::text("i")),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn json_becomes_python_words() {
+    fn json_scalars_use_python_spelling() {
         let info = Info::json(&json!({"b": null, "a": true, "c": {"d": [1.5]}}));
         assert_eq!(info.to_text(), "a: True\nb: None\nc: \n  d: \n    - 1.5\n");
     }

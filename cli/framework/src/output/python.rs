@@ -60,7 +60,7 @@ mod tests {
 
     // covers: C206 C218
     #[test]
-    fn structures_are_pythons() {
+    fn values_match_python_repr() {
         for (value, text) in [
             (json!(["loop", "/srv/d"]), "['loop', '/srv/d']"),
             (

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_back_and_the_longest_symbols_are_not_repeated() {
+    fn numerals_round_trip_and_are_canonical() {
         for number in 1..=LARGEST {
             let text = roman(number).expect("in range");
             assert_eq!(read(&text), number, "{text}");
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_symbols_stays_a_number() {
+    fn numbers_out_of_range_have_no_numeral() {
         assert_eq!([0, 4000, u64::MAX].map(roman), [None, None, None]);
     }
 }

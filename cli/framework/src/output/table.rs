@@ -35,8 +35,12 @@ pub fn format_table<T: AsRef<str>>(
     let titles = headers.then_some(titles.as_slice());
     let mut widths = vec![0; columns.len()];
     if separator.is_none() {
-        titles.iter().for_each(|titles| widen(&mut widths, titles));
-        rows.iter().for_each(|row| widen(&mut widths, row));
+        if let Some(titles) = titles {
+            widen(&mut widths, titles);
+        }
+        for row in rows {
+            widen(&mut widths, row);
+        }
     }
     if let (Some(width), Some(column)) = (widths.last_mut(), columns.last())
         && !column.align_right
@@ -70,13 +74,13 @@ impl Layout<'_> {
                 line.push_str(self.separator);
             }
             // Pad by hand, because `{:width$}` panics for a width above 65,535.
-            let blanks = std::iter::repeat_n(' ', width.saturating_sub(value.chars().count()));
+            let padding = std::iter::repeat_n(' ', width.saturating_sub(value.chars().count()));
             if column.align_right {
-                line.extend(blanks);
+                line.extend(padding);
                 line.push_str(value);
             } else {
                 line.push_str(value);
-                line.extend(blanks);
+                line.extend(padding);
             }
         }
         line
@@ -114,7 +118,7 @@ mod tests {
 
     // covers: C206
     #[test]
-    fn a_last_column_to_the_right_is_padded_on_its_left() {
+    fn a_right_aligned_last_column_is_padded() {
         let columns = [Column::left("Name"), Column::right("SerialNo")];
         let rows = rows(&[&["a", "3"]]);
         assert_eq!(format_table(&columns, &rows, true, None), ["Name SerialNo", "a           3"]);
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn without_headers_only_values_make_the_width() {
+    fn without_headers_only_values_determine_the_width() {
         let columns = [Column::left("A long title"), Column::left("B")];
         assert_eq!(format_table(&columns, &rows(&[&["x", "y"]]), false, None), ["x y"]);
     }
@@ -141,8 +145,10 @@ mod tests {
             values in proptest::collection::vec(("[a-zé ]{0,12}", "[0-9]{0,9}"), 0..8),
         ) {
             let columns = [Column::left("First"), Column::right("Second"), Column::left("")];
-            let rows: Vec<Vec<String>> =
-                values.into_iter().map(|(a, b)| vec![a, b, String::new()]).collect();
+            let rows: Vec<Vec<String>> = values
+                .into_iter()
+                .map(|(first, second)| vec![first, second, String::new()])
+                .collect();
             let lines = format_table(&columns, &rows, true, None);
             prop_assert_eq!(lines.len(), rows.len() + 1);
             let width = lines[0].chars().count();

@@ -57,14 +57,14 @@ mod tests {
 
     // covers: C215
     #[test]
-    fn log_lines_begin_with_the_time_as_c_prints_it() {
+    fn log_time_has_the_format_of_ctime() {
         assert_eq!(format_log_time(AT, &TimeZone::UTC), "Sun Nov 22 06:07:54 2026");
         let early = Timestamp(1_793_599_674_000_000);
         assert_eq!(format_log_time(early, &TimeZone::UTC), "Mon Nov  2 06:07:54 2026");
     }
 
     #[test]
-    fn times_beyond_the_calendar_are_numbers() {
+    fn out_of_range_times_are_printed_as_numbers() {
         assert_eq!(format_time(Timestamp(u64::MAX), &TimeZone::UTC), format!("{} us", u64::MAX));
     }
 }

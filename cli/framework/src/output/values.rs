@@ -9,10 +9,10 @@ pub type Parameters = Map<String, Value>;
 
 /// Builds a map of the `effective` parameters. Those not in `overrides` are marked as defaults.
 #[must_use]
-pub fn filled(all: &Parameters, own: &Parameters) -> Info {
+pub fn filled(effective: &Parameters, overrides: &Parameters) -> Info {
     let rows: Vec<(String, String)> =
-        all.iter().map(|(name, value)| (name.clone(), leaf(value))).collect();
-    parameters(&rows, |name| own.contains_key(name))
+        effective.iter().map(|(name, value)| (name.clone(), leaf(value))).collect();
+    parameters(&rows, |name| overrides.contains_key(name))
 }
 
 /// Formats a value on one line.

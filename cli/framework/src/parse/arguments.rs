@@ -11,12 +11,12 @@ pub struct KeyValuesArgument(pub KeyValues);
 
 /// Appends the parameter names of each hypervisor to the help text `summary`.
 pub fn hypervisor_help(summary: &str) -> String {
-    let of = |kind: HypervisorKind| {
+    let parameter_list = |kind: HypervisorKind| {
         let mut names: Vec<_> = kind.specs().iter().map(|spec| spec.name).collect();
         names.sort_unstable();
         format!("\n\nParameters of {kind}: {}", names.join(", "))
     };
-    format!("{summary}{}", HypervisorKind::ALL.map(of).concat())
+    format!("{summary}{}", HypervisorKind::ALL.map(parameter_list).concat())
 }
 
 /// Parses a key=value list for clap.
@@ -26,10 +26,10 @@ pub fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> 
 
 /// Parses `host:port` for clap. It does not check that the host exists.
 pub fn address_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
-    let (host, port) = text.rsplit_once(':').ok_or_else(refuse)?;
+    let invalid = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
+    let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
     match port.parse::<u16>() {
         Ok(port) if port > 0 && !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(refuse()),
+        _ => Err(invalid()),
     }
 }

@@ -22,13 +22,13 @@ fn action_of(word: &str) -> Option<DeviceAction> {
 
 fn change<V>(
     text: &str,
-    values: impl FnOnce(KeyValues) -> Result<V, ParseError>,
+    parse_values: impl FnOnce(KeyValues) -> Result<V, ParseError>,
 ) -> Result<DeviceChange<V>, ParseError> {
     let (name, mut pairs) = parse_named_key_values(text)?;
-    let bare =
+    let bare_action =
         |(key, value): &(String, KeyValue)| action_of(key).filter(|_| *value == KeyValue::True);
-    let mut actions: Vec<DeviceAction> = pairs.iter().filter_map(bare).collect();
-    pairs.retain(|pair| bare(pair).is_none());
+    let mut actions: Vec<DeviceAction> = pairs.iter().filter_map(bare_action).collect();
+    pairs.retain(|pair| bare_action(pair).is_none());
     actions.extend(action_of(&name));
     let device = if action_of(&name).is_some() { DeviceRef::LAST } else { DeviceRef::new(&name) };
     let action = match actions.as_slice() {
@@ -38,7 +38,7 @@ fn change<V>(
             return Err(ParseError::new("change", text, "with only one action, such as add"));
         }
     };
-    Ok(DeviceChange { action, device, values: values(pairs)? })
+    Ok(DeviceChange { action, device, values: parse_values(pairs)? })
 }
 
 /// Parses one `--net` option of `instance modify`.

@@ -75,17 +75,17 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "adopt" => request.adopt = Some(value),
             _ if has_provider || key == ACCESS => drop(request.ext_params.insert(key, value)),
             _ => {
-                let what = format!("disk {index}");
-                return Err(ParseError::unknown_key(what, &key, KEYS));
+                let subject = format!("disk {index}");
+                return Err(ParseError::unknown_key(subject, &key, KEYS));
             }
         }
     }
-    let refuse = |expected| Err(ParseError::new(format!("disk {index}"), text, expected));
+    let invalid = |expected| Err(ParseError::new(format!("disk {index}"), text, expected));
     request.size = match (size, &request.adopt) {
         (Some(size), None) => size,
         (None, Some(_)) => MiB(0),
-        (None, None) => return refuse("complete: size=SIZE or adopt=VOLUME is missing"),
-        (Some(_), Some(_)) => return refuse("without size=: an adopted volume keeps its size"),
+        (None, None) => return invalid("complete: size=SIZE or adopt=VOLUME is missing"),
+        (Some(_), Some(_)) => return invalid("without size=: an adopted volume keeps its size"),
     };
     Ok(DiskOption { index, request })
 }
@@ -172,12 +172,12 @@ pub fn collect_disks(
     if os_size.is_some() && !disks.is_empty() {
         return Err(DisksError::BothForms);
     }
-    let given = os_size.is_some() || !disks.is_empty();
-    match (template, given) {
-        (DiskTemplate::Diskless, true) => return Err(DisksError::Diskless),
-        (DiskTemplate::Diskless, false) => return Ok(Vec::new()),
-        (template, false) => return Err(DisksError::None(template)),
-        (_, true) => {}
+    let has_disks = os_size.is_some() || !disks.is_empty();
+    if matches!(template, DiskTemplate::Diskless) {
+        return if has_disks { Err(DisksError::Diskless) } else { Ok(Vec::new()) };
+    }
+    if !has_disks {
+        return Err(DisksError::None(template));
     }
     if let Some(size) = os_size {
         return Ok(vec![DiskRequest { size, ..DiskRequest::default() }]);
@@ -218,7 +218,7 @@ mod tests {
 
     // covers: S78
     #[test]
-    fn a_volume_that_is_adopted_keeps_its_size() {
+    fn an_adopted_volume_keeps_its_size() {
         let DiskRequest { size, vg, adopt, .. } = disk("0:adopt=old,vg=vg1").request;
         assert_eq!((size, vg.as_deref(), adopt.as_deref()), (MiB(0), Some("vg1"), Some("old")));
         let error = parse_disk("0:adopt=old,size=1G").expect_err("both").to_string();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_disks_do_not_have_is_refused() {
+    fn invalid_disk_options_are_rejected() {
         for bad in [
             "0",
             "0:",
@@ -247,8 +247,8 @@ mod tests {
     // covers: C220
     #[test]
     fn the_short_form_is_one_disk_and_excludes_the_long_one() {
-        let one = collect_disks(DiskTemplate::File, Some(MiB(64)), &[]).expect("one disk");
-        assert_eq!(one.iter().map(|d| d.size).collect::<Vec<_>>(), [MiB(64)]);
+        let requests = collect_disks(DiskTemplate::File, Some(MiB(64)), &[]).expect("one disk");
+        assert_eq!(requests.iter().map(|request| request.size).collect::<Vec<_>>(), [MiB(64)]);
         let both = collect_disks(DiskTemplate::File, Some(MiB(64)), &[disk("0:size=1G")]);
         assert_eq!(both, Err(DisksError::BothForms));
     }
@@ -272,7 +272,7 @@ mod tests {
         let two = disk("2:size=12");
         let sizes = |disks: &[DiskOption]| {
             collect_disks(DiskTemplate::File, None, disks)
-                .map(|disks| disks.iter().map(|d| d.size.0).collect::<Vec<_>>())
+                .map(|disks| disks.iter().map(|request| request.size.0).collect::<Vec<_>>())
         };
         assert_eq!(sizes(&[two.clone(), zero.clone(), one.clone()]), Ok(vec![4, 8, 12]));
         assert_eq!(sizes(&[zero.clone(), two]), Err(DisksError::Gap(1)));

@@ -21,18 +21,18 @@ const FRACTION_DIGITS: usize = 3;
 /// # Errors
 /// If `text` has another format or exceeds 5,200 weeks.
 pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
-    let refuse = || ParseError::time(text, EXPECTED);
+    let invalid = || ParseError::time(text, EXPECTED);
     let trimmed = text.trim();
     let (number, seconds_per_unit) = match trimmed.char_indices().last() {
-        Some((at, 's')) => (&trimmed[..at], 1),
-        Some((at, 'm')) => (&trimmed[..at], 60),
-        Some((at, 'h')) => (&trimmed[..at], 3600),
-        Some((at, 'd')) => (&trimmed[..at], 24 * 3600),
-        Some((at, 'w')) => (&trimmed[..at], 7 * 24 * 3600),
+        Some((index, 's')) => (&trimmed[..index], 1),
+        Some((index, 'm')) => (&trimmed[..index], 60),
+        Some((index, 'h')) => (&trimmed[..index], 3600),
+        Some((index, 'd')) => (&trimmed[..index], 24 * 3600),
+        Some((index, 'w')) => (&trimmed[..index], 7 * 24 * 3600),
         _ => (trimmed, 1),
     };
-    if number.is_empty() || !number.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(refuse());
+    if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(invalid());
     }
     let too_long = || ParseError::time(text, EXPECTED_LESS);
     let number: u64 = number.parse().map_err(|_| too_long())?;
@@ -49,29 +49,29 @@ pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
 /// # Errors
 /// If `text` is not such a number, is more precise than a millisecond, or exceeds 5,200 weeks.
 pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
-    let refuse = || ParseError::new("duration", text, EXPECTED_FRACTION);
+    let invalid = || ParseError::new("duration", text, EXPECTED_FRACTION);
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (mantissa, exponent.parse().map_err(|_| refuse())?),
+        Some((mantissa, exponent)) => (mantissa, exponent.parse().map_err(|_| invalid())?),
         None => (text, 0_i16),
     };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{whole}{fraction}");
-    if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(refuse());
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(invalid());
     }
     // How many leading digits make up the whole milliseconds.
     let Some(end) = (whole.len() + FRACTION_DIGITS).checked_add_signed(exponent.into()) else {
-        return Err(refuse());
+        return Err(invalid());
     };
-    let (millis, finer) = digits.split_at(end.min(digits.len()));
-    if finer.bytes().any(|b| b != b'0') {
-        return Err(refuse());
+    let (millis, sub_millis) = digits.split_at(end.min(digits.len()));
+    if sub_millis.bytes().any(|byte| byte != b'0') {
+        return Err(invalid());
     }
     let padded = millis.to_owned() + &"0".repeat(end - millis.len());
     match padded.parse().map(Millis) {
-        Ok(Millis(0)) => Err(refuse()),
+        Ok(Millis(0)) => Err(invalid()),
         Ok(time) if time <= TIME_MAX => Ok(time),
-        _ if millis.is_empty() => Err(refuse()),
+        _ if millis.is_empty() => Err(invalid()),
         // The text is all digits, so the number must be too large.
         _ => Err(ParseError::new("duration", text, EXPECTED_FEWER)),
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_durations_are_rejected() {
         for text in
             ["", "s", "1x", "-1", "+1", "1.5h", "1 h", "5201w", "99999999999999999999", "3ß"]
         {
@@ -128,7 +128,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_gives_a_time_or_an_error(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ignored = parse_duration(&text);
             let _ignored = parse_seconds(&text);
         }

@@ -103,7 +103,7 @@ mod tests {
 
     // covers: C201
     #[test]
-    fn the_forms_of_a_value() {
+    fn each_value_syntax_is_parsed() {
         let parsed = parse_key_values("a=b,c,no_d,-e,f=").expect("parses");
         let expected = [
             ("a", text("b")),
@@ -117,16 +117,16 @@ mod tests {
 
     // covers: C201
     #[test]
-    fn a_backslash_keeps_commas_and_backslashes() {
-        for (given, value) in
+    fn a_backslash_escapes_commas_and_backslashes() {
+        for (input, value) in
             [(r"a=x\,y", "x,y"), (r"a=x\\", r"x\"), (r"a=x\\\,y", r"x\,y"), (r"a=x\", r"x\")]
         {
-            assert_eq!(parse_key_values(given), Ok(vec![("a".to_owned(), text(value))]), "{given}");
+            assert_eq!(parse_key_values(input), Ok(vec![("a".to_owned(), text(value))]), "{input}");
         }
     }
 
     #[test]
-    fn empty_and_repeated_keys_are_refused() {
+    fn empty_and_repeated_keys_are_rejected() {
         for bad in [",", "a=1,", "=1", "a=1,a=2", "a,no_a", "no_", "-"] {
             assert!(parse_key_values(bad).is_err(), "{bad}");
         }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stands_before_the_colon() {
+    fn the_name_ends_at_the_first_colon() {
         let (name, pairs) = parse_named_key_values("kvm:kernel_args=a:b").expect("parses");
         assert_eq!(name, "kvm");
         assert_eq!(pairs, [("kernel_args".to_owned(), text("a:b"))]);
@@ -144,20 +144,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_escaped_comes_back(values in proptest::collection::vec(".*", 1..4)) {
-            let given: Vec<String> = values
+        fn escaped_values_round_trip(values in proptest::collection::vec(".*", 1..4)) {
+            let pairs: Vec<String> = values
                 .iter()
                 .enumerate()
-                .map(|(i, v)| format!("k{i}={}", v.replace('\\', r"\\").replace(',', r"\,")))
+                .map(|(i, value)| {
+                    format!("k{i}={}", value.replace('\\', r"\\").replace(',', r"\,"))
+                })
                 .collect();
-            let parsed = parse_key_values(&given.join(",")).expect("parses");
-            let back: Vec<KeyValue> = parsed.into_iter().map(|(_, value)| value).collect();
+            let parsed = parse_key_values(&pairs.join(",")).expect("parses");
+            let actual: Vec<KeyValue> = parsed.into_iter().map(|(_, value)| value).collect();
             let expected: Vec<KeyValue> = values.into_iter().map(KeyValue::Text).collect();
-            prop_assert_eq!(back, expected);
+            prop_assert_eq!(actual, expected);
         }
 
         #[test]
-        fn any_text_gives_a_list_or_an_error(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ignored = parse_key_values(&text);
         }
     }

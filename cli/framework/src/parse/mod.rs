@@ -33,7 +33,7 @@ pub enum NoticedBy {
 
 /// An invalid option value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.sentence())]
+#[error("{}", self.message())]
 pub struct ParseError {
     /// The option or key that the value belongs to.
     pub what: String,
@@ -47,9 +47,9 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    pub fn new(what: impl Into<String>, given: &str, expected: &'static str) -> Self {
+    pub fn new(subject: impl Into<String>, given: &str, expected: &'static str) -> Self {
         Self {
-            what: what.into(),
+            what: subject.into(),
             given: given.chars().take(80).collect(),
             expected,
             noticed_by: NoticedBy::OptionParser,
@@ -68,8 +68,8 @@ impl ParseError {
     }
 
     /// An error for an unknown key. `expected` lists the valid keys.
-    pub fn unknown_key(what: String, key: &str, expected: &'static str) -> Self {
-        Self { noticed_by: NoticedBy::Types, ..Self::new(what, key, expected) }
+    pub fn unknown_key(subject: String, key: &str, expected: &'static str) -> Self {
+        Self { noticed_by: NoticedBy::Types, ..Self::new(subject, key, expected) }
     }
 
     /// Reclassifies a usage error as a failed prerequisite. Errors about keys keep their class.
@@ -83,7 +83,7 @@ impl ParseError {
         }
     }
 
-    fn sentence(&self) -> String {
+    fn message(&self) -> String {
         let Self { what, given, expected, .. } = self;
         match self.noticed_by {
             NoticedBy::Keys => format!("Duplicate key '{given}'"),

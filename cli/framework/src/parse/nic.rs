@@ -49,30 +49,32 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
 
 /// Parses the values of one NIC. Keywords such as `none` are kept, because in a modification they
 /// remove the current value.
-pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
+pub(super) fn nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
     let mut request = NicRequest::default();
-    let mut how = NicOverrides::default();
+    let mut overrides = NicOverrides::default();
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
-            return Err(ParseError::new(what, &key, "of the form key=value"));
+            return Err(ParseError::new(subject, &key, "of the form key=value"));
         };
         if matches!(key.as_str(), "mode" | "link" | "vlan") {
-            set(&mut how, &key, &value)?;
+            set(&mut overrides, &key, &value)?;
         }
         let or_default =
-            |own: &Option<String>| Some(own.clone().unwrap_or(PARAMETER_DEFAULT.into()));
+            |explicit: &Option<String>| Some(explicit.clone().unwrap_or(PARAMETER_DEFAULT.into()));
         match key.as_str() {
             "mac" => request.mac = Some(mac(&value)?.unwrap_or(value)),
             "ip" => request.ip = Some(ip(&value)?),
             "name" => request.name = Some(name(&value)?.unwrap_or(value)),
-            "mode" => request.mode = Some(how.mode.map_or(OrDefault::Default, OrDefault::Own)),
-            "link" => request.link = or_default(&how.link),
-            "vlan" => request.vlan = or_default(&how.vlan),
-            "network" => {
-                let refuse = |_| ParseError::new("interface network", &value, "a name, or none");
-                request.network = Some(value.parse().map_err(refuse)?);
+            "mode" => {
+                request.mode = Some(overrides.mode.map_or(OrDefault::Default, OrDefault::Own))
             }
-            _ => return Err(ParseError::unknown_key(what.to_owned(), &key, KEYS)),
+            "link" => request.link = or_default(&overrides.link),
+            "vlan" => request.vlan = or_default(&overrides.vlan),
+            "network" => {
+                let invalid = |_| ParseError::new("interface network", &value, "a name, or none");
+                request.network = Some(value.parse().map_err(invalid)?);
+            }
+            _ => return Err(ParseError::unknown_key(subject.to_owned(), &key, KEYS)),
         }
     }
     Ok(request)
@@ -83,37 +85,37 @@ pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, Par
 /// # Errors
 /// If a key or a value is invalid.
 pub fn nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
-    let mut own = NicOverrides::default();
+    let mut overrides = NicOverrides::default();
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
             return Err(ParseError::new("interface parameter", key, "of the form key=value"));
         };
         match key.as_str() {
-            "mode" | "link" | "vlan" => set(&mut own, key, value)?,
+            "mode" | "link" | "vlan" => set(&mut overrides, key, value)?,
             _ => {
-                let what = "interfaces".to_owned();
-                return Err(ParseError::unknown_key(what, key, "mode, link, vlan"));
+                let subject = "interfaces".to_owned();
+                return Err(ParseError::unknown_key(subject, key, "mode, link, vlan"));
             }
         }
     }
-    Ok(own)
+    Ok(overrides)
 }
 
-fn set(own: &mut NicOverrides, key: &str, value: &str) -> Result<(), ParseError> {
-    let given = (value != "default").then_some(value);
-    match (key, given) {
-        ("mode", None) => own.mode = None,
+fn set(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<(), ParseError> {
+    let explicit = (value != "default").then_some(value);
+    match (key, explicit) {
+        ("mode", None) => overrides.mode = None,
         ("mode", Some(word)) => {
             let mode = NicMode::from_word(word);
-            let refuse = || ParseError::new("interface mode", word, MODES);
-            own.mode = Some(mode.ok_or_else(refuse)?);
+            let invalid = || ParseError::new("interface mode", word, MODES);
+            overrides.mode = Some(mode.ok_or_else(invalid)?);
         }
-        ("link", given) => own.link = given.map(str::to_owned),
+        ("link", explicit) => overrides.link = explicit.map(str::to_owned),
         // A bare number is the VLAN of an untagged interface, which Ganeti writes as `.ID`.
         (_, Some(id)) if id.parse::<u16>().is_ok_and(|id| id <= VLAN_MAX) => {
-            own.vlan = Some(format!(".{id}"));
+            overrides.vlan = Some(format!(".{id}"));
         }
-        (_, given) => own.vlan = given.map(str::to_owned),
+        (_, explicit) => overrides.vlan = explicit.map(str::to_owned),
     }
     Ok(())
 }
@@ -129,8 +131,8 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
 }
 
 fn ip(text: &str) -> Result<IpChoice, ParseError> {
-    let refuse = |_| ParseError::new("interface ip", text, "an IP address, pool, auto or none");
-    text.parse().map_err(refuse)
+    let invalid = |_| ParseError::new("interface ip", text, "an IP address, pool, auto or none");
+    text.parse().map_err(invalid)
 }
 
 fn name(text: &str) -> Result<Option<String>, ParseError> {
@@ -153,8 +155,8 @@ pub fn collect_nics(no_nics: bool, nics: &[NicOption]) -> Result<Vec<NicRequest>
     let n_nics = nics.iter().map(|nic| nic.index + 1).max().unwrap_or(1);
     let mut requests = vec![None; n_nics as usize];
     for nic in nics {
-        let place = &mut requests[nic.index as usize];
-        if place.replace(nic.request.clone()).is_some() {
+        let slot = &mut requests[nic.index as usize];
+        if slot.replace(nic.request.clone()).is_some() {
             return Err(NicsError::Twice(nic.index));
         }
     }
@@ -170,7 +172,7 @@ mod tests {
 
     // covers: C202 C221
     #[test]
-    fn an_interface_has_addresses_a_connection_and_a_name() {
+    fn all_nic_keys_are_parsed() {
         let text = "1:mac=AA:00:00:12:34:56,ip=192.0.2.7,mode=routed,link=100,name=dmz";
         let NicOption { index, request } = parse_nic(text).expect("parses");
         assert_eq!((index, request.mac.as_deref()), (1, Some("aa:00:00:12:34:56")));
@@ -181,7 +183,7 @@ mod tests {
 
     // covers: C221
     #[test]
-    fn words_leave_it_to_the_cluster() {
+    fn keywords_select_the_cluster_defaults() {
         for text in
             ["0", "0:mac=auto", "0:mac=generate,ip=none,mode=default,link=default,name=none"]
         {
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_interfaces_do_not_have_is_refused() {
+    fn invalid_nic_options_are_rejected() {
         for bad in [
             "8",
             "-1",
@@ -210,7 +212,7 @@ mod tests {
 
     // covers: S52 C221
     #[test]
-    fn there_is_one_unless_something_else_is_said_and_gaps_are_filled() {
+    fn the_default_is_one_nic_and_gaps_are_filled() {
         assert_eq!(collect_nics(false, &[]), Ok(vec![NicRequest::default()]));
         assert_eq!(collect_nics(true, &[]), Ok(Vec::new()));
         let second = parse_nic("1:link=br1").expect("parses");
@@ -223,7 +225,7 @@ mod tests {
 
     // covers: P11
     #[test]
-    fn a_cluster_has_defaults() {
+    fn cluster_nic_defaults_are_parsed() {
         let pairs = parse_key_values("link=br0,vlan=.10").expect("parses");
         let defaults = nic_overrides(&pairs).expect("known").over(&NicParams::default());
         assert_eq!((defaults.link.as_str(), defaults.vlan.as_str()), ("br0", ".10"));

@@ -18,10 +18,10 @@ pub struct NodePair {
 /// # Errors
 /// If a name is invalid or both names are the same.
 pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
-    let refuse = |given: &str, expected| ParseError::new("node", given, expected).in_command();
-    let name = |given: &str| {
+    let invalid = |input: &str, expected| ParseError::new("node", input, expected).in_command();
+    let name = |input: &str| {
         let expected = "the name of a node, or two of them as primary:secondary";
-        NodeName::new(given).map_err(|_| refuse(given, expected))
+        NodeName::new(input).map_err(|_| invalid(input, expected))
     };
     let (primary, secondary) = match text.split_once(':') {
         // An empty name after the colon is an error: it usually comes from an unset shell variable.
@@ -29,7 +29,7 @@ pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
         None => (name(text)?, None),
     };
     if secondary.as_ref() == Some(&primary) {
-        return Err(refuse(text, "two different nodes"));
+        return Err(invalid(text, "two different nodes"));
     }
     Ok(NodePair { primary, secondary })
 }
@@ -45,16 +45,16 @@ mod tests {
 
     // covers: C205
     #[test]
-    fn a_colon_stands_before_the_secondary() {
-        let one = "node1.example".to_owned();
-        let two = "node2".to_owned();
-        assert_eq!(read("node1.example"), Some((one.clone(), None)));
-        assert_eq!(read("node1.example:node2"), Some((one, Some(two))));
+    fn a_colon_separates_primary_and_secondary() {
+        let primary = "node1.example".to_owned();
+        let secondary = "node2".to_owned();
+        assert_eq!(read("node1.example"), Some((primary.clone(), None)));
+        assert_eq!(read("node1.example:node2"), Some((primary, Some(secondary))));
     }
 
     // covers: C205
     #[test]
-    fn what_is_no_pair_is_refused() {
+    fn invalid_pairs_are_rejected() {
         for text in ["", ":", "node1:", ":node2", "a:b:c", "a:b c", "a b", "node1:NODE1"] {
             assert_eq!(read(text), None, "{text}");
         }

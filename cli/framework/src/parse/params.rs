@@ -54,8 +54,8 @@ pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsEr
     let mut overrides = BackendOverrides::default();
     for (name, value) in pairs {
         // `memory` has no spec of its own, but has the same type as `maxmem`.
-        let known = if name == "memory" { "maxmem" } else { name };
-        let Some(text) = text_of(BackendParams::SPECS, known, value)? else { continue };
+        let spec_name = if name == "memory" { "maxmem" } else { name };
+        let Some(text) = text_of(BackendParams::SPECS, spec_name, value)? else { continue };
         set_backend(&mut overrides, name, &text)?;
     }
     Ok(overrides)
@@ -69,7 +69,7 @@ fn is_reset(value: &KeyValue) -> bool {
 /// Parses changes to an instance's backend parameters into the form that opcodes use.
 pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let (reset, set): (KeyValues, KeyValues) =
-        pairs.iter().cloned().partition(|it| is_reset(&it.1));
+        pairs.iter().cloned().partition(|(_, value)| is_reset(value));
     let set =
         backend_overrides(&set)?.rows().into_iter().map(|(name, text)| (name.to_owned(), text));
     Ok(reset.into_iter().map(|(name, _)| (name, DEFAULT.to_owned())).chain(set).collect())
@@ -79,8 +79,8 @@ pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, Pa
 /// knows the instance's hypervisor.
 pub fn hypervisor_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let change = |(name, value): &(String, KeyValue)| {
-        let mut all = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
-        let specs = all.find(|specs| specs.iter().any(|spec| spec.name == name));
+        let mut all_specs = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
+        let specs = all_specs.find(|specs| specs.iter().any(|spec| spec.name == name));
         let text =
             if is_reset(value) { None } else { text_of(specs.unwrap_or_default(), name, value)? };
         Ok((name.clone(), text.unwrap_or_else(|| DEFAULT.to_owned())))
@@ -145,7 +145,7 @@ fn text_of(
     value: &KeyValue,
 ) -> Result<Option<String>, ParamsError> {
     let kind = specs.iter().find(|spec| spec.name == name).map(|spec| spec.kind);
-    let may_be_nothing = kind.is_some_and(|kind| kind.takes(ParamRef::Text("")));
+    let may_be_empty = kind.is_some_and(|kind| kind.takes(ParamRef::Text("")));
     match value {
         KeyValue::Text(text) if text == DEFAULT => Ok(None),
         KeyValue::Text(text) if text == NONE && kind.is_some_and(is_a_place) => {
@@ -159,7 +159,7 @@ fn text_of(
         KeyValue::False if kind.is_none_or(|kind| kind == ParamKind::Flag) => {
             Ok(Some("false".to_owned()))
         }
-        KeyValue::False if may_be_nothing => Ok(Some(String::new())),
+        KeyValue::False if may_be_empty => Ok(Some(String::new())),
         KeyValue::True | KeyValue::False => Err(ParamsError::NoValue(name.to_owned())),
         KeyValue::Removed => Err(ParamsError::Removed(name.to_owned())),
     }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_names_values_and_removals_are_refused() {
+    fn invalid_names_values_and_removals_are_rejected() {
         for bad in ["memori=1G", "vcpus=two", "maxmem=big", "maxmem=4096T", "-vcpus"] {
             assert!(backend_overrides(&pairs(bad)).is_err(), "{bad}");
         }
@@ -213,7 +213,7 @@ mod tests {
 
     // covers: C201
     #[test]
-    fn a_name_alone_is_a_flag_that_is_on() {
+    fn a_bare_name_turns_a_flag_on() {
         let set = kvm("acpi,no_serial_console").expect("set");
         let expected = [("acpi", "True".to_owned()), ("serial_console", "False".to_owned())];
         assert_eq!(set, expected);
@@ -221,7 +221,7 @@ mod tests {
 
     // covers: C201 P18
     #[test]
-    fn a_name_alone_of_anything_else_is_refused() {
+    fn a_bare_name_is_rejected_for_other_types() {
         for (bare, name) in [
             ("kernel_args", "kernel_args"),
             ("vga", "vga"),
@@ -239,7 +239,7 @@ mod tests {
 
     // covers: C201
     #[test]
-    fn no_in_front_and_none_empty_a_text() {
+    fn the_no_prefix_and_none_clear_a_path() {
         assert_eq!(kvm("no_kernel_path"), Ok(vec![("kernel_path", String::new())]));
         assert_eq!(kvm("cdrom_image_path=none"), Ok(vec![("cdrom_image_path", String::new())]));
         assert_eq!(kvm("vga=none"), Ok(vec![("vga", "none".into())]), "a graphics card");

@@ -25,21 +25,21 @@ const EXPECTED_LESS: &str = "less than 8388608T";
 /// # Errors
 /// If `text` is not a number with an optional unit, or the size is 8 EiB or more.
 pub fn parse_size(text: &str) -> Result<MiB, ParseError> {
-    let refuse = || ParseError::new("size", text, EXPECTED);
+    let invalid = || ParseError::new("size", text, EXPECTED);
     let trimmed = text.trim();
-    let unit_at = trimmed.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(trimmed.len());
-    let (number, unit) = trimmed.split_at(unit_at);
+    let unit_start = trimmed.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(trimmed.len());
+    let (number, unit) = trimmed.split_at(unit_start);
     let factor: u128 = match unit.to_ascii_lowercase().as_str() {
         "" | "m" | "mb" | "mib" => 1,
         "g" | "gb" | "gib" => 1024,
         "t" | "tb" | "tib" => 1024 * 1024,
-        _ => return Err(refuse()),
+        _ => return Err(invalid()),
     };
-    let (whole, fraction) = split_decimal(number.trim_end()).ok_or_else(refuse)?;
-    let scale = 10_u128.pow(u32::try_from(fraction.len()).map_err(|_| refuse())?);
+    let (whole, fraction) = split_decimal(number.trim_end()).ok_or_else(invalid)?;
+    let scale = 10_u128.pow(u32::try_from(fraction.len()).map_err(|_| invalid())?);
     let digits = |text: &str| if text.is_empty() { Ok(0) } else { text.parse::<u128>() };
-    let whole = digits(whole).map_err(|_| refuse())?;
-    let fraction = digits(fraction).map_err(|_| refuse())?;
+    let whole = digits(whole).map_err(|_| invalid())?;
+    let fraction = digits(fraction).map_err(|_| invalid())?;
     let mib = ((whole * scale + fraction) * factor).div_ceil(scale);
     let rounded = mib.div_ceil(GRANULE_MIB) * GRANULE_MIB;
     match u64::try_from(rounded) {
@@ -52,9 +52,9 @@ pub fn parse_size(text: &str) -> Result<MiB, ParseError> {
 fn split_decimal(number: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_digits =
-        |part: &str| part.len() <= DIGITS_MAX && part.bytes().all(|b| b.is_ascii_digit());
-    let some = !whole.is_empty() || !fraction.is_empty();
-    (some && is_digits(whole) && is_digits(fraction)).then_some((whole, fraction))
+        |part: &str| part.len() <= DIGITS_MAX && part.bytes().all(|byte| byte.is_ascii_digit());
+    let has_digits = !whole.is_empty() || !fraction.is_empty();
+    (has_digits && is_digits(whole) && is_digits(fraction)).then_some((whole, fraction))
 }
 
 /// As Ganeti prints sizes for people: `128M`, `1.5G`, `2.0T`; and in a given unit without suffix.
@@ -89,10 +89,10 @@ pub fn format_size(size: MiB, unit: Unit) -> String {
 fn tenths(mib: u64, per_unit: u64) -> String {
     let scaled = u128::from(mib) * 10;
     let unit = u128::from(per_unit);
-    let down = scaled / unit;
-    let twice_rest = scaled % unit * 2;
-    let up = twice_rest > unit || (twice_rest == unit && down % 2 == 1);
-    let tenths = down + u128::from(up);
+    let truncated = scaled / unit;
+    let twice_remainder = scaled % unit * 2;
+    let rounds_up = twice_remainder > unit || (twice_remainder == unit && truncated % 2 == 1);
+    let tenths = truncated + u128::from(rounds_up);
     format!("{}.{}", tenths / 10, tenths % 10)
 }
 
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_sizes_are_rejected() {
         let long = "9".repeat(40);
         for text in
             ["", ".", "G", "1x", "1.2.3", "-1", "+1", "1e3", "1 2", "１", "8388608T", long.as_str()]
@@ -149,8 +149,8 @@ mod tests {
         }
         assert_eq!(format_size(MiB(64), Unit::M), "64");
         assert_eq!(format_size(MiB(512), Unit::G), "0.5");
-        let between = [(256, "0.2"), (768, "0.8"), (257, "0.3"), (1_280, "1.2"), (1_792, "1.8")];
-        for (mib, text) in between {
+        let ties = [(256, "0.2"), (768, "0.8"), (257, "0.3"), (1_280, "1.2"), (1_792, "1.8")];
+        for (mib, text) in ties {
             assert_eq!(format_size(MiB(mib), Unit::G), text);
         }
         assert_eq!(format_size(MiB(256 * 1024), Unit::T), "0.2");
@@ -158,12 +158,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_gives_a_size_or_an_error(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ignored = parse_size(&text);
         }
 
         #[test]
-        fn whole_mib_come_back_rounded_up(mib in 0_u64..1_000_000_000) {
+        fn whole_mib_are_rounded_up_to_a_multiple_of_four(mib in 0_u64..1_000_000_000) {
             let size = parse_size(&mib.to_string()).expect("a number").0;
             prop_assert!(size >= mib);
             prop_assert!(size < mib + 4);

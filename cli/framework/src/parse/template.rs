@@ -6,10 +6,10 @@ use gantry_model::config::DiskTemplate;
 
 /// An unknown disk template name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown disk template; known templates: {}", known())]
+#[error("unknown disk template; known templates: {}", template_names())]
 pub struct TemplateError;
 
-fn known() -> String {
+fn template_names() -> String {
     DiskTemplate::ALL.map(DiskTemplate::as_str).join(", ")
 }
 

@@ -60,7 +60,7 @@ pub enum WantedError {
 /// # Errors
 /// A [`WantedError`] if a filter, glob or job ID is invalid, or if `is_filter` is set without
 /// exactly one argument.
-pub fn wanted(args: &[String], is_filter: bool, by: NamedBy) -> Result<Wanted, WantedError> {
+pub fn wanted(args: &[String], is_filter: bool, key: NamedBy) -> Result<Wanted, WantedError> {
     match args {
         [text] if is_filter || text.contains(FILTER_CHARS) => {
             return parse_filter(text).map(Wanted::Filter).map_err(WantedError::Filter);
@@ -68,7 +68,7 @@ pub fn wanted(args: &[String], is_filter: bool, by: NamedBy) -> Result<Wanted, W
         _ if is_filter => return Err(WantedError::NotOne),
         _ => {}
     }
-    match by {
+    match key {
         NamedBy::JobId => match args.iter().find(|arg| arg.parse::<JobId>().is_err()) {
             Some(bad) => Err(WantedError::NoJobId(bad.chars().take(80).collect())),
             None => Ok(Wanted::Names(args.to_vec())),
@@ -86,7 +86,7 @@ fn named(arg: &str) -> Result<Filter, WantedError> {
     if !arg.contains(GLOB_CHARS) {
         return Ok(Filter::equal(FIELD, FilterValue::Text(arg.to_owned())));
     }
-    let refused = |source| WantedError::Glob { glob: arg.to_owned(), source };
-    let pattern = Pattern::of_glob(arg).map_err(refused)?;
+    let invalid = |source| WantedError::Glob { glob: arg.to_owned(), source };
+    let pattern = Pattern::of_glob(arg).map_err(invalid)?;
     Ok(Filter::Matches { field: FIELD.to_owned(), pattern })
 }

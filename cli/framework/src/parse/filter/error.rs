@@ -2,7 +2,7 @@
 
 /// A syntax error in a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.sentence())]
+#[error("{}", self.message())]
 pub struct FilterError {
     /// The whole filter text.
     pub text: String,
@@ -25,17 +25,17 @@ impl FilterError {
     pub fn marked(&self) -> [String; 2] {
         let (start, column) = self.line_start();
         let line = self.text[start..].lines().next().unwrap_or_default();
-        let n_cut = column.saturating_sub(SHOWN_BEFORE_MAX);
-        let shown: String = line.chars().skip(n_cut).take(SHOWN_CHARS_MAX).collect();
-        let blanks = shown.chars().map(|c| if c == '\t' { '\t' } else { ' ' });
-        let before = blanks.chain(std::iter::repeat(' ')).take(column - n_cut);
-        let mark = before.chain(std::iter::once('^')).collect();
-        [shown, mark]
+        let n_skipped = column.saturating_sub(SHOWN_BEFORE_MAX);
+        let excerpt: String = line.chars().skip(n_skipped).take(SHOWN_CHARS_MAX).collect();
+        let blanks = excerpt.chars().map(|c| if c == '\t' { '\t' } else { ' ' });
+        let before = blanks.chain(std::iter::repeat(' ')).take(column - n_skipped);
+        let caret = before.chain(std::iter::once('^')).collect();
+        [excerpt, caret]
     }
 
     /// The error message with its position, in Ganeti's format.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         let (start, column) = self.line_start();
         let line = self.text[..start].matches('\n').count() + 1;
         format!("{}  (at char {}), (line:{line}, col:{})", self.expected, self.at, column + 1)
@@ -45,17 +45,17 @@ impl FilterError {
     #[must_use]
     pub fn shown(&self) -> String {
         let blank = |c: char| if c.is_control() { ' ' } else { c };
-        let mut shown: String = self.text.chars().take(SHOWN_CHARS_MAX).map(blank).collect();
+        let mut excerpt: String = self.text.chars().take(SHOWN_CHARS_MAX).map(blank).collect();
         if self.text.chars().nth(SHOWN_CHARS_MAX).is_some() {
-            shown.push_str("...");
+            excerpt.push_str("...");
         }
-        shown
+        excerpt
     }
 
     /// Returns the byte offset of the line with the error, and the error's column in characters.
     fn line_start(&self) -> (usize, usize) {
-        let bytes = self.text.char_indices().nth(self.at).map_or(self.text.len(), |(at, _)| at);
-        let start = self.text[..bytes].rfind('\n').map_or(0, |line_feed| line_feed + 1);
-        (start, self.text[start..bytes].chars().count())
+        let offset = self.text.char_indices().nth(self.at).map_or(self.text.len(), |(at, _)| at);
+        let start = self.text[..offset].rfind('\n').map_or(0, |line_feed| line_feed + 1);
+        (start, self.text[start..offset].chars().count())
     }
 }

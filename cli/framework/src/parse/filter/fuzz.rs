@@ -9,15 +9,15 @@ fn any_text_is_a_filter_or_refused_at_a_place_in_it() {
         match parse_filter(&text) {
             Ok(filter) => {
                 assert_eq!(filter.check_limits(), Ok(()));
-                let serial = serde_json::to_string(&filter).expect("encodes");
-                let same = serde_json::from_str::<gantry_model::query::Filter>(&serial);
-                assert_eq!(same.expect("what was read can be read again"), filter);
+                let json = serde_json::to_string(&filter).expect("encodes");
+                let decoded = serde_json::from_str::<gantry_model::query::Filter>(&json);
+                assert_eq!(decoded.expect("a parsed filter round-trips"), filter);
             }
             Err(error) => {
                 assert!(error.at <= text.chars().count());
                 let [line, mark] = error.marked();
                 assert!(!line.contains('\n') && mark.ends_with('^'), "{line:?} {mark:?}");
-                assert!(!error.sentence().contains('\n') && !error.shown().contains('\n'));
+                assert!(!error.message().contains('\n') && !error.shown().contains('\n'));
             }
         }
     });

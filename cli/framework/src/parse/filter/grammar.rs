@@ -15,13 +15,13 @@ const SHOWN_CHARS_MAX: usize = 40;
 /// # Errors
 /// If `text` has a syntax error or exceeds a size or nesting limit.
 pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
-    let refused = |at, expected: String| {
+    let error_at = |at, expected: String| {
         let text = text.chars().take(FILTER_INPUT_BYTES_MAX).collect();
         FilterError { text, at, expected }
     };
     if text.len() > FILTER_INPUT_BYTES_MAX {
         let expected = format!("a text of at most {FILTER_INPUT_BYTES_MAX} bytes");
-        return Err(refused(0, expected));
+        return Err(error_at(0, expected));
     }
     let mut parser = Parser { lexer: Lexer::new(text), depth: 0 };
     let parsed = parser.filter().and_then(|filter| {
@@ -29,7 +29,7 @@ pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
         filter.check_limits().map_err(|limit| Unexpected { at: 0, expected: limit.to_string() })?;
         Ok(filter)
     });
-    parsed.map_err(|Unexpected { at, expected }| refused(at, expected))
+    parsed.map_err(|Unexpected { at, expected }| error_at(at, expected))
 }
 
 /// A syntax error: the position in characters, and what was expected there.
@@ -95,7 +95,7 @@ impl Parser<'_> {
                 let value = self.value()?;
                 self.contained(value)
             }
-            Token::Wrong(what) => Err(self.unexpected(what)),
+            Token::Wrong(expected) => Err(self.unexpected(expected)),
             Token::Unknown => Err(self.unexpected("a field, a value or a parenthesis")),
             _ => Err(self.unexpected("a field, a value, 'not' or '('")),
         }
@@ -147,7 +147,7 @@ impl Parser<'_> {
                 Ok(FilterValue::Text(text))
             }
             Token::Number(None) => Err(self.unexpected("a number of at most 18 digits")),
-            Token::Wrong(what) => Err(self.unexpected(what)),
+            Token::Wrong(expected) => Err(self.unexpected(expected)),
             _ => Err(self.unexpected("a number or a quoted text")),
         }
     }
@@ -156,7 +156,7 @@ impl Parser<'_> {
         let at = self.lexer.place();
         let (text, flags) = match self.lexer.pattern() {
             Token::Pattern { text, flags } => (text, flags),
-            Token::Wrong(what) => return Err(self.unexpected(what)),
+            Token::Wrong(expected) => return Err(self.unexpected(expected)),
             _ => return Err(self.unexpected("a regular expression")),
         };
         let text = match flags.as_str() {
@@ -174,9 +174,9 @@ impl Parser<'_> {
         let at = self.lexer.place();
         match self.lexer.next() {
             Token::Quoted(glob) => {
-                let refused =
+                let invalid =
                     |error| Unexpected { at, expected: format!("Invalid pattern ({error})") };
-                let pattern = Pattern::of_glob(&glob).map_err(refused)?;
+                let pattern = Pattern::of_glob(&glob).map_err(invalid)?;
                 Ok(Filter::Matches { field, pattern })
             }
             _ => Err(Unexpected { at, expected: "Expected a quoted text".to_owned() }),

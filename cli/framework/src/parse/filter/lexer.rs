@@ -95,12 +95,12 @@ impl<'a> Lexer<'a> {
         let n_flags = after.bytes().take_while(u8::is_ascii_alphabetic).count();
         let flags = &after[..n_flags];
         // `and` and `or` after the pattern are keywords, not flags.
-        let (flags, left) = match flags {
+        let (flags, remaining) = match flags {
             "and" | "or" => ("", chars.as_str()),
             flags => (flags, &after[n_flags..]),
         };
         let flags = flags.to_owned();
-        let used = &self.rest[..self.rest.len() - left.len()];
+        let used = &self.rest[..self.rest.len() - remaining.len()];
         self.take(used.len(), used.chars().count());
         Token::Pattern { text, flags }
     }
@@ -122,20 +122,20 @@ impl<'a> Lexer<'a> {
 
     fn word(&mut self) -> Token {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '/' | '.');
-        let n = self.rest.chars().take_while(|&c| is_part(c)).count();
-        let word = self.rest[..n].to_owned();
-        self.take(n, n);
+        let len = self.rest.chars().take_while(|&c| is_part(c)).count();
+        let word = self.rest[..len].to_owned();
+        self.take(len, len);
         Token::Word(word)
     }
 
     fn number(&mut self) -> Token {
         let sign = usize::from(self.rest.starts_with(['+', '-']));
-        let n = self.rest[sign..].bytes().take_while(u8::is_ascii_digit).count();
-        if n == 0 {
+        let len = self.rest[sign..].bytes().take_while(u8::is_ascii_digit).count();
+        if len == 0 {
             return Token::Wrong("digits after a sign");
         }
-        let number = self.rest[..sign + n].parse().ok();
-        self.take(sign + n, sign + n);
+        let number = self.rest[..sign + len].parse().ok();
+        self.take(sign + len, sign + len);
         Token::Number(number)
     }
 

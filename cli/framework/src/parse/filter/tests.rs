@@ -20,7 +20,7 @@ const ACCEPTED: &str = include_str!("accepted.jsonl");
 
 // covers: C211 C212
 #[test]
-fn what_ganeti_accepts_becomes_what_it_becomes_there() {
+fn results_match_ganetis_parser() {
     let mut n_lines = 0;
     for line in ACCEPTED.lines() {
         let (text, expected): (String, Value) = serde_json::from_str(line).expect("a pair");
@@ -32,7 +32,7 @@ fn what_ganeti_accepts_becomes_what_it_becomes_there() {
 
 // covers: C211
 #[test]
-fn a_word_after_a_regular_expression_is_no_flag() {
+fn a_keyword_after_a_regular_expression_is_not_a_flag() {
     let expected = json!(["&", ["=~", "name", "a"], ["?", "master"]]);
     assert_eq!(serial("name =~ /a/ and master"), expected);
     assert_eq!(serial("name =~ /a/ i and master")[1], json!(["=~", "name", "(?i)a"]));
@@ -87,7 +87,7 @@ const REFUSED: &[(&str, usize, &str)] = &[
 
 // covers: C211 C213
 #[test]
-fn what_is_no_filter_is_refused_at_its_place() {
+fn syntax_errors_have_the_right_position_and_message() {
     for (text, at, expected) in REFUSED {
         let error = refused(text);
         assert_eq!((error.at, error.expected.as_str()), (*at, *expected), "{text:?}");
@@ -96,11 +96,11 @@ fn what_is_no_filter_is_refused_at_its_place() {
 
 // covers: C213
 #[test]
-fn the_place_is_marked_in_its_line() {
+fn the_caret_points_at_the_error_in_its_line() {
     let error = refused("a and\n\tb and ]\nor c");
     assert_eq!(error.marked(), ["\tb and ]", "\t      ^"]);
-    let place = "(at char 13), (line:2, col:8)";
-    assert_eq!(error.sentence().split_once("  ").expect("two parts").1, place);
+    let position = "(at char 13), (line:2, col:8)";
+    assert_eq!(error.message().split_once("  ").expect("two parts").1, position);
     let error = refused("\u{e9}");
     assert_eq!(error.marked(), ["\u{e9}", "^"]);
     let error = refused("a ==");
@@ -108,17 +108,17 @@ fn the_place_is_marked_in_its_line() {
 }
 
 #[test]
-fn a_long_line_is_cut_around_the_place() {
+fn a_long_line_is_truncated_around_the_error() {
     let text = format!("{} ]", "a or ".repeat(100).trim_end_matches(" or "));
     let error = refused(&text);
-    let [line, mark] = error.marked();
+    let [line, caret] = error.marked();
     assert!(line.chars().count() <= 76 && line.ends_with(" ]"), "{line}");
-    assert_eq!(mark.chars().count(), line.chars().count());
+    assert_eq!(caret.chars().count(), line.chars().count());
     assert!(error.shown().ends_with("..."));
 }
 
 #[test]
-fn texts_beyond_a_limit_are_refused() {
+fn filters_that_exceed_a_limit_are_rejected() {
     let deep = format!("{}a{}", "(".repeat(100_000), ")".repeat(100_000));
     assert_eq!(refused(&deep).expected, "a text of at most 65536 bytes");
     let deep = format!("{}a{}", "(".repeat(30_000), ")".repeat(30_000));
@@ -136,39 +136,39 @@ fn texts_beyond_a_limit_are_refused() {
 #[test]
 fn arguments_are_names_globs_or_one_filter() {
     let args = |args: &[&str]| args.iter().map(|&arg| arg.to_owned()).collect::<Vec<_>>();
-    let is = |given: &[&str], is_filter| wanted(&args(given), is_filter, NamedBy::Name);
-    let names = |given: &[&str]| Ok(Wanted::Names(args(given)));
+    let parse = |input: &[&str], is_filter| wanted(&args(input), is_filter, NamedBy::Name);
+    let names = |input: &[&str]| Ok(Wanted::Names(args(input)));
     for name in ["node1", "n-o-d-e", "n_o_d_e", "node1.example.com", "node1.example.com."] {
-        assert_eq!(is(&[name], false), names(&[name]));
+        assert_eq!(parse(&[name], false), names(&[name]));
     }
-    assert_eq!(is(&[], false), names(&[]));
-    assert_eq!(is(&["web1", "web2"], false), names(&["web1", "web2"]));
-    assert_eq!(is(&["foo/bar", "a b"], false), names(&["foo/bar", "a b"]));
-    let filter = |given: &[&str], is_filter| match is(given, is_filter) {
+    assert_eq!(parse(&[], false), names(&[]));
+    assert_eq!(parse(&["web1", "web2"], false), names(&["web1", "web2"]));
+    assert_eq!(parse(&["foo/bar", "a b"], false), names(&["foo/bar", "a b"]));
+    let filter = |input: &[&str], is_filter| match parse(input, is_filter) {
         Ok(Wanted::Filter(filter)) => serde_json::to_value(filter).expect("encodes"),
-        other => panic!("{given:?}: {other:?}"),
+        other => panic!("{input:?}: {other:?}"),
     };
     assert_eq!(filter(&["foo/bar"], false), json!(["?", "foo/bar"]));
     assert_eq!(filter(&["foo=='bar'"], false), json!(["==", "foo", "bar"]));
     assert_eq!(filter(&["web1"], true), json!(["?", "web1"]));
     let globs = json!(["|", ["=~", "name", r"^[^.]*\.a(\..*)?$"], ["==", "name", "b"]]);
     assert_eq!(filter(&["*.a", "b"], false), globs);
-    for given in [&[][..], &["1", "2"], &["", "", ""]] {
-        assert_eq!(is(given, true), Err(WantedError::NotOne));
+    for input in [&[][..], &["1", "2"], &["", "", ""]] {
+        assert_eq!(parse(input, true), Err(WantedError::NotOne));
     }
-    for (given, is_filter) in [("*.site", true), ("foo==bar", false), ("foo+=1", false)] {
-        assert!(matches!(is(&[given], is_filter), Err(WantedError::Filter(_))), "{given}");
+    for (input, is_filter) in [("*.site", true), ("foo==bar", false), ("foo+=1", false)] {
+        assert!(matches!(parse(&[input], is_filter), Err(WantedError::Filter(_))), "{input}");
     }
 }
 
 // covers: C85
 #[test]
-fn jobs_are_named_by_numbers() {
-    let is = |arg: &str| wanted(&[arg.to_owned()], false, NamedBy::JobId);
-    assert_eq!(is("7"), Ok(Wanted::Names(vec!["7".to_owned()])));
-    assert!(matches!(is("id > 7"), Ok(Wanted::Filter(_))));
+fn job_arguments_must_be_ids_or_a_filter() {
+    let parse = |arg: &str| wanted(&[arg.to_owned()], false, NamedBy::JobId);
+    assert_eq!(parse("7"), Ok(Wanted::Names(vec!["7".to_owned()])));
+    assert!(matches!(parse("id > 7"), Ok(Wanted::Filter(_))));
     for bad in ["x", "-1", "1*", "99999999999999999999"] {
-        assert_eq!(is(bad), Err(WantedError::NoJobId(bad.to_owned())));
+        assert_eq!(parse(bad), Err(WantedError::NoJobId(bad.to_owned())));
     }
 }
 
@@ -196,24 +196,23 @@ fn typed(filter: &Filter, out: &mut String) {
             out.push(')');
         }
         Filter::IsTrue { field } => out.push_str(field),
-        Filter::Compare { field, comparison, value: with } => {
-            out.push_str(&format!("{field}{}{}", comparison.as_str(), value(with)));
+        Filter::Compare { field, comparison, value: operand } => {
+            out.push_str(&format!("{field}{}{}", comparison.as_str(), value(operand)));
         }
         Filter::Matches { field, pattern } => {
             let text = pattern.as_str().replace('\\', r"\\").replace('/', r"\/");
             out.push_str(&format!("{field} =~ m/{text}/"));
         }
-        Filter::Contains { field, value: with } => {
-            out.push_str(&format!("{} in\t{field}", value(with)));
+        Filter::Contains { field, value: operand } => {
+            out.push_str(&format!("{} in\t{field}", value(operand)));
         }
     }
 }
 
 fn filters() -> impl Strategy<Value = Filter> {
     let field = || {
-        "[a-zA-Z][a-zA-Z0-9_./]{0,8}".prop_filter("a word of the language", |name| {
-            !["and", "or", "not", "in"].contains(&name.as_str())
-        })
+        "[a-zA-Z][a-zA-Z0-9_./]{0,8}"
+            .prop_filter("a keyword", |name| !["and", "or", "not", "in"].contains(&name.as_str()))
     };
     let value = || {
         prop_oneof![
@@ -255,7 +254,7 @@ fn nonsense() -> impl Strategy<Value = String> {
 proptest! {
     // covers: C211
     #[test]
-    fn what_is_typed_is_what_was_meant(filter in filters()) {
+    fn filters_round_trip_through_text(filter in filters()) {
         let mut text = String::new();
         typed(&filter, &mut text);
         prop_assert_eq!(parse_filter(&text), Ok(filter), "{}", text);
@@ -263,7 +262,7 @@ proptest! {
 
     // covers: C213
     #[test]
-    fn every_text_is_a_filter_or_refused_within_itself(
+    fn any_text_parses_or_fails_at_a_valid_position(
         text in prop_oneof![nonsense(), any::<String>()],
     ) {
         match parse_filter(&text) {
@@ -272,7 +271,7 @@ proptest! {
                 prop_assert!(error.at <= text.chars().count());
                 let [line, mark] = error.marked();
                 prop_assert!(!line.contains('\n') && mark.ends_with('^'));
-                prop_assert!(!error.sentence().contains('\n'));
+                prop_assert!(!error.message().contains('\n'));
             }
         }
     }
