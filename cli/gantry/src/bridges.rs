@@ -1,10 +1,10 @@
-//! The bridges of this machine.
+//! Finds this machine's network bridges and picks the default link for guest NICs.
 
 use std::path::Path;
 
 use gantry_model::config::NicParams;
 
-/// Names of the bridges in `/sys/class/net`, or a directory like it.
+/// Returns the sorted names of the bridges in `/sys/class/net` or a directory with that layout.
 pub(crate) fn bridges_in(class: &Path) -> Vec<String> {
     let interfaces = std::fs::read_dir(class).into_iter().flatten().flatten();
     let mut found: Vec<String> = interfaces
@@ -15,7 +15,7 @@ pub(crate) fn bridges_in(class: &Path) -> Vec<String> {
     found
 }
 
-/// What interfaces of guests are connected to, if nobody says it: a bridge of this machine.
+/// The default NIC parameters, with one of this machine's bridges as the link if possible.
 pub(crate) fn default_interfaces() -> NicParams {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     match chosen(bridges_in(Path::new("/sys/class/net")), &routes) {
@@ -24,8 +24,8 @@ pub(crate) fn default_interfaces() -> NicParams {
     }
 }
 
-/// The bridge to the outside, or the only one. Of several others nobody knows which is meant: most
-/// are of containers.
+/// Picks the bridge with the default route, or else the only bridge. With several other bridges
+/// there is no safe guess, because most of them belong to containers.
 fn chosen(bridges: Vec<String>, routes: &str) -> Option<String> {
     let leads_outside = |name: &str| {
         let mut lines = routes.lines().map(|line| line.split_ascii_whitespace());

@@ -1,5 +1,4 @@
-//! The address of the master of a new cluster (rows C6, P80): the one that was named, or that of
-//! the cluster's name.
+//! Chooses the master IP of a new cluster: the given address, or the cluster name's address.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -12,18 +11,19 @@ use gantry_model::config::{ClusterSettings, MasterIpChoice, MasterIpSettings, ho
 use gantry_model::names::ClusterName;
 use tokio::net::TcpStream;
 
-/// How long the name of the cluster may take to be resolved. Most have no address; lower takes a
-/// slow resolver for that, higher delays every new cluster where there is none.
+/// Timeout for resolving the cluster name. Most cluster names have no address. A lower value would
+/// mistake a slow resolver for that; a higher one delays `cluster init` if no resolver answers.
 const LOOKUP: Duration = Duration::from_secs(5);
 
-/// How long somebody may take to answer at an address that should be free (as in Ganeti). Nobody
-/// answers at one that is; higher makes everybody wait longer for that.
+/// Timeout for probing that the master IP is unused, as in Ganeti. An unused address never answers,
+/// so `cluster init` usually waits this long.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// What is set of the address of the master.
+/// Determines and validates the master IP settings.
 ///
 /// # Errors
-/// When what was named cannot be it, or somebody has it already.
+/// [`DaemonError::Input`] if the settings are invalid, the network device does not exist, or this
+/// or another host already has the address.
 pub(crate) async fn choose(
     choice: Option<MasterIpChoice>,
     name: &ClusterName,
@@ -57,8 +57,8 @@ pub(crate) async fn choose(
     Ok(chosen)
 }
 
-/// The address of the cluster's name, if it has one that this machine could have. Names that are no
-/// more than names are usual; `cluster info` says what became of it.
+/// Resolves the cluster name to an address that this machine could take on. Many cluster names do
+/// not resolve, so that is not an error; `cluster info` shows the outcome.
 async fn of_name(name: &ClusterName, is_v6: bool, set: &MasterIpSettings) -> Option<IpAddr> {
     let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name.as_str(), 0)));
     let found = found.await.ok()?.ok()?.map(|address| address.ip());
@@ -74,7 +74,7 @@ fn is_own(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 
-/// Whether a machine has the address: it takes a connection, or refuses it.
+/// Whether a host has this address: it either accepts or refuses a TCP connection.
 async fn answers(ip: IpAddr) -> bool {
     let connecting = TcpStream::connect(SocketAddr::new(ip, DEFAULT_PORT));
     match tokio::time::timeout(ANSWER, connecting).await {

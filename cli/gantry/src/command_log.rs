@@ -1,8 +1,8 @@
-//! The file of the log of commands: `commands.log` of a state directory (C223).
+//! Appends to `commands.log` in the state directory.
 //!
-//! Every command on this machine appends to it, so each line is one write, and one of them moves a
-//! full file aside. Deliberately absent: what the lines say, which is the commands' matter, and
-//! flushing to the disk: after a crash the last lines may be missing.
+//! All commands on this machine append to the same file, so each line is a single write, and the
+//! command that finds the file full rotates it. The file is not synced: after a crash, the last
+//! lines may be missing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,14 +13,14 @@ use gantry_daemon::StateDir;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Size from which on the file is moved aside, over the one before. Lower forgets what was run last
-/// month, higher fills the disk that the state lies on.
+/// Size at which the log is rotated, replacing the previous rotated file. A lower limit loses last
+/// month's commands; a higher one fills the disk that holds the state.
 pub(crate) const COMMAND_LOG_BYTES_MAX: u64 = 8 << 20;
 
-/// Appends a line; `false` where there is no cluster.
+/// Appends a line. Returns `false` without writing if this machine is not a node.
 ///
 /// # Errors
-/// When the file cannot be written by this user.
+/// Returns the I/O error if this user cannot write or rotate the file.
 pub(crate) fn append(state_dir: &StateDir, line: &str) -> io::Result<bool> {
     if !state_dir.has_node() {
         return Ok(false);
@@ -37,11 +37,11 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-/// The file to write to in place of a full one.
+/// Rotates a full log, unless another command is doing so, and returns the file to append to.
 fn rotated(full: File, path: &Path) -> io::Result<File> {
     let inode = full.metadata()?.ino();
     match Flock::lock(full, FlockArg::LockExclusiveNonblock) {
-        // Whoever had it before has moved it already.
+        // The inode differs if another command has already rotated the file.
         Ok(_locked) if std::fs::metadata(path)?.ino() == inode => {
             std::fs::rename(path, path.with_extension("log.1"))?;
             open(path)
@@ -86,7 +86,7 @@ mod tests {
         let (_dir, state_dir) = with_node();
         let path = state_dir.command_log();
         open(&path).and_then(|file| file.set_len(COMMAND_LOG_BYTES_MAX)).expect("made");
-        // Two commands that both found it full.
+        // Two commands have both found the file full.
         let one = open(&path).expect("open");
         let other = open(&path).expect("open");
         rotated(one, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");

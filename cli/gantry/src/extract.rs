@@ -1,5 +1,7 @@
-//! Files from a backup. Its disks are offered over NBD to `guestfish`, which mounts them in a
-//! virtual machine: a guest's file system must not be parsed by the kernel of a node.
+//! Extracts files from a backup.
+//!
+//! The disks are exported over NBD to `guestfish`, which mounts them in a virtual machine, because
+//! the node's kernel must not parse a guest's file system.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -17,13 +19,13 @@ use tokio::net::UnixListener;
 
 const GUESTFISH: &str = "/usr/bin/guestfish";
 
-/// For a listing. The first call builds the virtual machine, which may have to be emulated.
+/// The first call builds the libguestfs appliance, which may also have to run without KVM.
 const LIST_TIME: Duration = Duration::from_secs(15 * 60);
 
-/// For a copy: terabytes from S3.
+/// Long enough to copy terabytes from S3.
 const COPY_TIME: Duration = Duration::from_secs(48 * 3600);
 
-/// With the first error of the repository. The virtual machine only sees that a read has failed.
+/// The reader and its first error, which is kept because `guestfish` only sees a failed read.
 type Shared = Arc<Mutex<(Reader, Option<BackupError>)>>;
 
 #[derive(Clone)]
@@ -65,7 +67,7 @@ fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> MachineError {
     MachineError { kind, message, source: Some(error.into()), hints: Vec::new() }
 }
 
-/// Names in the guest may contain what a terminal would obey.
+/// Replaces control characters, because file names in the guest could contain terminal escapes.
 fn printable(line: &str) -> String {
     line.replace(char::is_control, "?")
 }
@@ -111,7 +113,7 @@ fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Com
     }
 }
 
-/// Only ends when it fails. A thread ends with its connection.
+/// Serves `disk` over NBD with one thread per connection. Returns only on error.
 async fn accept((listener, disk): (UnixListener, Disk)) -> io::Result<()> {
     loop {
         let stream = listener.accept().await?.0.into_std()?;

@@ -1,4 +1,4 @@
-//! The gateway as a process: its threads, its log and its signals.
+//! Runs the gateway process (threads, logging, signals) and handles its keys.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::ops::Range;
@@ -19,16 +19,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::refused;
 
-/// Exports traces as those of `service`, if the environment names a collector.
+/// Exports traces under the name `service`, if the environment names a collector.
 pub(crate) fn trace_sink(service: &str) -> Option<TraceSink> {
     let layer = Box::new(TraceExport::from_environment(service)?);
     Some(TraceSink { layer, target: TRACE_TARGET })
 }
 
-/// More would only take processors from the guests.
+/// More threads would only take CPU time from the guests.
 const THREADS_MAX: usize = 4;
 
-/// Of a file with keys or certificates. A chain has a few KiB.
+/// Size limit of a key or certificate file. A certificate chain has a few KiB.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) fn failed(error: GatewayError) -> MachineError {
@@ -51,7 +51,7 @@ fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
     Ok(content)
 }
 
-/// The content of a PEM file, and when its first certificate is valid.
+/// Returns the content of a PEM file and the validity period of its first certificate.
 pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), GatewayError> {
     let pem = read_key(file)?;
     let text = String::from_utf8_lossy(&pem);
@@ -127,10 +127,10 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     }
     let unable = |part| move |why| refused("run the gateway")(DaemonError::part(part)(why));
     let mut terminate = signal(SignalKind::terminate()).map_err(unable("listen for SIGTERM"))?;
-    // Scripts from Ganeti send it after a change of the users, which counts at once here anyway.
+    // Ganeti scripts send SIGHUP after editing the users. Ignore it: such edits apply immediately.
     let _ignored = (!std::io::stderr().is_terminal()).then(|| signal(SignalKind::hangup()));
     let stop = async move {
-        // The gateway waits for this only when all its services listen.
+        // The gateway first polls this future when all its services are listening.
         gantry_daemon::service::ready("serving");
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! What commands need done on this machine.
+//! The real implementation of `Machine`: operations that commands run on the local machine.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,22 +37,22 @@ use crate::demo::{DemoOptions, demo};
 use crate::doctor::{Subject, examine};
 use crate::own_address::{given_address, own_address};
 
-/// Environment variable that makes a daemon kill itself at a point of a node call or of a commit,
-/// for tests ([`gantry_daemon::failpoints`]).
+/// For tests: names a failpoint in a node call or a commit at which the daemon kills itself
+/// ([`gantry_daemon::failpoints`]).
 const CRASH_AT_VARIABLE: &str = "GANTRY_CRASH_AT";
 
-/// Pause before a node that has run is started once more after that has failed. Lower writes more
-/// often to a disk that is ill, higher leaves the node away for longer.
+/// Delay before retrying a failed restart of the node. A shorter one writes more often to a failing
+/// disk; a longer one keeps the node down longer.
 const START_AGAIN: Duration = Duration::from_secs(3);
 
-/// This machine.
+/// The machine that this process runs on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LocalMachine;
 
 impl Machine for LocalMachine {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>> {
         Box::pin(async move {
-            // What started the daemon may have left it files, which no guest must inherit.
+            // Guests must not inherit file descriptors that the parent process has leaked.
             close_fds::set_fds_cloexec_threadsafe(3, &[]);
             gantry_daemon::logging::init(
                 args.log_json,
@@ -183,7 +183,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     loop {
         let node = match RunningNode::start(options.clone()).await {
             Ok(node) => node,
-            // What has run a moment ago will run again, when its disk has room for it.
+            // The node ran a moment ago, so it should start again, e.g. once the disk has space.
             Err(error) if has_run && error.may_pass() => {
                 tracing::error!(error = %ErrorChain(&error), "could not restart the node yet");
                 tokio::select! {
@@ -204,7 +204,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
                 biased;
                 _ = terminate.recv() => {}
                 _ = tokio::signal::ctrl_c() => {}
-                // The service manager is told nothing: to it, the daemon keeps running.
+                // Do not notify the service manager: from its view, the daemon keeps running.
                 _ = upgrade.recv() => return is_upgraded = true,
             }
             service::stopping();
@@ -216,7 +216,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         }
     }
     drop(serving);
-    // A stop that was ordered meanwhile comes first.
+    // A SIGTERM that arrived in the meantime takes precedence over the upgrade.
     if is_upgraded && terminate.recv().now_or_never().is_none() {
         tracing::info!("starting the installed program");
         let Err(error) = gantry_host::start_again();
@@ -322,7 +322,7 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
     let token: JoinToken = args.token.parse().map_err(DaemonError::part("read the token"))?;
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let address = match (args.address, state_dir.load_node()?) {
-        // The cluster may know a newer one.
+        // The cluster may know a newer address.
         (None, Some(before)) => (before.address, true),
         (None, None) => (own_address(None, &host_name()?).await?, true),
         (Some(given), _) => (given_address(given).await?, false),
@@ -336,13 +336,13 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
     })
 }
 
-/// Certificates are compared with the real time, whatever clock a node has.
+/// Certificates must be compared with the real time, not with a node's injected clock.
 #[expect(clippy::disallowed_methods, reason = "a check of this machine, no part of a node")]
 fn wall_clock() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Guests are found again by paths, which must not depend on where a daemon is started.
+/// Guests are found again by their paths, which must not depend on the working directory.
 fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
     std::path::absolute(path).map_err(DaemonError::part("find the state directory"))
 }
@@ -353,7 +353,7 @@ fn host_name() -> Result<NodeName, DaemonError> {
         .map_err(DaemonError::part("use the host name as the node name; give another name"))
 }
 
-/// What is wrong with the files of a node so that trying again would not help, and its name.
+/// Returns the permanent damage to the node's files that `error` indicates, and the node's name.
 fn damage(error: &DaemonError) -> Option<(Damage, &str)> {
     match error {
         DaemonError::JournalLost { node, .. } => Some((Damage::Journal, node.as_str())),
@@ -387,7 +387,7 @@ enum Damage {
 }
 
 impl Damage {
-    /// What to do; `node` is its name, if that is known.
+    /// Recovery advice. `node` is the node's name, or a placeholder if the name is unknown.
     fn hints(self, node: &str) -> Vec<String> {
         let again = format!(
             "to join again, run 'gantry node add --readd {node}' on another node and use its \
@@ -422,7 +422,7 @@ impl Damage {
     }
 }
 
-/// The kind decides the exit code, the hint what to do next.
+/// Converts a daemon error, choosing its kind (and thus the exit code) and hints.
 pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError {
     move |error| {
         let damage = damage(&error);

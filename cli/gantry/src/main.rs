@@ -1,4 +1,4 @@
-//! The binary: surroundings in, exit code out. Everything else is in the libraries.
+//! The `gantry` binary. It connects the commands to the real process and machine.
 
 mod bridges;
 mod cluster_address;
@@ -25,8 +25,8 @@ const _: () = assert!(
 );
 
 fn main() -> ExitCode {
-    // Commands do one thing at a time and a daemon has threads of its own: one thread here starts
-    // fastest.
+    // Commands do one thing at a time and the daemon has its own threads, so use the runtime that
+    // starts fastest.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
@@ -37,17 +37,17 @@ fn main() -> ExitCode {
         run(std::env::args_os().collect(), &mut io, Arc::new(LocalMachine), Arc::new(ByStateDir))
             .await
     });
-    // A thread that reads standard input cannot be waited for.
+    // A thread may be blocked reading standard input, so do not wait for it.
     runtime.shutdown_background();
     ExitCode::from(code.0)
 }
 
-/// Logs of a command: to standard error, at the level of its `--debug`.
+/// Sends a command's log to standard error, at the level that `--debug` selects.
 fn log_at(debug: u8) {
     let level = if debug > 1 { "trace" } else { "debug" };
     let coloured = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(coloured);
-    // Already set by whoever embeds the commands: theirs stays.
+    // If a subscriber is already installed, keep it.
     drop(builder.with_env_filter(level).try_init());
 }
 

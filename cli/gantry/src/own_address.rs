@@ -1,4 +1,4 @@
-//! The address of a new node, unless one is given.
+//! Chooses and validates the address of a new node.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -6,13 +6,13 @@ use gantry_daemon::DaemonError;
 use gantry_framework::machine::DEFAULT_PORT;
 use gantry_model::names::NodeName;
 
-/// Any addresses outside, here of the ranges for documentation. Nothing is sent there.
+/// External addresses from the documentation ranges, for route lookups. No packet is sent to them.
 const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 
-/// The address of a node of this name on this machine. One that is given is checked.
+/// Validates the `explicit` address, or else derives one from the node name or the default route.
 ///
 /// # Errors
-/// When other machines could not reach it there.
+/// `DaemonError::Input` if other machines could not reach this one at the address.
 pub(crate) async fn own_address(
     given: Option<String>,
     name: &NodeName,
@@ -28,7 +28,7 @@ pub(crate) async fn own_address(
     outside.ok_or_else(|| only_from_here(&address))
 }
 
-/// The address that the operator has given, if other machines can reach this one there.
+/// Returns the operator's address if other machines can use it to reach this one.
 pub(crate) async fn given_address(address: String) -> Result<String, DaemonError> {
     if let Ok(number) = address.parse::<SocketAddr>() {
         let text = format!("other nodes cannot reach this machine at {address}");
@@ -59,12 +59,12 @@ fn only_from_here(address: &str) -> DaemonError {
     ))
 }
 
-/// What Debian gives the name of a machine in /etc/hosts.
+/// Debian maps the host name to this loopback address in /etc/hosts.
 fn is_of_this_machine_only(ip: &IpAddr) -> bool {
     *ip == IpAddr::from([127, 0, 1, 1])
 }
 
-/// The address by which this machine reaches others.
+/// The source address of this machine's default route.
 fn route_outside() -> Option<IpAddr> {
     let of = |outside: &&str| {
         let any = if outside.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
@@ -88,7 +88,6 @@ mod tests {
         assert_eq!(chosen(Some("127.0.1.1:7"), "node1").await.expect("taken"), "127.0.1.1:7");
     }
 
-    /// `localhost` is what every machine calls itself.
     #[tokio::test]
     async fn a_name_that_only_means_this_machine_is_replaced_by_an_address() {
         match chosen(None, "localhost").await {

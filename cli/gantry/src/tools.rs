@@ -1,4 +1,4 @@
-//! What the administrator's tools need done on this machine.
+//! The real implementation of `Tools`: operations that admin tools run on the local machine.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use serde_json::{Map, Value, json};
 use crate::gateway;
 use crate::machine::{LocalMachine, refused};
 
-/// `groupadd` and `useradd` wait for the lock of their file, for 15 seconds at most.
+/// `groupadd` and `useradd` wait up to 15 seconds for their file lock.
 const ADD_TIME: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {
@@ -200,7 +200,7 @@ impl Tools for LocalMachine {
     }
 }
 
-/// Only what a reader of the cluster may see too.
+/// The configuration as JSON, limited to what the reader role may see.
 fn without_secrets(state: &ClusterState) -> Value {
     let by = |key: &str, objects: &mut dyn Iterator<Item = Value>| -> Map<String, Value> {
         let named = |it: Value| Some((it.pointer(key)?.as_str()?.to_owned(), it));

@@ -1,4 +1,4 @@
-//! The guests of the demo: made, listened to, removed, and left alone by a dying daemon.
+//! Demo steps that create and remove guests, and show that a guest survives its node's daemon.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use tokio::time::Instant;
 use super::Say;
 use super::stage::Stage;
 
-/// How long a guest may take to say that it is up: half a second here, more on a busy machine.
+/// How long a guest may take to boot: usually half a second, more on a busy machine.
 const BOOT_WAIT: Duration = Duration::from_secs(30);
 
-/// How long a restarted node may take to find its guests again.
+/// How long the status of an instance may take to change after its daemon stops or restarts.
 const ADOPT_WAIT: Duration = Duration::from_secs(20);
 
-/// How long one question may take.
+/// Timeout of one console read.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// What the guest says when it is up.
+/// The line that the test guest prints after booting.
 const UP: &str = "GANTRY-GUEST UP";
 
 pub(super) struct Guests {
@@ -58,7 +58,7 @@ impl Guests {
             return Ok(());
         }
         for name in ["web1.demo", "web2.demo"] {
-            // Asked of another node than the guest's: any node takes any command.
+            // Sent to node1, which does not run the guest: any node accepts any request.
             let line = hear(stage, name, UP, 0).await?;
             say(&format!("{name} says on its serial console: {}", line.text));
         }
@@ -90,7 +90,7 @@ impl Guests {
         wait_for_status(stage, "web1.demo", before).await?;
         stage.gantry(1, &["instance", "list"], say).await?;
         if self.real() {
-            // What it says now was not said to the old daemon: consoles begin anew with each.
+            // Each daemon starts a new console buffer, so the first boot is no longer in it.
             let line = hear(stage, "web1.demo", "TICK ", 0).await?;
             say(&format!("web1.demo says: {}", line.text));
             let booted_again = line.seen.contains(UP);
@@ -103,7 +103,7 @@ impl Guests {
     }
 }
 
-/// A line of a console, and everything read before it.
+/// A matching console line, and all the output that was read to find it.
 struct Heard {
     text: String,
     seen: String,
@@ -142,7 +142,7 @@ async fn wait_for_status(
     }
 }
 
-/// Reads the console of a guest until a line contains `wanted`.
+/// Reads the console of a guest until a line contains `pattern`.
 async fn hear(
     stage: &Stage,
     name: &str,
@@ -163,7 +163,7 @@ async fn hear(
             .map_err(|fault| DaemonError::Refused { attempted: "read the console", fault })?;
         offset = chunk.offset + chunk.bytes.len() as u64;
         seen.push_str(&String::from_utf8_lossy(&chunk.bytes));
-        // Only whole lines: the last may be cut.
+        // The last line may be incomplete.
         let whole = seen.rfind('\n').map_or("", |end| &seen[..end]);
         if let Some(line) = whole.lines().find(|line| line.contains(wanted)) {
             return Ok(Heard { text: line.trim().to_owned(), seen });

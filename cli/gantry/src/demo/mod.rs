@@ -1,8 +1,8 @@
-//! The demo: a whole cluster on this machine, three daemons on loopback, real guests.
+//! `gantry demo`: a three-node cluster on this machine's loopback interface, with real guests.
 //!
-//! It does what a new operator would do, with the very commands: each is printed, run as a program
-//! of its own, and its output shown. It waits for what it claims; a demo that cannot show something
-//! fails. Needs no privileges and touches nothing outside of its directory.
+//! The demo runs the same commands as a new operator would. It prints each command, runs it as a
+//! separate process and shows its output. It waits for every result that it announces, and fails
+//! if one does not occur. It needs no privileges and changes nothing outside its directory.
 
 mod guests;
 mod stage;
@@ -20,22 +20,22 @@ pub(crate) use virtual_cluster::virtual_cluster;
 /// Where QEMU is on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 
-/// How the demo is to run.
+/// Options of `gantry demo`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DemoOptions {
-    /// Where to put it; a temporary directory if not given.
+    /// Directory of the cluster; a temporary one by default.
     pub directory: Option<PathBuf>,
-    /// Leave it running at the end and say how to talk to it.
+    /// Leave the cluster running at the end, and print how to use it.
     pub keep: bool,
 }
 
-/// Says one line to the user.
+/// Callback that prints one line for the user.
 pub(crate) type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// Runs the demo.
 ///
 /// # Errors
-/// When anything that it shows does not happen. What it started is stopped then, too.
+/// Fails if a step fails or the user presses Ctrl-C. The cluster is torn down in that case too.
 pub(crate) async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
     let mut stage = Stage::set_up(options.directory.as_deref(), 3)?;
     let mut shown = tokio::select! {

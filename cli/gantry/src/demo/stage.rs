@@ -1,4 +1,4 @@
-//! The stage of the demo: its directory, its daemons, its commands.
+//! The demo cluster: its directory, its daemons, and helpers that run commands against it.
 
 use std::net::UdpSocket;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -18,7 +18,7 @@ use super::web::{USER, WebInterface};
 /// How long a daemon may take to answer after its start.
 pub(super) const START_WAIT: Duration = Duration::from_secs(20);
 
-/// How long a daemon may take to end after it is told to.
+/// How long a daemon may take to exit after a signal.
 const STOP_WAIT: Duration = Duration::from_secs(15);
 
 /// How long a command may take.
@@ -33,7 +33,7 @@ struct Actor {
 pub(super) struct Stage {
     program: PathBuf,
     directory: PathBuf,
-    /// Removed with everything in it, unless kept.
+    /// Dropping this removes the directory. `None` if the user chose the directory or keeps it.
     temporary: Option<TempDir>,
     nodes: Vec<Actor>,
 }
@@ -51,7 +51,7 @@ impl Stage {
                 (made.path().to_owned(), Some(made))
             }
         };
-        // Bound all at once, so that they differ; free again when the daemons bind them.
+        // Bind all sockets at once to get distinct ports. They are closed before the daemons start.
         let sockets: Vec<UdpSocket> = (0..n_nodes)
             .map(|_| UdpSocket::bind("127.0.0.1:0"))
             .collect::<Result<_, _>>()
@@ -73,12 +73,12 @@ impl Stage {
         say(&format!("== {text}"));
     }
 
-    /// Nodes are counted from 1, as in their names.
+    /// Nodes are numbered from 1, as in their names.
     pub(super) fn state_dir(&self, node: usize) -> &Path {
         &self.nodes[node - 1].state_dir
     }
 
-    /// Writes the guest's image where the nodes find it, and allows them to use it.
+    /// Writes the guest image and adds its directory to each node's allowed image paths.
     pub(super) fn guest_image(&self) -> Result<PathBuf, DaemonError> {
         let path = self.directory.join("tiny.img");
         let failed = DaemonError::part("write the image of the guest");
@@ -120,7 +120,7 @@ impl Stage {
             &disks,
             "--shared-file-storage-dir",
             &shared,
-            // Its guests are smaller than Ganeti's policy wants them.
+            // The demo guests are smaller than Ganeti's default instance policy allows.
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
              max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12",
@@ -166,7 +166,7 @@ impl Stage {
         args
     }
 
-    /// Runs a command against a node and shows it.
+    /// Runs a command against a node, and prints the command and its output.
     pub(super) async fn gantry(
         &self,
         node: usize,
@@ -204,7 +204,7 @@ impl Stage {
         let (state, _) = self.of(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
         self.share_fakes(node).map_err(DaemonError::part("link the directory of the fakes"))?;
-        // Written by the daemon when it answers; the old one's is no sign of the new one.
+        // The daemon writes this file when it is ready, so remove the one from the previous run.
         let _absent = std::fs::remove_file(&endpoint);
         let log = self.directory.join(format!("node{node}.log"));
         let command = Command::new(&self.program)
@@ -231,7 +231,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Fake guests migrate and fake disks replicate only within one directory.
+    /// Links the node's fake backend to a shared directory, which migration and replication need.
     fn share_fakes(&self, node: usize) -> std::io::Result<()> {
         let own = StateDir::new(self.state_dir(node)).fake();
         let shared = self.directory.join("fake");
@@ -280,7 +280,7 @@ impl Stage {
         &self.program
     }
 
-    /// Leaves everything running, and adds the web interface.
+    /// Leaves the cluster running, starts the web interface and prints how to use both.
     pub(super) async fn keep(&mut self, say: Say<'_>) -> Result<(), DaemonError> {
         let web = WebInterface::start(self).await?;
         if let Some(temporary) = self.temporary.take() {
@@ -310,7 +310,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Stops what is left, guests too, and removes the directory.
+    /// Removes the remaining instances, stops the daemons and deletes a temporary directory.
     pub(super) async fn tear_down(mut self, say: Say<'_>) -> Result<(), DaemonError> {
         let listed = self
             .quietly(&self.on(1, &["instance", "list", "--no-headers", "-o", "name"]))
@@ -341,8 +341,8 @@ impl Stage {
     }
 }
 
-/// Creates a directory, or takes an empty one of this user. Another user could have planted links
-/// or a login for the gateway, and the advice to remove the directory would delete older files.
+/// Creates the directory, or accepts an empty one that only this user can write. Otherwise another
+/// user could plant links or a gateway login, and the suggested `rm -r` would delete other files.
 fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
     let failed = || DaemonError::part("prepare the directory of the cluster");
     let refuse = |why| Err(DaemonError::Input(format!("{} {why}", directory.display())));

@@ -1,4 +1,4 @@
-//! The cluster of the demo with any number of nodes, and scripts to stop and start it (row C268).
+//! A demo cluster with any number of nodes, and scripts to stop and start it.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ use gantry_model::params::HypervisorKind;
 use super::Say;
 use super::stage::Stage;
 
-/// Begins each script. A daemon is found by its command line, so no pid can be out of date.
+/// Shared by all scripts. Finds a daemon by its command line, because a pid file could be stale.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;
 
 const SCRIPTS: [(&str, &str); 3] = [
@@ -37,7 +37,7 @@ done"#,
     ),
 ];
 
-/// An OS that installs nothing.
+/// Scripts of an OS definition that installs nothing.
 const NOOP: [(&str, &str); 4] = [
     ("create", "true"),
     ("rename", "true"),
@@ -45,7 +45,7 @@ const NOOP: [(&str, &str); 4] = [
     ("import", r#"dd of="$IMPORT_DEVICE" conv=notrunc status=none"#),
 ];
 
-/// Makes the cluster and leaves it running. After a failure, no daemon of it runs.
+/// Creates the cluster and leaves it running. On failure, all its daemons are stopped.
 pub(crate) async fn virtual_cluster(
     directory: &Path,
     n_nodes: usize,
@@ -68,7 +68,7 @@ pub(crate) async fn virtual_cluster(
 }
 
 fn prelude(stage: &Stage) -> Result<String, DaemonError> {
-    // They become words of the shell, and parts of a pattern.
+    // The paths appear unquoted in shell scripts and in a `pgrep` pattern.
     let plain = |path: &Path| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
         path.to_str().filter(|it| it.chars().all(is_plain)).map(str::to_owned).ok_or_else(|| {

@@ -13,7 +13,7 @@ use super::stage::{START_WAIT, Stage};
 
 pub(super) const USER: &str = "demo";
 
-/// A gateway on loopback. It has no TLS, which would only add a browser's warning there.
+/// A gateway on the loopback interface, where TLS would only cause a browser warning.
 pub(super) struct WebInterface {
     pub(super) process: ProcessIdentity,
     pub(super) address: SocketAddr,
@@ -22,7 +22,7 @@ pub(super) struct WebInterface {
 }
 
 impl WebInterface {
-    /// Returns when the gateway accepts connections.
+    /// Starts the gateway and waits until it accepts connections.
     pub(super) async fn start(stage: &Stage) -> Result<Self, DaemonError> {
         let directory = stage.directory().join("gateway");
         let password = gantry_gateway::secret();

@@ -1,4 +1,4 @@
-//! The clock: whether something keeps it, and how far it is from the master's.
+//! Checks that the clock is synchronised and close to the master's.
 
 use std::time::Duration;
 
@@ -13,21 +13,21 @@ use tokio::time::Instant;
 use super::{Subject, failed, ok, warning};
 use crate::doctor::programs::ANSWER_TIME_MAX;
 
-/// Difference to the master from which on it is an error, as in Ganeti's verify (V33). Beyond it
-/// lines of two nodes cannot be put in order, and what is valid for a short time is not accepted:
-/// join tokens, new certificates. Lower fails nodes that do no harm, higher hides that.
+/// Clock skew above which the check fails, as in Ganeti's `gnt-cluster verify`. With more skew, the
+/// logs of two nodes cannot be ordered, and join tokens and new certificates are rejected. A lower
+/// limit would fail nodes that work.
 const SKEW_MAX: Duration = Duration::from_secs(150);
 
-/// Difference from which on somebody should look. A clock that is kept is right within some
-/// milliseconds; lower would blame a slow answer of a busy master, higher hides for days that no
-/// service keeps the clock.
+/// Clock skew above which the check warns. A synchronised clock is off by milliseconds. A lower
+/// limit would mistake a busy master's slow reply for skew; a higher one would hide for days that
+/// no time service is running.
 const SKEW_SEEN: Duration = Duration::from_secs(2);
 
-/// How long the master may take to say its time. Half of what it takes is the error of the answer;
-/// lower fails over a slow line, higher says nothing about a clock.
+/// Timeout for reading another node's clock. The measurement error is half the round trip, so a
+/// slower reply would be useless; a shorter timeout would fail on slow links.
 const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Whether something keeps the clock.
+/// Checks that a time service synchronises the clock.
 pub(super) async fn kept(subject: &Subject) -> Finding {
     const CHECK: &str = "clock";
     let install = "install chrony or systemd-timesyncd: times of jobs and the validity of \
@@ -38,14 +38,14 @@ pub(super) async fn kept(subject: &Subject) -> Finding {
     match subject.runner.run(command).await {
         Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
         Ok(_) => warning(CHECK, "not synchronised by a time service", install),
-        // Without systemd another may keep it; nothing says so.
+        // Without systemd, there is no way to tell whether another service does.
         Err(_) => warning(CHECK, "cannot tell whether it is synchronised", install),
     }
 }
 
 const CHECK: &str = "clock of master";
 
-/// How far the clock is from the master's; on the master, from those of all other nodes.
+/// Compares the clock with the master's or, on the master, with those of all other nodes.
 pub(super) async fn of_master(
     subject: &Subject,
     daemon: Option<&Client>,
@@ -80,14 +80,14 @@ pub(super) async fn of_master(
     }
 }
 
-/// What the master said, and when.
+/// One reading of another node's clock.
 struct Reading {
     master: String,
-    /// Its time, since 1970.
+    /// The other node's time, since the Unix epoch.
     there: Duration,
-    /// Ours, when the answer came.
+    /// The local time when the reply arrived.
     here: Duration,
-    /// How long question and answer took together.
+    /// Time from sending the request to receiving the reply.
     took: Duration,
 }
 
@@ -112,7 +112,7 @@ async fn read(
 
 fn judge(reading: &Reading) -> Finding {
     let Reading { master, there, here, took } = reading;
-    // The answer was on its way for half of the time, as far as anybody can know.
+    // Assume that the reply took half of the round trip.
     let there = *there + *took / 2;
     let (apart, word) = match there.checked_sub(*here) {
         Some(apart) => (apart, "behind"),

@@ -1,4 +1,4 @@
-//! The node in the state directory, its certificates and its daemon.
+//! Checks of the node's identity, certificates and daemon, and of its cluster.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -20,27 +20,27 @@ use uuid::Uuid;
 
 use super::{Subject, failed, ok, show, warning};
 
-/// How long the daemon may take to answer. Beyond it is stuck or the machine is.
+/// Timeout for connecting to the daemon. If it takes longer, the daemon or the machine is stuck.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// How long the master may take to answer. Lower blames one that is busy; higher keeps people
-/// waiting who look for a fault.
+/// Timeout for the master's reply. A shorter one would blame a master that is only busy; a longer
+/// one would delay troubleshooting.
 const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
 
 const DAY_S: u64 = 24 * 3600;
 
-/// Certificates renew themselves long before; who is so near to the end could not.
+/// Certificates are renewed automatically long before this, so less time means renewal has failed.
 const EXPIRES_SOON_S: u64 = 30 * DAY_S;
 
-/// How to make a node.
+/// Advice for a machine that is not a node yet.
 const BECOME_NODE: &str =
     "`gantry cluster init NAME` creates a cluster, `gantry join TOKEN` joins one";
 
-/// How a node gets new keys. It must keep its directory, which says what its guests are.
+/// Advice for a node that needs new keys. It must keep its state directory, which lists its guests.
 const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node prints a token \
                       for `gantry join` here";
 
-/// Whether the directory belongs to a node.
+/// Checks that the state directory belongs to a node.
 pub(super) fn identity(subject: &Subject) -> Finding {
     const CHECK: &str = "node";
     match subject.state_dir.load_node() {
@@ -57,7 +57,7 @@ pub(super) fn identity(subject: &Subject) -> Finding {
     }
 }
 
-/// How long the certificates are valid.
+/// Checks that the node's certificates exist and do not expire soon.
 pub(super) fn certificates(subject: &Subject) -> Finding {
     const CHECK: &str = "certificates";
     let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
@@ -102,20 +102,19 @@ fn judge_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> 
     if left < EXPIRES_SOON_S { warning(CHECK, text, renew) } else { ok(CHECK, text) }
 }
 
-/// The daemon of the state directory, as far as it answers this user.
+/// The result of connecting to the local daemon as this user.
 pub(super) struct Reached {
     path: PathBuf,
     hello: Result<Answers, LocalDialError>,
 }
 
-/// A daemon that answers.
+/// An open connection to the daemon.
 struct Answers {
     pid: Option<u32>,
     client: Client,
 }
 
 impl Reached {
-    /// Connects.
     pub(super) async fn of(subject: &Subject) -> Self {
         let path = subject.state_dir.socket();
         let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), HELLO_TIME_MAX).await;
@@ -126,17 +125,15 @@ impl Reached {
         Self { path, hello }
     }
 
-    /// Its process.
     pub(super) fn pid(&self) -> Option<u32> {
         self.hello.as_ref().ok()?.pid
     }
 
-    /// To ask it.
     pub(super) fn client(&self) -> Option<&Client> {
         Some(&self.hello.as_ref().ok()?.client)
     }
 
-    /// Whether it runs and talks to this user.
+    /// Checks that the daemon is running and accepts this user.
     pub(super) fn judged(&self, subject: &Subject) -> Finding {
         const CHECK: &str = "daemon";
         let start = format!(
@@ -167,7 +164,7 @@ impl Reached {
     }
 }
 
-/// Whether somebody leads the cluster.
+/// Checks that the cluster has a reachable master, and returns the cluster info if so.
 pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterInfo>) {
     const CHECK: &str = "master";
     let Some(client) = daemon else {
@@ -195,7 +192,7 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
     (finding, None)
 }
 
-/// The nodes that are not marked offline. Other checks say why if the cluster does not answer.
+/// The nodes that are not marked offline. Empty if the query fails, which other checks report.
 pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUuid)> {
     let Some(client) = daemon else { return Vec::new() };
     let Ok(nodes) = client.list::<NodeView>(&[]).await else { return Vec::new() };
@@ -203,7 +200,7 @@ pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUu
     online.map(|node| (node.name.to_string(), node.uuid)).collect()
 }
 
-/// Whether the other nodes that keep the configuration answer the master.
+/// Checks that the other Raft members answer the master, and that there are enough voters.
 pub(super) fn others(cluster: &ClusterInfo, n_online: usize) -> Finding {
     const CHECK: &str = "other nodes";
     match cluster.holders.silent.as_slice() {
@@ -221,8 +218,8 @@ pub(super) fn others(cluster: &ClusterInfo, n_online: usize) -> Finding {
     }
 }
 
-/// Whether the cluster knows all guests that run here. One that was removed while this node was off
-/// or that belongs to a lost part of the log still uses memory and disks.
+/// Checks that all guests on this node are in the configuration. A guest that was removed while the
+/// node was down, or created in a lost part of the log, still uses memory and disks.
 pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
     let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
@@ -244,7 +241,7 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     }
 }
 
-/// Whether all instances are in the state that was requested.
+/// Checks that all instances are in the requested state.
 pub(super) async fn instances(client: &Client) -> Finding {
     const CHECK: &str = "instances";
     let answer = client.column(Resource::Instance, "status", &[]).await;
@@ -262,7 +259,7 @@ pub(super) async fn instances(client: &Client) -> Finding {
     }
 }
 
-/// Whether the master can open the secrets of the cluster, and so certify nodes.
+/// Checks that the master candidates have the cluster key, which they need to issue certificates.
 pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "cluster key";
     match cluster.holders.keyless.as_slice() {
@@ -275,7 +272,7 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
     }
 }
 
-/// Whether instances that fail are started again.
+/// Checks that the watcher is not paused.
 pub(super) fn watcher(subject: &Subject, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
     let now = Timestamp((subject.clock)().as_secs().saturating_mul(1_000_000));
@@ -291,7 +288,7 @@ pub(super) fn watcher(subject: &Subject, cluster: &ClusterInfo) -> Finding {
     }
 }
 
-/// Whether the address is the daemon's, or free for it.
+/// Checks that the node's address belongs to this machine.
 pub(super) async fn port(subject: &Subject) -> Finding {
     const CHECK: &str = "address";
     let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };

@@ -1,4 +1,4 @@
-//! Devices and what the kernel offers to guests.
+//! Checks of the devices and kernel features that guests use.
 
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use super::programs::QEMU;
 use super::{Subject, ok, warning};
 use crate::bridges::bridges_in;
 
-/// What becomes of opening a device for reading and writing.
+/// Tries to open a device for reading and writing.
 fn open(subject: &Subject, path: &str) -> Result<(), ErrorKind> {
     let opened = OpenOptions::new().read(true).write(true).open(subject.file(path));
     opened.map(drop).map_err(|error| error.kind())
@@ -36,12 +36,12 @@ fn device(
     }
 }
 
-/// Whether guests are executed by the processor.
+/// Checks that hardware virtualization works.
 pub(super) async fn kvm(subject: &Subject) -> Finding {
     const CHECK: &str = "kvm";
     let without = "guests are emulated, many times slower";
     let device = device(subject, (CHECK, "/dev/kvm"), without, "kvm_intel` or `modprobe kvm_amd");
-    // Without the emulator nothing can be tried; its own check says that it is missing.
+    // The probe needs QEMU. Another check reports if it is missing.
     if device.verdict != Verdict::Ok || !subject.is_there(QEMU) {
         return device;
     }
@@ -56,18 +56,18 @@ pub(super) async fn kvm(subject: &Subject) -> Finding {
     }
 }
 
-/// Whether guests can be on a bridge.
+/// Checks that tap devices can be created, which bridged NICs need.
 pub(super) fn tun(subject: &Subject) -> Finding {
     device(subject, ("tun", "/dev/net/tun"), "guests cannot be connected to a bridge", "tun")
 }
 
-/// Whether the network of guests is fast.
+/// Checks that vhost-net is available, which speeds up guest networking.
 pub(super) fn vhost_net(subject: &Subject) -> Finding {
     let without = "the network of guests is slower";
     device(subject, ("vhost_net", "/dev/vhost-net"), without, "vhost_net")
 }
 
-/// Whether there is a bridge.
+/// Checks that the machine has a bridge.
 pub(super) fn bridges(subject: &Subject) -> Finding {
     const CHECK: &str = "bridges";
     let found = bridges_in(&subject.file("/sys/class/net"));
@@ -82,7 +82,7 @@ pub(super) fn bridges(subject: &Subject) -> Finding {
     }
 }
 
-/// Whether guests can be kept apart from the daemon.
+/// Checks that guests can run in their own cgroups.
 pub(super) fn cgroup(subject: &Subject) -> Finding {
     const CHECK: &str = "cgroup";
     if !subject.is_there("/sys/fs/cgroup/cgroup.controllers") {

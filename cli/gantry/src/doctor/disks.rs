@@ -1,4 +1,4 @@
-//! The state directory, and the disk below it.
+//! Checks of the state directory, its disk, and the storage for instance disks.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -14,31 +14,31 @@ use gantry_wire::ErrorChain;
 
 use super::{Subject, failed, ok, show, warning};
 
-/// Flushes that are measured. Fewer say little about a disk with a cache, more take too long on one
-/// that is slow.
+/// Number of flushes to measure. Fewer would be unreliable on a disk with a cache; more would take
+/// too long on a slow disk.
 const FLUSHES: usize = 32;
 
-/// What each flush has to bring to the disk: about an entry of the log.
+/// Bytes written before each flush: about one Raft log entry.
 const FLUSHED_BYTES: usize = 4096;
 
-/// Every change of the cluster waits for some flushes; beyond this people notice.
+/// Every change of the cluster waits for a few flushes. Above this latency, users notice.
 const FLUSH_SLOW: Duration = Duration::from_millis(20);
 
-/// Beyond this elections take the disk for dead.
+/// Above this latency, Raft treats the node as dead and starts elections.
 const FLUSH_TOO_SLOW: Duration = Duration::from_millis(500);
 
-/// Room for some days of log and history of a small cluster.
+/// Enough for a few days of a small cluster's log and job history.
 const SPACE_WANTED_BYTES: u64 = 1 << 30;
 
 /// Below this the log cannot be compacted.
 const SPACE_NEEDED_BYTES: u64 = 100 << 20;
 
-/// The directory that there is: the given one, or the nearest above it.
+/// Returns `path` if it is a directory, or else its nearest existing ancestor.
 fn nearest(path: &Path) -> &Path {
     path.ancestors().find(|above| above.is_dir()).unwrap_or(Path::new("/"))
 }
 
-/// Whether a file can be made there; it does not stay.
+/// Creates a file in `dir` and unlinks it at once.
 fn try_write(dir: &Path) -> io::Result<File> {
     let path = dir.join(format!(".doctor-{}", std::process::id()));
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
@@ -46,7 +46,7 @@ fn try_write(dir: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Whether the state directory can be used, by this user alone.
+/// Checks that the state directory is writable, and that other users cannot read or write it.
 pub(super) fn state_dir(subject: &Subject) -> Finding {
     const CHECK: &str = "state directory";
     let path = subject.state_dir.path();
@@ -71,7 +71,7 @@ pub(super) fn state_dir(subject: &Subject) -> Finding {
     }
 }
 
-/// Whether there is room for the log.
+/// Checks that there is enough free space for the log.
 pub(super) fn space(subject: &Subject) -> Finding {
     const CHECK: &str = "free space";
     let dir = nearest(subject.state_dir.path());
@@ -90,7 +90,7 @@ pub(super) fn space(subject: &Subject) -> Finding {
     }
 }
 
-/// How long the disk takes to keep something.
+/// Checks the flush latency of the state directory's disk.
 pub(super) fn speed(subject: &Subject) -> Finding {
     const CHECK: &str = "disk flush";
     let dir = nearest(subject.state_dir.path());
@@ -136,7 +136,7 @@ fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Whether disks can be made as files.
+/// Checks that the file storage directory exists and is writable.
 pub(super) fn file_storage(subject: &Subject) -> Finding {
     const CHECK: &str = "file storage";
     let Some(node) = &subject.node else {
@@ -156,7 +156,7 @@ pub(super) fn file_storage(subject: &Subject) -> Finding {
     }
 }
 
-/// Whether this node sees the directory that all nodes share.
+/// Checks that the shared storage directory is mounted on this node.
 pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
     const CHECK: &str = "shared storage";
     let directory = &cluster.shared_file_storage_dir;
@@ -166,7 +166,7 @@ pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
     }
 }
 
-/// Whether this node has the cluster's volume group.
+/// Checks that this node has the cluster's volume group.
 pub(super) async fn volume_group(subject: &Subject, cluster: &Cluster) -> Finding {
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
@@ -182,7 +182,7 @@ pub(super) async fn volume_group(subject: &Subject, cluster: &Cluster) -> Findin
     }
 }
 
-/// Whether the node's own list lets files be made where the cluster wants them.
+/// Checks that the node's list of allowed paths covers the file storage directory.
 pub(super) fn allowed_paths(subject: &Subject) -> Finding {
     const CHECK: &str = "allowed paths";
     let Some(node) = &subject.node else {
@@ -200,7 +200,7 @@ pub(super) fn allowed_paths(subject: &Subject) -> Finding {
     }
 }
 
-/// A node, for tests, that keeps its image files there.
+/// A test node whose file storage directory is `dir`.
 #[cfg(test)]
 pub(super) fn node_with_files_in(dir: &str) -> gantry_daemon::NodeFile {
     use gantry_model::ids::{ClusterUuid, NodeUuid};

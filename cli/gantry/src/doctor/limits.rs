@@ -1,5 +1,7 @@
-//! Limits: of the daemon if it runs, otherwise of this process, which has those of a daemon that is
-//! started the same way.
+//! Checks of the daemon's resource limits.
+//!
+//! If no daemon is running, this process is checked instead, because a daemon started from the same
+//! shell would inherit the same limits.
 
 use gantry_framework::machine::Finding;
 use gantry_host::{ProcessError, ProcessLimits, limits_of};
@@ -7,20 +9,20 @@ use gantry_wire::ErrorChain;
 
 use super::{ok, warning};
 
-/// Files for a node with some hundred guests: three for each, and two for each command.
+/// Enough open files for a few hundred guests: three per guest, and two per command.
 const FILES_MIN: u64 = 4096;
 
-/// Of no limit.
+/// The value of `RLIM_INFINITY`.
 const UNLIMITED: u64 = u64::MAX;
 
-/// Whose limits are looked at, and what they are.
+/// The resource limits of one process, and a label that names the process.
 pub(super) struct Limits {
     of: &'static str,
     found: Result<Option<ProcessLimits>, ProcessError>,
 }
 
 impl Limits {
-    /// Those of the daemon, where its process is known.
+    /// Reads the limits of the daemon, or of this process if the daemon's pid is unknown.
     pub(super) fn of(daemon_pid: Option<u32>) -> Self {
         match daemon_pid {
             Some(pid) => Self { of: "of the daemon", found: limits_of(pid) },
@@ -28,7 +30,7 @@ impl Limits {
         }
     }
 
-    /// Whether enough files can be open.
+    /// Checks the limit on open files.
     pub(super) fn open_files(&self) -> Finding {
         let advice = format!(
             "LimitNOFILE= in the unit of the daemon (`gantry install` installs it), or \
@@ -38,7 +40,7 @@ impl Limits {
         self.judge("open files", of, "guests and commands", &advice)
     }
 
-    /// Whether memory can be locked.
+    /// Checks the limit on locked memory.
     pub(super) fn locked_memory(&self) -> Finding {
         let advice = "LimitMEMLOCK=infinity in the unit of the daemon (`gantry install` \
                       installs it), or `ulimit -l unlimited` before it is started by hand";

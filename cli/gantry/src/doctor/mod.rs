@@ -1,8 +1,8 @@
-//! `gantry doctor`: what a node needs of its machine, looked at one by one.
+//! `gantry doctor`: checks that this machine has everything that a node needs.
 //!
-//! Each check is a function from the [`Subject`] to one [`Finding`]; none changes anything that
-//! lasts. What is looked at is below a root directory and asked through a runner, so that a test
-//! can have a machine of its own.
+//! Each check is a function from a [`Subject`] to one [`Finding`], and makes no lasting change.
+//! Checks read files below a root directory and run programs through a `CommandRunner`, so that
+//! tests can fake the machine.
 
 mod clock;
 mod daemon;
@@ -24,26 +24,26 @@ use gantry_model::config::DiskTemplate;
 
 use self::limits::Limits;
 
-/// Lets a guest execute under KVM; says what happened in place of that.
+/// Runs a test guest under KVM.
 type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), TrialError>>;
 
-/// What is examined.
+/// The machine to check.
 pub(crate) struct Subject {
-    /// `/`, but for tests.
+    /// `/`, except in tests.
     root: PathBuf,
     runner: Arc<dyn CommandRunner>,
     state_dir: StateDir,
-    /// Who the node is, if it is one.
+    /// `None` if this machine is not a node, or its node file is unreadable.
     node: Option<NodeFile>,
-    /// The wall clock, since 1970.
+    /// Returns the wall clock time since the Unix epoch.
     clock: fn() -> Duration,
     kvm_trial: KvmTrial,
 }
 
 impl Subject {
-    /// This machine.
+    /// The real machine that this process runs on.
     pub(crate) fn here(state_dir: StateDir, clock: fn() -> Duration) -> Self {
-        // A damaged file is found by a check of its own.
+        // A separate check reports a damaged node file.
         let node = state_dir.load_node().ok().flatten();
         let root = "/".into();
         let runner = Arc::new(RealRunner);
@@ -57,7 +57,7 @@ impl Subject {
         Self { root, runner, state_dir, node, clock, kvm_trial }
     }
 
-    /// A file of the machine by its absolute path.
+    /// Resolves an absolute path below the root directory.
     fn file(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
@@ -88,7 +88,7 @@ fn show(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Makes every check, and says each as soon as it is made.
+/// Runs all checks, and reports each finding as soon as it is available.
 pub(crate) async fn examine(subject: &Subject, say: &mut (dyn FnMut(Finding) + Send)) {
     say(programs::qemu(subject).await);
     say(devices::kvm(subject).await);

@@ -1,4 +1,4 @@
-//! Programs: the emulator.
+//! Checks that QEMU is installed.
 
 use std::time::Duration;
 
@@ -8,17 +8,16 @@ use gantry_wire::ErrorChain;
 
 use super::{Subject, failed, ok, warning};
 
-/// Where Debian has it, and the default of `kvm_path`.
+/// Debian's path, and the default of `kvm_path`.
 pub(super) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 
-/// The oldest version that our command lines are for.
+/// The oldest major version that supports Gantry's command lines.
 const QEMU_MAJOR_MIN: u32 = 5;
 
-/// How long a program may take to say its version. It reads a few libraries; longer is a disk that
-/// hangs.
+/// Timeout for a trivial command such as `--version`. If it takes longer, a disk is hanging.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Whether the emulator is there, and new enough.
+/// Checks that QEMU is installed and recent enough.
 pub(super) async fn qemu(subject: &Subject) -> Finding {
     const CHECK: &str = "qemu";
     let install = "install the Debian package qemu-system-x86, or use the fake hypervisor only";

@@ -1,4 +1,4 @@
-//! Machines made of files and scripts.
+//! Runs the checks against fake machines that consist of files and scripted commands.
 
 use futures_util::FutureExt;
 use gantry_host::ScriptedRunner;
