@@ -5,14 +5,14 @@ use std::path::Path;
 use gantry_model::config::NicParams;
 
 /// Returns the sorted names of the bridges in `/sys/class/net` or a directory with that layout.
-pub(crate) fn bridges_in(class: &Path) -> Vec<String> {
-    let interfaces = std::fs::read_dir(class).into_iter().flatten().flatten();
-    let mut found: Vec<String> = interfaces
+pub(crate) fn bridges_in(sysfs_dir: &Path) -> Vec<String> {
+    let interfaces = std::fs::read_dir(sysfs_dir).into_iter().flatten().flatten();
+    let mut bridges: Vec<String> = interfaces
         .filter(|interface| interface.path().join("bridge").exists())
         .map(|interface| interface.file_name().to_string_lossy().into_owned())
         .collect();
-    found.sort();
-    found
+    bridges.sort();
+    bridges
 }
 
 /// The default NIC parameters, with one of this machine's bridges as the link if possible.
@@ -27,11 +27,11 @@ pub(crate) fn default_interfaces() -> NicParams {
 /// Picks the bridge with the default route, or else the only bridge. With several other bridges
 /// there is no safe guess, because most of them belong to containers.
 fn chosen(bridges: Vec<String>, routes: &str) -> Option<String> {
-    let leads_outside = |name: &str| {
+    let has_default_route = |name: &str| {
         let mut lines = routes.lines().map(|line| line.split_ascii_whitespace());
         lines.any(|mut words| words.next() == Some(name) && words.next() == Some("00000000"))
     };
-    match bridges.iter().find(|name| leads_outside(name)) {
+    match bridges.iter().find(|name| has_default_route(name)) {
         Some(name) => Some(name.clone()),
         None if bridges.len() == 1 => bridges.into_iter().next(),
         None => None,
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bridge_to_the_outside_is_chosen_or_the_only_one() {
+    fn selects_the_bridge_with_the_default_route_or_the_only_bridge() {
         let routes = "Iface\tDestination\tGateway\nbr1\t000200C0\t0\nbr2\t00000000\t010200C0\n";
         let bridges = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         assert_eq!(chosen(bridges(&["br1", "br2"]), routes).as_deref(), Some("br2"));

@@ -30,44 +30,46 @@ pub(crate) async fn choose(
     node_address: &str,
     settings: &ClusterSettings,
 ) -> Result<MasterIpSettings, DaemonError> {
-    let mut chosen = settings.of_master_ip();
-    let is_v6 = settings.primary_ip_version.map_or(host_of(node_address).contains(':'), |v| v == 6);
-    chosen.ip = match choice {
+    let mut master_ip = settings.of_master_ip();
+    let is_v6 = settings
+        .primary_ip_version
+        .map_or(host_of(node_address).contains(':'), |version| version == 6);
+    master_ip.ip = match choice {
         Some(choice) => choice.ip(),
-        None => of_name(name, is_v6, &chosen).await,
+        None => of_name(name, is_v6, &master_ip).await,
     };
-    let refused = |text: String| Err(DaemonError::Input(text));
-    if let Err(error) = chosen.check(if is_v6 { 6 } else { 4 }) {
-        return refused(error.to_string());
+    let invalid = |text: String| Err(DaemonError::Input(text));
+    if let Err(error) = master_ip.check(if is_v6 { 6 } else { 4 }) {
+        return invalid(error.to_string());
     }
-    let Some(ip) = chosen.ip else { return Ok(chosen) };
+    let Some(ip) = master_ip.ip else { return Ok(master_ip) };
     if is_own(ip) {
-        return refused(format!(
+        return invalid(format!(
             "{ip} is one of this machine's own addresses; the master IP must be able to move \
              between nodes"
         ));
     }
-    let there = |netdev: &String| Path::new("/sys/class/net").join(netdev).exists();
-    if let Some(netdev) = chosen.netdev.as_ref().filter(|netdev| !there(netdev)) {
-        return refused(format!("Invalid master netdev given ({netdev}): it does not exist"));
+    let exists = |netdev: &String| Path::new("/sys/class/net").join(netdev).exists();
+    if let Some(netdev) = master_ip.netdev.as_ref().filter(|netdev| !exists(netdev)) {
+        return invalid(format!("Invalid master netdev given ({netdev}): it does not exist"));
     }
     if answers(ip).await {
-        return refused(format!("Cluster IP already active: a host answers at {ip}"));
+        return invalid(format!("Cluster IP already active: a host answers at {ip}"));
     }
-    Ok(chosen)
+    Ok(master_ip)
 }
 
 /// Resolves the cluster name to an address that this machine could take on. Many cluster names do
 /// not resolve, so that is not an error; `cluster info` shows the outcome.
-async fn of_name(name: &ClusterName, is_v6: bool, set: &MasterIpSettings) -> Option<IpAddr> {
-    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name.as_str(), 0)));
-    let found = found.await.ok()?.ok()?.map(|address| address.ip());
-    let ip = { found }.find(|ip| ip.is_ipv6() == is_v6).filter(|ip| !is_own(*ip))?;
-    let is_valid = MasterIpSettings { ip: Some(ip), ..set.clone() }.check(4).is_ok();
+async fn of_name(name: &ClusterName, is_v6: bool, settings: &MasterIpSettings) -> Option<IpAddr> {
+    let lookup = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name.as_str(), 0)));
+    let ip = lookup.await.ok()?.ok()?.map(|address| address.ip()).find(|ip| ip.is_ipv6() == is_v6);
+    let ip = ip.filter(|ip| !is_own(*ip))?;
+    let is_valid = MasterIpSettings { ip: Some(ip), ..settings.clone() }.check(4).is_ok();
     let prefix = if is_v6 { 128 } else { 32 };
-    let address = MovingAddress { ip, prefix, interface: set.netdev.clone() };
-    let is_near = address.interface(&RealRunner).await.is_ok();
-    Some(ip).filter(|_| is_valid && is_near)
+    let address = MovingAddress { ip, prefix, interface: settings.netdev.clone() };
+    let has_interface = address.interface(&RealRunner).await.is_ok();
+    Some(ip).filter(|_| is_valid && has_interface)
 }
 
 fn is_own(ip: IpAddr) -> bool {
@@ -91,16 +93,16 @@ mod tests {
     async fn chosen(choice: Option<&str>) -> Result<Option<IpAddr>, String> {
         let choice = choice.map(|text| text.parse().expect("an address, or none"));
         let name = ClusterName::new("localhost").expect("valid");
-        let chosen = choose(choice, &name, "127.0.0.1:1811", &ClusterSettings::default()).await;
-        chosen.map(|settings| settings.ip).map_err(|error| error.to_string())
+        let result = choose(choice, &name, "127.0.0.1:1811", &ClusterSettings::default()).await;
+        result.map(|settings| settings.ip).map_err(|error| error.to_string())
     }
 
     // covers: C6 P80
     #[tokio::test]
-    async fn an_address_that_this_machine_has_is_not_that_of_the_master() {
+    async fn a_local_address_is_never_the_master_ip() {
         assert_eq!(chosen(Some("none")).await, Ok(None));
-        assert_eq!(chosen(None).await, Ok(None), "the name is that of this machine");
-        let refused = chosen(Some("127.0.0.1")).await.expect_err("it does not move");
-        assert!(refused.contains("not identify a single machine"), "{refused}");
+        assert_eq!(chosen(None).await, Ok(None), "the name resolves to this machine");
+        let error = chosen(Some("127.0.0.1")).await.expect_err("a loopback address");
+        assert!(error.contains("not identify a single machine"), "{error}");
     }
 }

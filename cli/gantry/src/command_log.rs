@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_no_cluster_nothing_is_written() {
+    fn nothing_is_written_without_a_cluster() {
         let dir = tempfile::tempdir().expect("a directory");
         assert!(!append(&StateDir::new(dir.path()), "a\n").expect("looked"));
         assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0);
@@ -72,7 +72,7 @@ mod tests {
 
     // covers: C223
     #[test]
-    fn lines_are_appended_for_their_owner_alone() {
+    fn lines_are_appended_and_only_the_owner_can_read_them() {
         let (_dir, state_dir) = with_node();
         assert!(append(&state_dir, "a\n").expect("written"));
         assert!(append(&state_dir, "b\n").expect("written"));
@@ -82,17 +82,17 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_moved_aside_once() {
+    fn a_full_file_is_rotated_only_once() {
         let (_dir, state_dir) = with_node();
         let path = state_dir.command_log();
         open(&path).and_then(|file| file.set_len(COMMAND_LOG_BYTES_MAX)).expect("made");
         // Two commands have both found the file full.
-        let one = open(&path).expect("open");
-        let other = open(&path).expect("open");
-        rotated(one, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");
-        rotated(other, &path).and_then(|mut file| file.write_all(b"b\n")).expect("left");
+        let first = open(&path).expect("open");
+        let second = open(&path).expect("open");
+        rotated(first, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");
+        rotated(second, &path).and_then(|mut file| file.write_all(b"b\n")).expect("left");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), "a\nb\n");
-        let before = std::fs::metadata(path.with_extension("log.1")).expect("there");
-        assert_eq!(before.len(), COMMAND_LOG_BYTES_MAX);
+        let rotated_log = std::fs::metadata(path.with_extension("log.1")).expect("there");
+        assert_eq!(rotated_log.len(), COMMAND_LOG_BYTES_MAX);
     }
 }

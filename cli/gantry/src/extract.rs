@@ -45,9 +45,10 @@ impl Export for Disk {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let (reader, first) = &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let (reader, first_error) =
+            &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         reader.read(self.index, offset, bytes).map_err(|error| {
-            first.get_or_insert(error);
+            first_error.get_or_insert(error);
             ErrorKind::InvalidData.into()
         })
     }
@@ -75,17 +76,24 @@ fn printable(line: &str) -> String {
 fn explained(error: CommandError) -> MachineError {
     let (mut error, hint) = match error {
         CommandError::NotFound { .. } => (failed(error), "install the package guestfish"),
-        CommandError::Failed { stderr_tail: said, .. } if said.contains("no operating system") => (
-            failed("it has no operating system that says where its file systems are mounted"),
-            "choose one with --file-system; the command lists them if you leave out PATH",
-        ),
-        CommandError::Failed { stderr_tail: said, .. } => {
-            let hint = if said.contains("is a directory") { "a directory needs --tar" } else { "" };
-            (failed(said.lines().map(printable).collect::<Vec<_>>().join("\n")), hint)
+        CommandError::Failed { stderr_tail: stderr, .. }
+            if stderr.contains("no operating system") =>
+        {
+            (
+                failed("it has no operating system that says where its file systems are mounted"),
+                "choose one with --file-system; the command lists them if you leave out PATH",
+            )
+        }
+        CommandError::Failed { stderr_tail: stderr, .. } => {
+            let hint =
+                if stderr.contains("is a directory") { "a directory needs --tar" } else { "" };
+            (failed(stderr.lines().map(printable).collect::<Vec<_>>().join("\n")), hint)
         }
         error => return failed(error),
     };
-    error.hints.extend((!hint.is_empty()).then(|| hint.to_owned()));
+    if !hint.is_empty() {
+        error.hints.push(hint.to_owned());
+    }
     error
 }
 
@@ -114,7 +122,7 @@ fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Com
 }
 
 /// Serves `disk` over NBD with one thread per connection. Returns only on error.
-async fn accept((listener, disk): (UnixListener, Disk)) -> io::Result<()> {
+async fn accept(listener: UnixListener, disk: Disk) -> io::Result<()> {
     loop {
         let stream = listener.accept().await?.0.into_std()?;
         let disk = disk.clone();
@@ -132,9 +140,9 @@ pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>)
         return Err(failed(format!("backup {id} has no disks")));
     }
     let shared = Arc::new(Mutex::new((reader, None)));
-    let mut private = tempfile::Builder::new();
-    let private = private.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let dir = private.tempdir().map_err(failed)?;
+    let mut builder = tempfile::Builder::new();
+    let builder = builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let dir = builder.tempdir().map_err(failed)?;
     let listen = |(index, length): (usize, &u64)| {
         let listener = UnixListener::bind(dir.path().join(index.to_string())).map_err(failed)?;
         Ok((listener, Disk { shared: shared.clone(), index, length: *length }))
@@ -148,16 +156,20 @@ pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>)
         Extraction::FileSystems | Extraction::List { .. } => None,
     };
     let temporary = output.as_ref().map_or(dir.path(), |(file, _)| file.path());
-    let ran = tokio::select! {
+    let servers = disks.into_iter().map(|(listener, disk)| accept(listener, disk));
+    let result = tokio::select! {
         biased;
-        ran = RealRunner.run(command(&args, dir.path(), lengths.len(), temporary)) => ran,
-        Err(error) = try_join_all(disks.into_iter().map(accept)) => return Err(failed(error)),
+        result = RealRunner.run(command(&args, dir.path(), lengths.len(), temporary)) => result,
+        Err(error) = try_join_all(servers) => return Err(failed(error)),
     };
-    let loss = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();
-    let said = loss.map_or_else(|| ran.map_err(explained), |loss| Err(failed(loss)))?;
+    let read_error = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();
+    if let Some(error) = read_error {
+        return Err(failed(error));
+    }
+    let guestfish_output = result.map_err(explained)?;
     if let Some((file, to)) = output {
         file.as_file().sync_all().map_err(failed)?;
         file.persist_noclobber(to).map_err(|error| failed(error.error))?;
     }
-    Ok((id, said.text().lines().map(printable).collect()))
+    Ok((id, guestfish_output.text().lines().map(printable).collect()))
 }

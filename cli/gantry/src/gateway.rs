@@ -45,9 +45,9 @@ pub(crate) fn failed(error: GatewayError) -> MachineError {
 
 fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
     let mut content = Vec::new();
-    let read =
-        std::fs::File::open(file).and_then(|it| it.take(KEY_BYTES_MAX).read_to_end(&mut content));
-    read.map_err(|why| GatewayError::Input(format!("cannot read {}: {why}", file.display())))?;
+    let read = std::fs::File::open(file)
+        .and_then(|opened| opened.take(KEY_BYTES_MAX).read_to_end(&mut content));
+    read.map_err(|error| GatewayError::Input(format!("cannot read {}: {error}", file.display())))?;
     Ok(content)
 }
 
@@ -57,23 +57,25 @@ pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), Ga
     let text = String::from_utf8_lossy(&pem);
     // A key may come first.
     let first = text.find("-----BEGIN CERTIFICATE-----");
-    let none = || GatewayError::Input(format!("{} has no certificate in PEM", file.display()));
-    let valid = first.and_then(|at| lifetime_of(&text[at..])).ok_or_else(none)?;
-    let at = |seconds: u64| Timestamp(seconds.saturating_mul(1_000_000));
-    Ok((pem, at(valid.not_before_unix_s)..at(valid.not_after_unix_s)))
+    let no_certificate =
+        || GatewayError::Input(format!("{} has no certificate in PEM", file.display()));
+    let valid = first.and_then(|start| lifetime_of(&text[start..])).ok_or_else(no_certificate)?;
+    let timestamp = |seconds: u64| Timestamp(seconds.saturating_mul(1_000_000));
+    Ok((pem, timestamp(valid.not_before_unix_s)..timestamp(valid.not_after_unix_s)))
 }
 
-pub(crate) fn key(wanted: GatewayKey) -> Result<Vec<u8>, GatewayError> {
-    match wanted {
+pub(crate) fn key(requested: GatewayKey) -> Result<Vec<u8>, GatewayError> {
+    match requested {
         GatewayKey::Confd => Ok(format!("{}\n", gantry_gateway::secret()).into()),
         GatewayKey::NewCertificate(cluster, hosts) => {
             gantry_gateway::new_certificate(&cluster, hosts).map(Into::into)
         }
         GatewayKey::Certificate(file) => {
-            let refuse =
-                |why: String| GatewayError::Input(format!("cannot use {}: {why}", file.display()));
+            let refuse = |reason: String| {
+                GatewayError::Input(format!("cannot use {}: {reason}", file.display()))
+            };
             let (pem, valid) = certificate(&file)?;
-            gantry_gateway::check_certificate(&pem).map_err(|why| refuse(why.to_string()))?;
+            gantry_gateway::check_certificate(&pem).map_err(|error| refuse(error.to_string()))?;
             match gantry_gateway::now() {
                 now if now < valid.start => Err(refuse("it is not valid yet".to_owned())),
                 now if now >= valid.end => Err(refuse("it has expired".to_owned())),
@@ -85,13 +87,14 @@ pub(crate) fn key(wanted: GatewayKey) -> Result<Vec<u8>, GatewayError> {
 
 pub(crate) async fn ask_confd(
     Confd { address, key, key_file }: &Confd,
-    question: (u8, Value),
+    query: (u8, Value),
 ) -> Result<Result<Value, Value>, MachineError> {
     let key =
         key.clone().map_or_else(|| read_key(key_file), |key| Ok(key.into())).map_err(failed)?;
-    gantry_gateway::ask_confd(address, &key, question).await.map_err(|why| MachineError {
+    let (kind, query) = query;
+    gantry_gateway::ask_confd(address, &key, kind, query).await.map_err(|error| MachineError {
         kind: MachineErrorKind::Failed,
-        message: format!("confd at {address} does not answer: {why}"),
+        message: format!("confd at {address} does not answer: {error}"),
         source: None,
         hints: vec![
             "check that its gateway runs with --confd, has the same key, and that the clocks \
@@ -125,8 +128,10 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     if gantry_host::accounts::own_uid() == 0 {
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }
-    let unable = |part| move |why| refused("run the gateway")(DaemonError::part(part)(why));
-    let mut terminate = signal(SignalKind::terminate()).map_err(unable("listen for SIGTERM"))?;
+    let setup_error =
+        |part| move |error| refused("run the gateway")(DaemonError::part(part)(error));
+    let mut terminate =
+        signal(SignalKind::terminate()).map_err(setup_error("listen for SIGTERM"))?;
     // Ganeti scripts send SIGHUP after editing the users. Ignore it: such edits apply immediately.
     let _ignored = (!std::io::stderr().is_terminal()).then(|| signal(SignalKind::hangup()));
     let stop = async move {
@@ -144,8 +149,8 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
         .thread_name("gateway")
         .enable_all()
         .build();
-    let runtime = runtime.map_err(unable("start its threads"))?;
-    let ended = runtime.spawn(gantry_gateway::run(client, options(args), stop)).await;
+    let runtime = runtime.map_err(setup_error("start its threads"))?;
+    let result = runtime.spawn(gantry_gateway::run(client, options(args), stop)).await;
     runtime.shutdown_background();
-    ended.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(failed)
+    result.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(failed)
 }

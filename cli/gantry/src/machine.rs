@@ -79,8 +79,8 @@ impl Machine for LocalMachine {
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>> {
         Box::pin(async move {
             let read = absolute(state_dir).and_then(|dir| read_log(&StateDir::new(dir)));
-            let document = read.and_then(|(_, kept)| {
-                kept.to_document().map_err(DaemonError::part("encode the state"))
+            let document = read.and_then(|(_, saved)| {
+                saved.to_document().map_err(DaemonError::part("encode the state"))
             });
             document.map(Vec::from).map_err(refused("read the log of this node"))
         })
@@ -101,12 +101,12 @@ impl Machine for LocalMachine {
     fn doctor<'a>(
         &'a self,
         state_dir: PathBuf,
-        say: &'a mut (dyn FnMut(Finding) + Send),
+        report: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
             let state_dir = absolute(state_dir).map_err(refused("examine this machine"))?;
-            let subject = Subject::here(StateDir::new(state_dir), wall_clock);
-            examine(&subject, say).await;
+            let host = Subject::here(StateDir::new(state_dir), wall_clock);
+            examine(&host, report).await;
             Ok(())
         })
     }
@@ -131,9 +131,9 @@ impl Machine for LocalMachine {
         disks: Vec<String>,
     ) -> BoxFuture<'_, Result<(), MachineError>> {
         Box::pin(async move {
-            let made = gantry_storage::create_group(Arc::new(RealRunner), &name, &disks).await;
+            let result = gantry_storage::create_group(Arc::new(RealRunner), &name, &disks).await;
             let attempted = "create the volume group";
-            made.map_err(DaemonError::part(attempted)).map_err(refused(attempted))
+            result.map_err(DaemonError::part(attempted)).map_err(refused(attempted))
         })
     }
 
@@ -152,10 +152,10 @@ impl Machine for LocalMachine {
     fn demo<'a>(
         &'a self,
         args: DemoArgs,
-        say: &'a mut (dyn FnMut(&str) + Send),
+        print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         let options = DemoOptions { directory: args.directory, keep: args.keep };
-        Box::pin(async move { demo(options, say).await.map_err(refused("show the demo")) })
+        Box::pin(async move { demo(options, print).await.map_err(refused("show the demo")) })
     }
 }
 
@@ -283,21 +283,21 @@ async fn initialise(args: InitArgs) -> Result<Initialised, DaemonError> {
 
 fn kept(state_dir: PathBuf) -> Result<KeptState, DaemonError> {
     let state_dir = StateDir::new(absolute(state_dir)?);
-    let (file, kept) = read_log(&state_dir)?;
+    let (file, saved) = read_log(&state_dir)?;
     let mut voters: Vec<String> =
-        kept.voters.iter().map(|node| kept.state.name_of_node(*node)).collect();
+        saved.voters.iter().map(|node| saved.state.name_of_node(*node)).collect();
     voters.sort_unstable();
     Ok(KeptState {
         cluster_name: file.cluster_name,
         node_name: file.name,
-        last: kept.last,
+        last: saved.last,
         known: known_revision(&state_dir)?,
-        at: kept.at,
+        at: saved.at,
         voters,
-        n_nodes: kept.state.nodes.len(),
-        n_instances: kept.state.instances.len(),
-        n_unfinished: kept.state.unfinished.len(),
-        has_cluster_key: has_cluster_key(&state_dir, &kept.state)?,
+        n_nodes: saved.state.nodes.len(),
+        n_instances: saved.state.instances.len(),
+        n_unfinished: saved.state.unfinished.len(),
+        has_cluster_key: has_cluster_key(&state_dir, &saved.state)?,
     })
 }
 
@@ -321,13 +321,13 @@ async fn import_here(args: ImportArgs) -> Result<Imported, DaemonError> {
 async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
     let token: JoinToken = args.token.parse().map_err(DaemonError::part("read the token"))?;
     let state_dir = StateDir::new(absolute(args.state_dir)?);
-    let address = match (args.address, state_dir.load_node()?) {
+    let (address, is_address_guessed) = match (args.address, state_dir.load_node()?) {
         // The cluster may know a newer address.
-        (None, Some(before)) => (before.address, true),
+        (None, Some(previous)) => (previous.address, true),
         (None, None) => (own_address(None, &host_name()?).await?, true),
-        (Some(given), _) => (given_address(given).await?, false),
+        (Some(explicit), _) => (given_address(explicit).await?, false),
     };
-    let file = join(&state_dir, &token, address).await?;
+    let file = join(&state_dir, &token, address, is_address_guessed).await?;
     Ok(Joined {
         cluster: file.cluster,
         cluster_name: file.cluster_name,
@@ -389,25 +389,25 @@ enum Damage {
 impl Damage {
     /// Recovery advice. `node` is the node's name, or a placeholder if the name is unknown.
     fn hints(self, node: &str) -> Vec<String> {
-        let again = format!(
+        let rejoin = format!(
             "to join again, run 'gantry node add --readd {node}' on another node and use its \
              token here; guests keep running"
         );
         match self {
             Self::Journal => vec![
-                again,
+                rejoin,
                 "if no other node can become the master, 'gantry state recover' continues here \
                  with a new journal"
                     .to_owned(),
             ],
             Self::Keys => vec![
-                again,
+                rejoin,
                 "if no other node can become the master, save the state with 'gantry state \
                  export', move the state directory away and use 'gantry state import'"
                     .to_owned(),
             ],
             Self::Log => vec![
-                again,
+                rejoin,
                 "if no other node can become the master, use 'gantry state recover' on one that \
                  holds the log, or 'gantry state import' with a saved state"
                     .to_owned(),
@@ -449,8 +449,8 @@ pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> Ma
                 MachineErrorKind::NotACluster
             }
             DaemonError::Belongs { node, .. } => {
-                let again = "to join again, get a token with 'gantry node add --readd NAME'";
-                hints.push(again.replace("NAME", node.as_str()));
+                let rejoin = "to join again, get a token with 'gantry node add --readd NAME'";
+                hints.push(rejoin.replace("NAME", node.as_str()));
                 hints.push("or use another --state-dir".to_owned());
                 MachineErrorKind::WrongInput
             }

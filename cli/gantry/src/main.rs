@@ -51,7 +51,7 @@ fn log_at(debug: u8) {
     drop(builder.with_env_filter(level).try_init());
 }
 
-#[expect(clippy::print_stderr, reason = "there are no surroundings yet to print with")]
+#[expect(clippy::print_stderr, reason = "`Io` does not exist yet")]
 fn no_runtime(error: &std::io::Error) -> ExitCode {
     eprintln!("gantry: cannot start its event loop: {error}");
     ExitCode::from(1)

@@ -14,11 +14,11 @@ const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 /// # Errors
 /// `DaemonError::Input` if other machines could not reach this one at the address.
 pub(crate) async fn own_address(
-    given: Option<String>,
+    explicit: Option<String>,
     name: &NodeName,
 ) -> Result<String, DaemonError> {
-    if let Some(given) = given {
-        return given_address(given).await;
+    if let Some(explicit) = explicit {
+        return given_address(explicit).await;
     }
     let address = format!("{name}:{DEFAULT_PORT}");
     if resolved(&address).await.iter().any(|ip| !ip.is_loopback()) {
@@ -30,9 +30,9 @@ pub(crate) async fn own_address(
 
 /// Returns the operator's address if other machines can use it to reach this one.
 pub(crate) async fn given_address(address: String) -> Result<String, DaemonError> {
-    if let Ok(number) = address.parse::<SocketAddr>() {
+    if let Ok(socket_addr) = address.parse::<SocketAddr>() {
         let text = format!("other nodes cannot reach this machine at {address}");
-        return if number.ip().is_unspecified() {
+        return if socket_addr.ip().is_unspecified() {
             Err(DaemonError::Input(text))
         } else {
             Ok(address)
@@ -42,14 +42,14 @@ pub(crate) async fn given_address(address: String) -> Result<String, DaemonError
         [] => Err(DaemonError::Input(format!(
             "the host name in {address} has no IP address; check it, or give an IP address"
         ))),
-        found if found.iter().any(is_of_this_machine_only) => Err(only_from_here(&address)),
+        ips if ips.iter().any(is_of_this_machine_only) => Err(only_from_here(&address)),
         _ => Ok(address),
     }
 }
 
 async fn resolved(address: &str) -> Vec<IpAddr> {
-    let found = tokio::net::lookup_host(address).await;
-    found.into_iter().flatten().map(|it| it.ip()).collect()
+    let addrs = tokio::net::lookup_host(address).await;
+    addrs.into_iter().flatten().map(|addr| addr.ip()).collect()
 }
 
 fn only_from_here(address: &str) -> DaemonError {
@@ -66,33 +66,33 @@ fn is_of_this_machine_only(ip: &IpAddr) -> bool {
 
 /// The source address of this machine's default route.
 fn route_outside() -> Option<IpAddr> {
-    let of = |outside: &&str| {
-        let any = if outside.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
-        let socket = UdpSocket::bind(any).ok()?;
-        socket.connect(*outside).ok()?;
+    let source_for = |target: &&str| {
+        let wildcard = if target.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
+        let socket = UdpSocket::bind(wildcard).ok()?;
+        socket.connect(*target).ok()?;
         socket.local_addr().ok().map(|addr| addr.ip()).filter(|ip| !ip.is_loopback())
     };
-    OUTSIDE.iter().find_map(of)
+    OUTSIDE.iter().find_map(source_for)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    async fn chosen(given: Option<&str>, name: &str) -> Result<String, DaemonError> {
-        own_address(given.map(str::to_owned), &NodeName::new(name).expect("a name")).await
+    async fn chosen(explicit: Option<&str>, name: &str) -> Result<String, DaemonError> {
+        own_address(explicit.map(str::to_owned), &NodeName::new(name).expect("a name")).await
     }
 
     #[tokio::test]
-    async fn an_address_in_numbers_is_taken_as_it_is() {
+    async fn a_numeric_address_is_used_unchanged() {
         assert_eq!(chosen(Some("127.0.1.1:7"), "node1").await.expect("taken"), "127.0.1.1:7");
     }
 
     #[tokio::test]
-    async fn a_name_that_only_means_this_machine_is_replaced_by_an_address() {
+    async fn a_name_that_resolves_to_loopback_is_replaced_by_an_address() {
         match chosen(None, "localhost").await {
             Ok(address) => {
-                let address: SocketAddr = address.parse().expect("in numbers");
+                let address: SocketAddr = address.parse().expect("a numeric address");
                 assert!(!address.ip().is_loopback());
             }
             // A machine without a network.

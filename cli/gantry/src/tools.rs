@@ -32,26 +32,29 @@ const ADD_TIME: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
-        let kept = read_state(state).map_err(refused("read the configuration"))?;
-        Ok(without_secrets(&kept.state))
+        let saved = read_state(state).map_err(refused("read the configuration"))?;
+        Ok(without_secrets(&saved.state))
     }
 
     fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError> {
         // Opening an identity directory would create it.
         let load = || IdentityDir::open(directory)?.load_credentials(Role::Admin);
-        let found = directory.join(gantry_client::ADMIN_FILE).exists().then(load).transpose();
-        let found = found.map_err(DaemonError::part("read the certificate"));
-        let found = found.map_err(refused("find the other cluster"))?.flatten();
-        found.map(|it| ClusterUuid(it.name().cluster.0)).ok_or_else(|| MachineError {
-            kind: MachineErrorKind::WrongInput,
-            message: format!(
-                "{} is not a directory with an administrator's certificate",
-                directory.display()
-            ),
-            source: None,
-            hints: vec![
-                "run `gantry cluster issue-certificate --role admin` in the other cluster".into(),
-            ],
+        let credentials = directory.join(gantry_client::ADMIN_FILE).exists().then(load).transpose();
+        let credentials = credentials.map_err(DaemonError::part("read the certificate"));
+        let credentials = credentials.map_err(refused("find the other cluster"))?.flatten();
+        credentials.map(|credentials| ClusterUuid(credentials.name().cluster.0)).ok_or_else(|| {
+            MachineError {
+                kind: MachineErrorKind::WrongInput,
+                message: format!(
+                    "{} is not a directory with an administrator's certificate",
+                    directory.display()
+                ),
+                source: None,
+                hints: vec![
+                    "run `gantry cluster issue-certificate --role admin` in the other cluster"
+                        .into(),
+                ],
+            }
         })
     }
 
@@ -79,13 +82,13 @@ impl Tools for LocalMachine {
 
     fn run_program(
         &self,
-        words: Vec<String>,
-        time: Duration,
+        argv: Vec<String>,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<String, MachineError>> {
         Box::pin(async move {
-            let mut words = words.into_iter();
-            let command = Command::new(words.next().unwrap_or_default()).args(words);
-            let command = command.inherit_env(&["PATH", "HOME", "SSH_AUTH_SOCK"]).timeout(time);
+            let mut argv = argv.into_iter();
+            let command = Command::new(argv.next().unwrap_or_default()).args(argv);
+            let command = command.inherit_env(&["PATH", "HOME", "SSH_AUTH_SOCK"]).timeout(timeout);
             let output = RealRunner.run(command).await.map_err(|error| MachineError {
                 kind: MachineErrorKind::Failed,
                 message: ErrorChain(&error).to_string(),
@@ -161,12 +164,12 @@ impl Tools for LocalMachine {
             rights,
             problem,
         };
-        let all = gantry_gateway::list_users(directory).map_err(gateway::failed)?;
-        Ok(all.into_iter().map(listed).collect())
+        let users = gantry_gateway::list_users(directory).map_err(gateway::failed)?;
+        Ok(users.into_iter().map(listed).collect())
     }
 
-    fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {
-        gateway::key(wanted).map_err(gateway::failed)
+    fn gateway_key(&self, requested: GatewayKey) -> Result<Vec<u8>, MachineError> {
+        gateway::key(requested).map_err(gateway::failed)
     }
 
     fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
@@ -176,9 +179,9 @@ impl Tools for LocalMachine {
     fn ask_confd<'a>(
         &'a self,
         confd: &'a Confd,
-        question: (u8, Value),
+        query: (u8, Value),
     ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>> {
-        Box::pin(gateway::ask_confd(confd, question))
+        Box::pin(gateway::ask_confd(confd, query))
     }
 
     fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
@@ -191,34 +194,35 @@ impl Tools for LocalMachine {
         &'a self,
         directory: PathBuf,
         n_nodes: usize,
-        say: &'a mut (dyn FnMut(&str) + Send),
+        print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
-            let made = crate::demo::virtual_cluster(&directory, n_nodes, say).await;
-            made.map_err(refused("set up the virtual cluster"))
+            let result = crate::demo::virtual_cluster(&directory, n_nodes, print).await;
+            result.map_err(refused("set up the virtual cluster"))
         })
     }
 }
 
 /// The configuration as JSON, limited to what the reader role may see.
 fn without_secrets(state: &ClusterState) -> Value {
-    let by = |key: &str, objects: &mut dyn Iterator<Item = Value>| -> Map<String, Value> {
-        let named = |it: Value| Some((it.pointer(key)?.as_str()?.to_owned(), it));
-        objects.filter_map(named).collect()
+    let index_by = |key: &str, objects: &mut dyn Iterator<Item = Value>| -> Map<String, Value> {
+        let entry = |object: Value| Some((object.pointer(key)?.as_str()?.to_owned(), object));
+        objects.filter_map(entry).collect()
     };
-    let disk = |disk: &DetachedDisk| {
-        let mut shown = disk.clone();
-        shown.disk.location.redact();
-        json!(shown)
+    let redact_disk = |disk: &DetachedDisk| {
+        let mut redacted = disk.clone();
+        redacted.disk.location.redact();
+        json!(redacted)
     };
+    let mut instances = state.instances.values().map(|instance| json!(instance.redacted()));
     json!({
         "cluster": state.cluster,
         "master": state.master,
-        "groups": by("/name", &mut state.groups.values().map(|it| json!(it))),
-        "nodes": by("/name", &mut state.nodes.values().map(|it| json!(it))),
-        "instances": by("/name", &mut state.instances.values().map(|it| json!(it.redacted()))),
-        "networks": by("/name", &mut state.networks.values().map(|it| json!(it))),
-        "filters": by("/uuid", &mut state.filters.values().map(|it| json!(it))),
-        "disks": by("/disk/uuid", &mut state.detached.values().map(|it| disk(it))),
+        "groups": index_by("/name", &mut state.groups.values().map(|group| json!(group))),
+        "nodes": index_by("/name", &mut state.nodes.values().map(|node| json!(node))),
+        "instances": index_by("/name", &mut instances),
+        "networks": index_by("/name", &mut state.networks.values().map(|network| json!(network))),
+        "filters": index_by("/uuid", &mut state.filters.values().map(|filter| json!(filter))),
+        "disks": index_by("/disk/uuid", &mut state.detached.values().map(|disk| redact_disk(disk))),
     })
 }

@@ -40,9 +40,13 @@ impl Guests {
         self.hypervisor == HypervisorKind::Kvm
     }
 
-    pub(super) async fn create(&mut self, stage: &Stage, say: Say<'_>) -> Result<(), DaemonError> {
-        stage.headline("Two instances, started", say);
-        let image = format!("os-image={}", stage.guest_image()?.display());
+    pub(super) async fn create(
+        &mut self,
+        cluster: &Stage,
+        print: Say<'_>,
+    ) -> Result<(), DaemonError> {
+        cluster.headline("Two instances, started", print);
+        let image = format!("os-image={}", cluster.guest_image()?.display());
         for (name, node) in [("web1.demo", "node2.demo"), ("web2.demo", "node3.demo")] {
             let mut command = vec!["instance", "add", "-n", node, "--no-nics"];
             command.extend(["-B", "maxmem=32,minmem=32"]);
@@ -52,52 +56,52 @@ impl Guests {
                 command.extend(["-t", "fake", "-s", "2M", "-o", "noop"]);
             }
             command.push(name);
-            stage.gantry(1, &command, say).await?;
+            cluster.gantry(1, &command, print).await?;
         }
         if !self.real() {
             return Ok(());
         }
         for name in ["web1.demo", "web2.demo"] {
             // Sent to node1, which does not run the guest: any node accepts any request.
-            let line = hear(stage, name, UP, 0).await?;
-            say(&format!("{name} says on its serial console: {}", line.text));
+            let line = hear(cluster, name, UP, 0).await?;
+            print(&format!("{name} says on its serial console: {}", line.text));
         }
         Ok(())
     }
 
     pub(super) async fn remove_one(
         &mut self,
-        stage: &Stage,
-        say: Say<'_>,
+        cluster: &Stage,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
-        stage.headline("One instance is stopped and removed", say);
-        stage.gantry(3, &["instance", "shutdown", "web2.demo"], say).await?;
-        stage.gantry(3, &["instance", "remove", "-f", "web2.demo"], say).await?;
-        stage.gantry(3, &["instance", "list"], say).await
+        cluster.headline("One instance is stopped and removed", print);
+        cluster.gantry(3, &["instance", "shutdown", "web2.demo"], print).await?;
+        cluster.gantry(3, &["instance", "remove", "-f", "web2.demo"], print).await?;
+        cluster.gantry(3, &["instance", "list"], print).await
     }
 
     pub(super) async fn survive(
         &mut self,
-        stage: &mut Stage,
-        say: Say<'_>,
+        cluster: &mut Stage,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
-        stage.headline("The daemon of node2 is killed; its guest does not notice", say);
-        let before = status(stage, "web1.demo").await?;
-        stage.kill_daemon(2, say).await?;
-        wait_for_status(stage, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
-        stage.gantry(1, &["instance", "list"], say).await?;
-        stage.start_daemon(2, say).await?;
-        wait_for_status(stage, "web1.demo", before).await?;
-        stage.gantry(1, &["instance", "list"], say).await?;
+        cluster.headline("The daemon of node2 is killed; its guest does not notice", print);
+        let before = status(cluster, "web1.demo").await?;
+        cluster.kill_daemon(2, print).await?;
+        wait_for_status(cluster, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
+        cluster.gantry(1, &["instance", "list"], print).await?;
+        cluster.start_daemon(2, print).await?;
+        wait_for_status(cluster, "web1.demo", before).await?;
+        cluster.gantry(1, &["instance", "list"], print).await?;
         if self.real() {
             // Each daemon starts a new console buffer, so the first boot is no longer in it.
-            let line = hear(stage, "web1.demo", "TICK ", 0).await?;
-            say(&format!("web1.demo says: {}", line.text));
+            let line = hear(cluster, "web1.demo", "TICK ", 0).await?;
+            print(&format!("web1.demo says: {}", line.text));
             let booted_again = line.seen.contains(UP);
             if booted_again {
                 return Err(DaemonError::Input("web1.demo was booted again".into()));
             }
-            say("It was adopted, not booted again: no second boot on its console.");
+            print("It was adopted, not booted again: no second boot on its console.");
         }
         Ok(())
     }
@@ -109,33 +113,33 @@ struct Heard {
     seen: String,
 }
 
-async fn client(stage: &Stage) -> Result<Client, DaemonError> {
-    let config = ClientConfig::discover(stage.state_dir(1), None)
+async fn client(cluster: &Stage) -> Result<Client, DaemonError> {
+    let config = ClientConfig::discover(cluster.state_dir(1), None)
         .await
         .map_err(DaemonError::part("find the daemon of node1"))?;
     Client::connect(config).await.map_err(DaemonError::part("connect to the daemon of node1"))
 }
 
-async fn status(stage: &Stage, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
-    let instance = client(stage).await?.get::<InstanceStatusView>(name).await;
+async fn status(cluster: &Stage, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
+    let instance = client(cluster).await?.get::<InstanceStatusView>(name).await;
     Ok(instance.map_err(DaemonError::part("ask for the instance"))?.status)
 }
 
 async fn wait_for_status(
-    stage: &Stage,
+    cluster: &Stage,
     name: &str,
-    wanted: Option<InstanceStatus>,
+    expected: Option<InstanceStatus>,
 ) -> Result<(), DaemonError> {
     let deadline = Instant::now() + ADOPT_WAIT;
     loop {
-        let now = status(stage, name).await?;
-        if now == wanted {
+        let current = status(cluster, name).await?;
+        if current == expected {
             return Ok(());
         }
         if Instant::now() > deadline {
-            let now = now.map_or("unknown", InstanceStatus::as_str);
-            let wanted = wanted.map_or("unknown", InstanceStatus::as_str);
-            let text = format!("{name} is {now} after {ADOPT_WAIT:?}, expected {wanted}");
+            let current = current.map_or("unknown", InstanceStatus::as_str);
+            let expected = expected.map_or("unknown", InstanceStatus::as_str);
+            let text = format!("{name} is {current} after {ADOPT_WAIT:?}, expected {expected}");
             return Err(DaemonError::Input(text));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -144,12 +148,12 @@ async fn wait_for_status(
 
 /// Reads the console of a guest until a line contains `pattern`.
 async fn hear(
-    stage: &Stage,
+    cluster: &Stage,
     name: &str,
-    wanted: &str,
+    pattern: &str,
     mut offset: u64,
 ) -> Result<Heard, DaemonError> {
-    let client = client(stage).await?;
+    let client = client(cluster).await?;
     let uuid =
         client.instance_uuid(name).await.map_err(DaemonError::part("ask for the instance"))?;
     let deadline = Instant::now() + BOOT_WAIT;
@@ -164,11 +168,11 @@ async fn hear(
         offset = chunk.offset + chunk.bytes.len() as u64;
         seen.push_str(&String::from_utf8_lossy(&chunk.bytes));
         // The last line may be incomplete.
-        let whole = seen.rfind('\n').map_or("", |end| &seen[..end]);
-        if let Some(line) = whole.lines().find(|line| line.contains(wanted)) {
+        let complete = seen.rfind('\n').map_or("", |end| &seen[..end]);
+        if let Some(line) = complete.lines().find(|line| line.contains(pattern)) {
             return Ok(Heard { text: line.trim().to_owned(), seen });
         }
     }
-    let text = format!("{name} did not say {wanted:?} within {BOOT_WAIT:?}; it said {seen:?}");
+    let text = format!("{name} did not say {pattern:?} within {BOOT_WAIT:?}; it said {seen:?}");
     Err(DaemonError::Input(text))
 }

@@ -36,41 +36,41 @@ pub(crate) type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
 ///
 /// # Errors
 /// Fails if a step fails or the user presses Ctrl-C. The cluster is torn down in that case too.
-pub(crate) async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
-    let mut stage = Stage::set_up(options.directory.as_deref(), 3)?;
-    let mut shown = tokio::select! {
+pub(crate) async fn demo(options: DemoOptions, print: Say<'_>) -> Result<(), DaemonError> {
+    let mut cluster = Stage::set_up(options.directory.as_deref(), 3)?;
+    let mut result = tokio::select! {
         biased;
-        shown = show(&mut stage, say) => shown,
+        result = show(&mut cluster, print) => result,
         _ = tokio::signal::ctrl_c() => Err(DaemonError::Input("interrupted".into())),
     };
-    if shown.is_ok() && options.keep {
-        shown = stage.keep(say).await;
-        if shown.is_ok() {
+    if result.is_ok() && options.keep {
+        result = cluster.keep(print).await;
+        if result.is_ok() {
             return Ok(());
         }
     }
-    let cleared = stage.tear_down(say).await;
-    shown.and(cleared)
+    let teardown = cluster.tear_down(print).await;
+    result.and(teardown)
 }
 
-async fn show(stage: &mut Stage, say: Say<'_>) -> Result<(), DaemonError> {
+async fn show(cluster: &mut Stage, print: Say<'_>) -> Result<(), DaemonError> {
     let hypervisor = if Path::new(QEMU).exists() {
         HypervisorKind::Kvm
     } else {
-        say(&format!("{QEMU} is missing: install the Debian package qemu-system-x86."));
-        say("Continuing with the fake hypervisor, which runs no real guests.");
+        print(&format!("{QEMU} is missing: install the Debian package qemu-system-x86."));
+        print("Continuing with the fake hypervisor, which runs no real guests.");
         HypervisorKind::Fake
     };
-    stage.headline("A cluster of three nodes", say);
-    stage.make_cluster(hypervisor, say).await?;
+    cluster.headline("A cluster of three nodes", print);
+    cluster.make_cluster(hypervisor, print).await?;
     let mut guests = Guests::new(hypervisor);
-    guests.create(stage, say).await?;
-    stage.headline("The cluster now", say);
+    guests.create(cluster, print).await?;
+    cluster.headline("The cluster now", print);
     for command in [&["node", "list"][..], &["instance", "list"], &["job", "list"]] {
-        stage.gantry(1, command, say).await?;
+        cluster.gantry(1, command, print).await?;
     }
-    guests.remove_one(stage, say).await?;
-    guests.survive(stage, say).await?;
-    stage.headline("Done", say);
+    guests.remove_one(cluster, print).await?;
+    guests.survive(cluster, print).await?;
+    cluster.headline("Done", print);
     Ok(())
 }

@@ -44,11 +44,11 @@ impl Stage {
         let (directory, temporary) = match directory {
             Some(directory) => (claim_directory(directory)?, None),
             None => {
-                let made = tempfile::Builder::new()
+                let temporary = tempfile::Builder::new()
                     .prefix("gantry-demo-")
                     .tempdir()
                     .map_err(DaemonError::part("make a temporary directory"))?;
-                (made.path().to_owned(), Some(made))
+                (temporary.path().to_owned(), Some(temporary))
             }
         };
         // Bind all sockets at once to get distinct ports. They are closed before the daemons start.
@@ -68,9 +68,9 @@ impl Stage {
         Ok(Self { program, directory, temporary, nodes })
     }
 
-    pub(super) fn headline(&self, text: &str, say: Say<'_>) {
-        say("");
-        say(&format!("== {text}"));
+    pub(super) fn headline(&self, text: &str, print: Say<'_>) {
+        print("");
+        print(&format!("== {text}"));
     }
 
     /// Nodes are numbered from 1, as in their names.
@@ -94,7 +94,7 @@ impl Stage {
     pub(super) async fn make_cluster(
         &mut self,
         hypervisor: HypervisorKind,
-        say: Say<'_>,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
         let (state, address) = self.of(1);
         let hypervisors = match hypervisor {
@@ -133,26 +133,26 @@ impl Stage {
             "yes",
             "demo.cluster",
         ];
-        self.run(&init, say).await?;
-        self.start_daemon(1, say).await?;
+        self.run(&init, print).await?;
+        self.start_daemon(1, print).await?;
         for node in 2..=self.nodes.len() {
             let (state, address) = self.of(node);
             let name = format!("node{node}.demo");
             let added = self.quietly(&self.on(1, &["node", "add", "--json", &name])).await?;
             let token = token_of(&added)?;
-            say(&format!("$ gantry node add {name}"));
-            say("  (prints a one-time token)");
+            print(&format!("$ gantry node add {name}"));
+            print("  (prints a one-time token)");
             let join = ["join", "--state-dir", &state, "--address", &address, &token];
             self.quietly(&join.map(str::to_owned)).await?;
-            say("$ gantry join --state-dir … TOKEN");
-            self.start_daemon(node, say).await?;
+            print("$ gantry join --state-dir … TOKEN");
+            self.start_daemon(node, print).await?;
         }
         self.wait_for_nodes().await
     }
 
     fn of(&self, node: usize) -> (String, String) {
-        let actor = &self.nodes[node - 1];
-        (actor.state_dir.display().to_string(), actor.address.clone())
+        let demo_node = &self.nodes[node - 1];
+        (demo_node.state_dir.display().to_string(), demo_node.address.clone())
     }
 
     fn on(&self, node: usize, command: &[&str]) -> Vec<String> {
@@ -171,20 +171,24 @@ impl Stage {
         &self,
         node: usize,
         command: &[&str],
-        say: Say<'_>,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
-        let at = if node == 1 { String::new() } else { format!("   (sent to node{node})") };
-        say(&format!("$ gantry {}{at}", command.join(" ")));
+        let note = if node == 1 { String::new() } else { format!("   (sent to node{node})") };
+        print(&format!("$ gantry {}{note}", command.join(" ")));
         let output = self.quietly(&self.on(node, command)).await?;
-        output.lines().for_each(|line| say(&format!("  {line}")));
+        for line in output.lines() {
+            print(&format!("  {line}"));
+        }
         Ok(())
     }
 
-    async fn run(&self, args: &[&str], say: Say<'_>) -> Result<(), DaemonError> {
-        say(&format!("$ gantry {}", args.join(" ")));
+    async fn run(&self, args: &[&str], print: Say<'_>) -> Result<(), DaemonError> {
+        print(&format!("$ gantry {}", args.join(" ")));
         let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
         let output = self.quietly(&args).await?;
-        output.lines().for_each(|line| say(&format!("  {line}")));
+        for line in output.lines() {
+            print(&format!("  {line}"));
+        }
         Ok(())
     }
 
@@ -199,7 +203,7 @@ impl Stage {
     pub(super) async fn start_daemon(
         &mut self,
         node: usize,
-        say: Say<'_>,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
         let (state, _) = self.of(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
@@ -216,11 +220,13 @@ impl Stage {
             .map_err(DaemonError::part("start a daemon"))?;
         let pid = daemon.pid;
         self.nodes[node - 1].daemon = Some(daemon);
-        say(&format!("$ gantry daemon --state-dir {state} &   (process {pid})"));
+        print(&format!("$ gantry daemon --state-dir {state} &   (process {pid})"));
         let deadline = Instant::now() + START_WAIT;
         while !endpoint.exists() {
-            let alive =
-                self.nodes[node - 1].daemon.as_ref().is_some_and(|d| d.is_alive().unwrap_or(true));
+            let alive = self.nodes[node - 1]
+                .daemon
+                .as_ref()
+                .is_some_and(|daemon| daemon.is_alive().unwrap_or(true));
             if !alive || Instant::now() > deadline {
                 let log = std::fs::read_to_string(&log).unwrap_or_default();
                 let text = format!("the daemon of node{node} did not come up; its log:\n{log}");
@@ -242,10 +248,10 @@ impl Stage {
     pub(super) async fn kill_daemon(
         &mut self,
         node: usize,
-        say: Say<'_>,
+        print: Say<'_>,
     ) -> Result<(), DaemonError> {
         let Some(daemon) = self.nodes[node - 1].daemon.take() else { return Ok(()) };
-        say(&format!("$ kill -9 {}", daemon.pid));
+        print(&format!("$ kill -9 {}", daemon.pid));
         daemon.kill().map_err(DaemonError::part("kill the daemon"))?;
         daemon
             .wait_gone(STOP_WAIT)
@@ -281,7 +287,7 @@ impl Stage {
     }
 
     /// Leaves the cluster running, starts the web interface and prints how to use both.
-    pub(super) async fn keep(&mut self, say: Say<'_>) -> Result<(), DaemonError> {
+    pub(super) async fn keep(&mut self, print: Say<'_>) -> Result<(), DaemonError> {
         let web = WebInterface::start(self).await?;
         if let Some(temporary) = self.temporary.take() {
             self.directory = temporary.keep();
@@ -294,14 +300,14 @@ impl Stage {
             .chain([&web.process])
             .map(|daemon| daemon.pid.to_string())
             .collect();
-        say(&format!("The cluster keeps running in {}.", self.directory.display()));
+        print(&format!("The cluster keeps running in {}.", self.directory.display()));
         let program = self.program.display();
-        say(&format!("Talk to it:   export GANTRY_STATE_DIR={state}; {program} node list"));
-        say(&format!("In a browser: http://{}", web.address));
-        say(&format!("User:         {USER}"));
-        say(&format!("Password:     {}", web.password));
+        print(&format!("Talk to it:   export GANTRY_STATE_DIR={state}; {program} node list"));
+        print(&format!("In a browser: http://{}", web.address));
+        print(&format!("User:         {USER}"));
+        print(&format!("Password:     {}", web.password));
         // Guests outlive their daemons.
-        say(&format!(
+        print(&format!(
             "End it:       {program} --state-dir {state} instance shutdown --all --force-multiple \
              --timeout 0; kill {}; rm -r {}",
             pids.join(" "),
@@ -311,7 +317,7 @@ impl Stage {
     }
 
     /// Removes the remaining instances, stops the daemons and deletes a temporary directory.
-    pub(super) async fn tear_down(mut self, say: Say<'_>) -> Result<(), DaemonError> {
+    pub(super) async fn tear_down(mut self, print: Say<'_>) -> Result<(), DaemonError> {
         let listed = self
             .quietly(&self.on(1, &["instance", "list", "--no-headers", "-o", "name"]))
             .await
@@ -319,7 +325,7 @@ impl Stage {
         for name in listed.split_whitespace() {
             let args = ["instance", "remove", "-f", "--shutdown-timeout", "0", name];
             if let Err(error) = self.quietly(&self.on(1, &args)).await {
-                say(&format!("instance {name} could not be removed: {error}"));
+                print(&format!("instance {name} could not be removed: {error}"));
             }
         }
         let daemons: Vec<ProcessIdentity> =
@@ -330,7 +336,7 @@ impl Stage {
         for daemon in &daemons {
             let gone = daemon.wait_gone(STOP_WAIT).await;
             if !gone.map_err(DaemonError::part("wait for a daemon to exit"))? {
-                say(&format!("daemon {} did not stop in time and is killed", daemon.pid));
+                print(&format!("daemon {} did not stop in time and is killed", daemon.pid));
                 daemon.kill().map_err(DaemonError::part("kill a daemon"))?;
             }
         }
@@ -345,7 +351,7 @@ impl Stage {
 /// user could plant links or a gateway login, and the suggested `rm -r` would delete other files.
 fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
     let failed = || DaemonError::part("prepare the directory of the cluster");
-    let refuse = |why| Err(DaemonError::Input(format!("{} {why}", directory.display())));
+    let refuse = |reason| Err(DaemonError::Input(format!("{} {reason}", directory.display())));
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(directory).map_err(failed())?;
     let path = directory.canonicalize().map_err(failed())?;

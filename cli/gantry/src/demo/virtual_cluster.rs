@@ -49,53 +49,60 @@ const NOOP: [(&str, &str); 4] = [
 pub(crate) async fn virtual_cluster(
     directory: &Path,
     n_nodes: usize,
-    say: Say<'_>,
+    print: Say<'_>,
 ) -> Result<(), DaemonError> {
-    let mut stage = Stage::set_up(Some(directory), n_nodes)?;
-    say(&format!("Starting {n_nodes} node(s) ..."));
-    let made = async {
-        let prelude = prelude(&stage)?;
-        stage.make_cluster(HypervisorKind::Fake, &mut |_| {}).await?;
-        write_scripts(&stage, n_nodes, &prelude).map_err(DaemonError::part("write the scripts"))
+    let mut cluster = Stage::set_up(Some(directory), n_nodes)?;
+    print(&format!("Starting {n_nodes} node(s) ..."));
+    let setup = async {
+        let prelude = prelude(&cluster)?;
+        cluster.make_cluster(HypervisorKind::Fake, &mut |_| {}).await?;
+        write_scripts(&cluster, n_nodes, &prelude).map_err(DaemonError::part("write the scripts"))
     };
-    if let Err(error) = made.await {
-        return stage.tear_down(say).await.and(Err(error));
+    if let Err(error) = setup.await {
+        return cluster.tear_down(print).await.and(Err(error));
     }
-    let dir = stage.directory().display();
-    say(&format!("Talk to it:  export GANTRY_STATE_DIR={dir}/node1; gantry node list"));
-    say(&format!("Stop it:     {dir}/stop-all"));
+    let dir = cluster.directory().display();
+    print(&format!("Talk to it:  export GANTRY_STATE_DIR={dir}/node1; gantry node list"));
+    print(&format!("Stop it:     {dir}/stop-all"));
     Ok(())
 }
 
-fn prelude(stage: &Stage) -> Result<String, DaemonError> {
+fn prelude(cluster: &Stage) -> Result<String, DaemonError> {
     // The paths appear unquoted in shell scripts and in a `pgrep` pattern.
-    let plain = |path: &Path| {
+    let plain_path = |path: &Path| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
-        path.to_str().filter(|it| it.chars().all(is_plain)).map(str::to_owned).ok_or_else(|| {
-            let path = path.display();
-            DaemonError::Input(format!("the path {path} may only have letters, digits and /._-"))
-        })
+        path.to_str().filter(|text| text.chars().all(is_plain)).map(str::to_owned).ok_or_else(
+            || {
+                let path = path.display();
+                DaemonError::Input(format!(
+                    "the path {path} may only have letters, digits and /._-"
+                ))
+            },
+        )
     };
-    let gantry = plain(stage.program())?;
-    let dir = plain(stage.directory())?;
+    let gantry = plain_path(cluster.program())?;
+    let dir = plain_path(cluster.directory())?;
     Ok(format!("#!/bin/sh\ngantry={gantry} dir={dir}\n{PRELUDE}"))
 }
 
-fn write_scripts(stage: &Stage, n_nodes: usize, prelude: &str) -> std::io::Result<()> {
+fn write_scripts(cluster: &Stage, n_nodes: usize, prelude: &str) -> std::io::Result<()> {
     let write = |path: &Path, text: String| {
         std::fs::write(path, text)?;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
     };
     for (name, text) in SCRIPTS {
-        write(&stage.directory().join(name), format!("{prelude}\n{text}\n"))?;
+        write(&cluster.directory().join(name), format!("{prelude}\n{text}\n"))?;
     }
-    (1..=n_nodes).map(|node| stage.state_dir(node)).try_for_each(|dir| {
+    for node in 1..=n_nodes {
+        let dir = cluster.state_dir(node);
         let text = format!("#!/bin/sh\nGANTRY_STATE_DIR={} exec \"$@\"\n", dir.display());
         write(&dir.join("cmd"), text)?;
         let noop = dir.join("os/noop");
         std::fs::create_dir_all(&noop)?;
         std::fs::write(noop.join("ganeti_api_version"), "10\n")?;
-        NOOP.iter()
-            .try_for_each(|(name, text)| write(&noop.join(name), format!("#!/bin/sh\n{text}\n")))
-    })
+        for (name, text) in NOOP {
+            write(&noop.join(name), format!("#!/bin/sh\n{text}\n"))?;
+        }
+    }
+    Ok(())
 }

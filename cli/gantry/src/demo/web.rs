@@ -23,8 +23,8 @@ pub(super) struct WebInterface {
 
 impl WebInterface {
     /// Starts the gateway and waits until it accepts connections.
-    pub(super) async fn start(stage: &Stage) -> Result<Self, DaemonError> {
-        let directory = stage.directory().join("gateway");
+    pub(super) async fn start(cluster: &Stage) -> Result<Self, DaemonError> {
+        let directory = cluster.directory().join("gateway");
         let password = gantry_gateway::secret();
         let user = UserChange::Set { password: Some(password.clone()), rights: "write".into() };
         change_user(&directory, USER, user).map_err(DaemonError::part("add the web user"))?;
@@ -32,13 +32,13 @@ impl WebInterface {
         let address = TcpListener::bind("127.0.0.1:0")
             .and_then(|listener| listener.local_addr())
             .map_err(DaemonError::part("find a free port"))?;
-        let command = Command::new(stage.program())
+        let command = Command::new(cluster.program())
             .args(["gateway", "run", "--no-tls", "--listen", &address.to_string()])
             .arg("--directory")
             .arg(directory)
             .arg("--state-dir")
-            .arg(stage.state_dir(1));
-        let log = stage.directory().join("gateway.log");
+            .arg(cluster.state_dir(1));
+        let log = cluster.directory().join("gateway.log");
         let process = RealRunner
             .spawn_daemon(command, &log)
             .await

@@ -28,14 +28,14 @@ const SKEW_SEEN: Duration = Duration::from_secs(2);
 const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Checks that a time service synchronises the clock.
-pub(super) async fn kept(subject: &Subject) -> Finding {
+pub(super) async fn kept(host: &Subject) -> Finding {
     const CHECK: &str = "clock";
     let install = "install chrony or systemd-timesyncd: times of jobs and the validity of \
                    certificates are compared between machines";
     let command = Command::new("/usr/bin/timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
         .timeout(ANSWER_TIME_MAX);
-    match subject.runner.run(command).await {
+    match host.runner.run(command).await {
         Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
         Ok(_) => warning(CHECK, "not synchronised by a time service", install),
         // Without systemd, there is no way to tell whether another service does.
@@ -47,25 +47,26 @@ const CHECK: &str = "clock of master";
 
 /// Compares the clock with the master's or, on the master, with those of all other nodes.
 pub(super) async fn of_master(
-    subject: &Subject,
+    host: &Subject,
     daemon: Option<&Client>,
     nodes: &[(String, NodeUuid)],
 ) -> Finding {
     let Some(client) = daemon else {
-        return match &subject.node {
+        return match &host.node {
             None => ok(CHECK, "skipped: this machine is not a node yet"),
             Some(_) => warning(CHECK, "skipped: no daemon answers here", "start the daemon"),
         };
     };
-    let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(subject, client)).await;
+    let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(host, client)).await;
     match answer {
-        Ok(Ok(Reading { master, .. })) if subject.is_node(&master) => {
+        Ok(Ok(Reading { master, .. })) if host.is_node(&master) => {
             let others = nodes.iter().filter(|(name, _)| *name != master);
             let readings = others.map(|(name, node)| {
-                tokio::time::timeout(MASTER_TIME_MAX, read(subject, client, name, *node))
+                tokio::time::timeout(MASTER_TIME_MAX, read(host, client, name, *node))
             });
             let readings = join_all(readings).await.into_iter().flatten().flatten();
-            let wrong = readings.map(|it| judge(&it)).find(|it| it.advice.is_some());
+            let wrong =
+                readings.map(|reading| judge(&reading)).find(|finding| finding.advice.is_some());
             wrong.unwrap_or_else(|| ok(CHECK, "this node is the master"))
         }
         Ok(Ok(reading)) => judge(&reading),
@@ -91,22 +92,22 @@ struct Reading {
     took: Duration,
 }
 
-async fn ask(subject: &Subject, client: &Client) -> Result<Reading, gantry_client::ClientError> {
+async fn ask(host: &Subject, client: &Client) -> Result<Reading, gantry_client::ClientError> {
     let master = client.cluster().await?.master;
-    read(subject, client, master.name.as_str(), master.uuid).await
+    read(host, client, master.name.as_str(), master.uuid).await
 }
 
 async fn read(
-    subject: &Subject,
+    host: &Subject,
     client: &Client,
     name: &str,
     node: NodeUuid,
 ) -> Result<Reading, gantry_client::ClientError> {
-    let asked = Instant::now();
-    let said = client.links(node).await?;
-    let took = asked.elapsed();
-    let here = (subject.clock)();
-    let there = Duration::from_micros(said.now.0);
+    let sent_at = Instant::now();
+    let reply = client.links(node).await?;
+    let took = sent_at.elapsed();
+    let here = (host.clock)();
+    let there = Duration::from_micros(reply.now.0);
     Ok(Reading { master: name.to_owned(), there, here, took })
 }
 
@@ -114,22 +115,22 @@ fn judge(reading: &Reading) -> Finding {
     let Reading { master, there, here, took } = reading;
     // Assume that the reply took half of the round trip.
     let there = *there + *took / 2;
-    let (apart, word) = match there.checked_sub(*here) {
-        Some(apart) => (apart, "behind"),
+    let (skew, direction) = match there.checked_sub(*here) {
+        Some(skew) => (skew, "behind"),
         None => (here.saturating_sub(there), "ahead of"),
     };
-    let text = if apart.saturating_sub(*took / 2).is_zero() {
+    let text = if skew.saturating_sub(*took / 2).is_zero() {
         format!("no measurable difference from {master}")
     } else {
-        format!("{:.3} s {word} {master}", apart.as_secs_f64())
+        format!("{:.3} s {direction} {master}", skew.as_secs_f64())
     };
     let advice = "correct the wrong clock, and synchronise both with chrony or systemd-timesyncd";
-    match apart.saturating_sub(*took / 2) {
-        apart if apart > SKEW_MAX => {
+    match skew.saturating_sub(*took / 2) {
+        skew if skew > SKEW_MAX => {
             let limit = SKEW_MAX.as_secs();
             failed(CHECK, format!("{text}, more than the {limit} s that are tolerated"), advice)
         }
-        apart if apart > SKEW_SEEN => warning(CHECK, text, advice),
+        skew if skew > SKEW_SEEN => warning(CHECK, text, advice),
         _ => ok(CHECK, text),
     }
 }
@@ -140,10 +141,13 @@ mod tests {
 
     use super::*;
 
-    fn judged(here_ms: u64, there_ms: u64, took_ms: u64) -> (Verdict, String) {
-        let ms = Duration::from_millis;
-        let master = "node1.example".to_owned();
-        let reading = Reading { master, there: ms(there_ms), here: ms(here_ms), took: ms(took_ms) };
+    fn evaluate_ms(local_ms: u64, remote_ms: u64, round_trip_ms: u64) -> (Verdict, String) {
+        let reading = Reading {
+            master: "node1.example".to_owned(),
+            there: Duration::from_millis(remote_ms),
+            here: Duration::from_millis(local_ms),
+            took: Duration::from_millis(round_trip_ms),
+        };
         let finding = judge(&reading);
         assert_eq!(finding.advice.is_none(), finding.verdict == Verdict::Ok, "{finding:?}");
         (finding.verdict, finding.found)
@@ -151,23 +155,23 @@ mod tests {
 
     // covers: V33
     #[test]
-    fn a_clock_far_from_the_masters_fails_and_a_near_one_does_not() {
-        let (verdict, text) = judged(1_000_000, 1_000_050, 10);
+    fn the_verdict_depends_on_the_size_of_the_skew() {
+        let (verdict, text) = evaluate_ms(1_000_000, 1_000_050, 10);
         assert_eq!((verdict, text.as_str()), (Verdict::Ok, "0.055 s behind node1.example"));
-        assert_eq!(judged(1_003_000, 1_000_000, 10).0, Verdict::Warning);
-        assert_eq!(judged(1_000_000, 1_149_000, 10).0, Verdict::Warning);
-        let (verdict, text) = judged(1_160_000, 1_000_000, 10);
+        assert_eq!(evaluate_ms(1_003_000, 1_000_000, 10).0, Verdict::Warning);
+        assert_eq!(evaluate_ms(1_000_000, 1_149_000, 10).0, Verdict::Warning);
+        let (verdict, text) = evaluate_ms(1_160_000, 1_000_000, 10);
         assert_eq!(verdict, Verdict::Failed);
         assert!(
             text.starts_with("159.995 s ahead of node1.example, more than the 150 s"),
             "{text}"
         );
-        assert_eq!(judged(1_000_000, 1_160_000, 10).0, Verdict::Failed);
+        assert_eq!(evaluate_ms(1_000_000, 1_160_000, 10).0, Verdict::Failed);
     }
 
     #[test]
-    fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
-        let (verdict, text) = judged(1_003_000, 1_000_500, 5_000);
+    fn a_slow_reply_is_not_mistaken_for_skew() {
+        let (verdict, text) = evaluate_ms(1_003_000, 1_000_500, 5_000);
         assert_eq!(verdict, Verdict::Ok, "{text}");
         assert!(text.starts_with("no measurable difference"), "{text}");
     }

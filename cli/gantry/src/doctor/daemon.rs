@@ -41,9 +41,9 @@ const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node
                       for `gantry join` here";
 
 /// Checks that the state directory belongs to a node.
-pub(super) fn identity(subject: &Subject) -> Finding {
+pub(super) fn identity(host: &Subject) -> Finding {
     const CHECK: &str = "node";
-    match subject.state_dir.load_node() {
+    match host.state_dir.load_node() {
         Ok(Some(node)) => ok(CHECK, format!("{} of cluster {}", node.name, node.cluster_name)),
         Ok(None) => warning(CHECK, "this machine is not in a cluster", BECOME_NODE),
         Err(StateDirError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
@@ -58,29 +58,29 @@ pub(super) fn identity(subject: &Subject) -> Finding {
 }
 
 /// Checks that the node's certificates exist and do not expire soon.
-pub(super) fn certificates(subject: &Subject) -> Finding {
+pub(super) fn certificates(host: &Subject) -> Finding {
     const CHECK: &str = "certificates";
-    let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
-    let own = if node.holds_log { Role::Candidate } else { Role::Node };
+    let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
+    let node_role = if node.holds_log { Role::Candidate } else { Role::Node };
     let renew = "start the daemon, which renews them, or run `gantry cluster renew-crypto \
                  --new-node-certificates`; if one has expired, check the clocks of this node and \
                  the master, and let the node join again with `gantry node add --readd`";
-    let dir = match subject.state_dir.identity() {
+    let dir = match host.state_dir.identity() {
         Ok(dir) => dir,
         Err(error) => {
             return failed(CHECK, ErrorChain(&error).to_string(), "`chmod 700` the directory");
         }
     };
     let mut soonest: Option<(Role, u64)> = None;
-    for role in [own, Role::Admin, Role::Reader] {
+    for role in [node_role, Role::Admin, Role::Reader] {
         match dir.load_credentials(role) {
-            Ok(Some(found)) => {
-                let until = found.lifetime().not_after_unix_s;
+            Ok(Some(credentials)) => {
+                let until = credentials.lifetime().not_after_unix_s;
                 if soonest.is_none_or(|(_, earlier)| until < earlier) {
                     soonest = Some((role, until));
                 }
             }
-            Ok(None) if role == own => {
+            Ok(None) if role == node_role => {
                 return failed(CHECK, "the node has none", REJOIN);
             }
             Ok(None) => {}
@@ -88,7 +88,7 @@ pub(super) fn certificates(subject: &Subject) -> Finding {
         }
     }
     match soonest {
-        Some((role, until)) => judge_expiry(role, until, (subject.clock)().as_secs(), renew),
+        Some((role, until)) => judge_expiry(role, until, (host.clock)().as_secs(), renew),
         None => failed(CHECK, "there are none", renew),
     }
 }
@@ -115,8 +115,8 @@ struct Answers {
 }
 
 impl Reached {
-    pub(super) async fn of(subject: &Subject) -> Self {
-        let path = subject.state_dir.socket();
+    pub(super) async fn of(host: &Subject) -> Self {
+        let path = host.state_dir.socket();
         let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), HELLO_TIME_MAX).await;
         let hello = hello.map(|socket| {
             let pid = socket.daemon_pid();
@@ -134,15 +134,15 @@ impl Reached {
     }
 
     /// Checks that the daemon is running and accepts this user.
-    pub(super) fn judged(&self, subject: &Subject) -> Finding {
+    pub(super) fn judged(&self, host: &Subject) -> Finding {
         const CHECK: &str = "daemon";
         let start = format!(
             "`systemctl start gantry`, or `gantry daemon --state-dir {}`",
-            show(subject.state_dir.path())
+            show(host.state_dir.path())
         );
         match &self.hello {
             Ok(_) => ok(CHECK, format!("answers on {}", show(&self.path))),
-            Err(LocalDialError::Absent { .. }) if subject.node.is_none() => {
+            Err(LocalDialError::Absent { .. }) if host.node.is_none() => {
                 warning(CHECK, "not running", BECOME_NODE)
             }
             Err(LocalDialError::Absent { .. }) => failed(
@@ -179,11 +179,11 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
         }
         Ok(Err(fault)) => failed(CHECK, fault.one_line(), "see the log of the daemon"),
         Err(error) => {
-            let why = error.no_master().map(str::to_owned);
-            let why = why.unwrap_or_else(|| ErrorChain(&error).to_string());
+            let reason = error.no_master().map(str::to_owned);
+            let reason = reason.unwrap_or_else(|| ErrorChain(&error).to_string());
             failed(
                 CHECK,
-                format!("not reachable: {why}"),
+                format!("not reachable: {reason}"),
                 "start the missing nodes; if they are lost for good, `gantry state recover` lets \
                  one remaining node continue alone. Guests keep running",
             )
@@ -224,14 +224,14 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
     let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
     let known = client.column::<InstanceUuid>(Resource::Instance, "uuid", &[]).await;
-    let (Ok(here), Ok(known)) = (client.local_guests(false).await, known) else {
+    let (Ok(local), Ok(known)) = (client.local_guests(false).await, known) else {
         return warning(CHECK, "could not be compared with the configuration", "run this as root");
     };
     let is_known = |guest: &LocalGuest| known.contains(&guest.instance);
-    let running = here.guests.iter().filter(|guest| guest.state.is_some());
-    let named = |guest: &LocalGuest| format!("{} ({})", guest.name, guest.instance);
-    let strange: Vec<String> = running.filter(|guest| !is_known(guest)).map(named).collect();
-    match strange.as_slice() {
+    let running = local.guests.iter().filter(|guest| guest.state.is_some());
+    let label = |guest: &LocalGuest| format!("{} ({})", guest.name, guest.instance);
+    let unknown: Vec<String> = running.filter(|guest| !is_known(guest)).map(label).collect();
+    match unknown.as_slice() {
         [] => ok(CHECK, "all guests running here are in the configuration"),
         names => warning(
             CHECK,
@@ -273,9 +273,9 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the watcher is not paused.
-pub(super) fn watcher(subject: &Subject, cluster: &ClusterInfo) -> Finding {
+pub(super) fn watcher(host: &Subject, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
-    let now = Timestamp((subject.clock)().as_secs().saturating_mul(1_000_000));
+    let now = Timestamp((host.clock)().as_secs().saturating_mul(1_000_000));
     let pause = cluster.cluster.settings.watcher_pause;
     match pause.and_then(|pause| pause.in_force_until(now)) {
         None => ok(CHECK, "restarts failed instances"),
@@ -289,9 +289,9 @@ pub(super) fn watcher(subject: &Subject, cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the node's address belongs to this machine.
-pub(super) async fn port(subject: &Subject) -> Finding {
+pub(super) async fn port(host: &Subject) -> Finding {
     const CHECK: &str = "address";
-    let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
+    let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
     let address = &node.address;
     let addrs: Vec<_> = match tokio::net::lookup_host(address).await {
         Ok(addrs) => addrs.collect(),
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_told_before_it_comes() {
+    fn a_warning_precedes_the_expiry_of_a_certificate() {
         let now = 1_000 * DAY_S;
         for (until, expected) in [
             (now + 200 * DAY_S, Verdict::Ok),

@@ -10,46 +10,47 @@ use super::{Subject, ok, warning};
 use crate::bridges::bridges_in;
 
 /// Tries to open a device for reading and writing.
-fn open(subject: &Subject, path: &str) -> Result<(), ErrorKind> {
-    let opened = OpenOptions::new().read(true).write(true).open(subject.file(path));
+fn open(host: &Subject, path: &str) -> Result<(), ErrorKind> {
+    let opened = OpenOptions::new().read(true).write(true).open(host.file(path));
     opened.map(drop).map_err(|error| error.kind())
 }
 
 fn device(
-    subject: &Subject,
-    (check, path): (&'static str, &str),
-    without: &str,
+    host: &Subject,
+    check: &'static str,
+    path: &str,
+    consequence: &str,
     module: &str,
 ) -> Finding {
-    match open(subject, path) {
+    match open(host, path) {
         Ok(()) => ok(check, format!("{path} can be used")),
         Err(ErrorKind::PermissionDenied) => warning(
             check,
-            format!("{path} is not accessible to this user: {without}"),
+            format!("{path} is not accessible to this user: {consequence}"),
             "run the daemon as root, or add its user to the group of the device",
         ),
         Err(_) => warning(
             check,
-            format!("{path} cannot be used: {without}"),
+            format!("{path} cannot be used: {consequence}"),
             format!("load the kernel module with `modprobe {module}`, if the machine has it"),
         ),
     }
 }
 
 /// Checks that hardware virtualization works.
-pub(super) async fn kvm(subject: &Subject) -> Finding {
+pub(super) async fn kvm(host: &Subject) -> Finding {
     const CHECK: &str = "kvm";
-    let without = "guests are emulated, many times slower";
-    let device = device(subject, (CHECK, "/dev/kvm"), without, "kvm_intel` or `modprobe kvm_amd");
+    let consequence = "guests are emulated, many times slower";
+    let device = device(host, CHECK, "/dev/kvm", consequence, "kvm_intel` or `modprobe kvm_amd");
     // The probe needs QEMU. Another check reports if it is missing.
-    if device.verdict != Verdict::Ok || !subject.is_there(QEMU) {
+    if device.verdict != Verdict::Ok || !host.is_there(QEMU) {
         return device;
     }
-    match (subject.kvm_trial)(subject).await {
+    match (host.kvm_trial)(host).await {
         Ok(()) => ok(CHECK, "a test guest runs with /dev/kvm"),
         Err(reason) => warning(
             CHECK,
-            format!("/dev/kvm exists but does not work ({reason}): {without}"),
+            format!("/dev/kvm exists but does not work ({reason}): {consequence}"),
             "enable virtualization in the firmware or, in a virtual machine, nested \
              virtualization on its host",
         ),
@@ -57,41 +58,41 @@ pub(super) async fn kvm(subject: &Subject) -> Finding {
 }
 
 /// Checks that tap devices can be created, which bridged NICs need.
-pub(super) fn tun(subject: &Subject) -> Finding {
-    device(subject, ("tun", "/dev/net/tun"), "guests cannot be connected to a bridge", "tun")
+pub(super) fn tun(host: &Subject) -> Finding {
+    device(host, "tun", "/dev/net/tun", "guests cannot be connected to a bridge", "tun")
 }
 
 /// Checks that vhost-net is available, which speeds up guest networking.
-pub(super) fn vhost_net(subject: &Subject) -> Finding {
-    let without = "the network of guests is slower";
-    device(subject, ("vhost_net", "/dev/vhost-net"), without, "vhost_net")
+pub(super) fn vhost_net(host: &Subject) -> Finding {
+    let consequence = "the network of guests is slower";
+    device(host, "vhost_net", "/dev/vhost-net", consequence, "vhost_net")
 }
 
 /// Checks that the machine has a bridge.
-pub(super) fn bridges(subject: &Subject) -> Finding {
+pub(super) fn bridges(host: &Subject) -> Finding {
     const CHECK: &str = "bridges";
-    let found = bridges_in(&subject.file("/sys/class/net"));
-    if found.is_empty() {
+    let names = bridges_in(&host.file("/sys/class/net"));
+    if names.is_empty() {
         warning(
             CHECK,
             "this machine has none",
             "create one for bridged interfaces, for example with `ip link add br0 type bridge`",
         )
     } else {
-        ok(CHECK, found.join(", "))
+        ok(CHECK, names.join(", "))
     }
 }
 
 /// Checks that guests can run in their own cgroups.
-pub(super) fn cgroup(subject: &Subject) -> Finding {
+pub(super) fn cgroup(host: &Subject) -> Finding {
     const CHECK: &str = "cgroup";
-    if !subject.is_there("/sys/fs/cgroup/cgroup.controllers") {
+    if !host.is_there("/sys/fs/cgroup/cgroup.controllers") {
         let advice = "boot with systemd.unified_cgroup_hierarchy=1; without it guests are only \
                       separated by process group";
         return warning(CHECK, "no unified hierarchy (version 2)", advice);
     }
-    let has_systemd = subject.is_there("/run/systemd/system");
-    if has_systemd && subject.is_there("/usr/bin/systemd-run") {
+    let has_systemd = host.is_there("/run/systemd/system");
+    if has_systemd && host.is_there("/usr/bin/systemd-run") {
         ok(CHECK, "version 2, with systemd scopes")
     } else {
         ok(CHECK, "version 2, without systemd: guests share the daemon's cgroup")

@@ -35,7 +35,7 @@ const SPACE_NEEDED_BYTES: u64 = 100 << 20;
 
 /// Returns `path` if it is a directory, or else its nearest existing ancestor.
 fn nearest(path: &Path) -> &Path {
-    path.ancestors().find(|above| above.is_dir()).unwrap_or(Path::new("/"))
+    path.ancestors().find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("/"))
 }
 
 /// Creates a file in `dir` and unlinks it at once.
@@ -47,9 +47,9 @@ fn try_write(dir: &Path) -> io::Result<File> {
 }
 
 /// Checks that the state directory is writable, and that other users cannot read or write it.
-pub(super) fn state_dir(subject: &Subject) -> Finding {
+pub(super) fn state_dir(host: &Subject) -> Finding {
     const CHECK: &str = "state directory";
-    let path = subject.state_dir.path();
+    let path = host.state_dir.path();
     let shown = show(path);
     if !path.is_dir() {
         let advice = "`gantry cluster init` or `gantry join` creates it";
@@ -59,7 +59,7 @@ pub(super) fn state_dir(subject: &Subject) -> Finding {
         let advice = "run it as the user of the daemon, often root";
         return failed(CHECK, format!("{shown} cannot be written: {error}"), advice);
     }
-    let mode = std::fs::metadata(path).map(|found| found.permissions().mode() & 0o7777);
+    let mode = std::fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o7777);
     match mode {
         Ok(mode) if mode & 0o066 != 0 => failed(
             CHECK,
@@ -72,9 +72,9 @@ pub(super) fn state_dir(subject: &Subject) -> Finding {
 }
 
 /// Checks that there is enough free space for the log.
-pub(super) fn space(subject: &Subject) -> Finding {
+pub(super) fn space(host: &Subject) -> Finding {
     const CHECK: &str = "free space";
-    let dir = nearest(subject.state_dir.path());
+    let dir = nearest(host.state_dir.path());
     let shown = show(dir);
     let free = match DiskSpace::of(dir) {
         Ok(space) => space.free_bytes,
@@ -91,9 +91,9 @@ pub(super) fn space(subject: &Subject) -> Finding {
 }
 
 /// Checks the flush latency of the state directory's disk.
-pub(super) fn speed(subject: &Subject) -> Finding {
+pub(super) fn speed(host: &Subject) -> Finding {
     const CHECK: &str = "disk flush";
-    let dir = nearest(subject.state_dir.path());
+    let dir = nearest(host.state_dir.path());
     match measure(dir) {
         Ok(times) => judge_speed(times),
         Err(error) => {
@@ -137,9 +137,9 @@ fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
 }
 
 /// Checks that the file storage directory exists and is writable.
-pub(super) fn file_storage(subject: &Subject) -> Finding {
+pub(super) fn file_storage(host: &Subject) -> Finding {
     const CHECK: &str = "file storage";
-    let Some(node) = &subject.node else {
+    let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = Path::new(&node.file_storage_dir);
@@ -167,14 +167,14 @@ pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
 }
 
 /// Checks that this node has the cluster's volume group.
-pub(super) async fn volume_group(subject: &Subject, cluster: &Cluster) -> Finding {
+pub(super) async fn volume_group(host: &Subject, cluster: &Cluster) -> Finding {
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
         return warning(CHECK, "the cluster has none, but LVM disks are enabled", advice);
     };
-    match LvmStorage::new(subject.runner.clone()).room(group).await {
-        Ok(room) => ok(CHECK, format!("{group} with {} free", room.free)),
+    match LvmStorage::new(host.runner.clone()).room(group).await {
+        Ok(space) => ok(CHECK, format!("{group} with {} free", space.free)),
         Err(error) => {
             let advice = format!("`lvmstrap create --vg-name {group}` creates it from free disks");
             failed(CHECK, ErrorChain(&error).to_string(), advice)
@@ -183,13 +183,13 @@ pub(super) async fn volume_group(subject: &Subject, cluster: &Cluster) -> Findin
 }
 
 /// Checks that the node's list of allowed paths covers the file storage directory.
-pub(super) fn allowed_paths(subject: &Subject) -> Finding {
+pub(super) fn allowed_paths(host: &Subject) -> Finding {
     const CHECK: &str = "allowed paths";
-    let Some(node) = &subject.node else {
+    let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = &node.file_storage_dir;
-    let list = subject.state_dir.storage_paths();
+    let list = host.state_dir.storage_paths();
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
         Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", show(&list))),
         Err(error) => {
@@ -231,15 +231,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_middle_flush_decides_and_one_slow_one_does_not() {
-        let times = |middle: u64| {
-            let mut times = vec![Duration::from_millis(middle); 31];
+    fn the_median_decides_and_an_outlier_is_ignored() {
+        let times = |median_ms: u64| {
+            let mut times = vec![Duration::from_millis(median_ms); 31];
             times.push(Duration::from_secs(3));
             times
         };
-        for (middle, expected) in [(1, Verdict::Ok), (25, Verdict::Warning), (600, Verdict::Failed)]
+        for (median_ms, expected) in
+            [(1, Verdict::Ok), (25, Verdict::Warning), (600, Verdict::Failed)]
         {
-            assert_eq!(judge_speed(times(middle)).verdict, expected, "{middle} ms");
+            assert_eq!(judge_speed(times(median_ms)).verdict, expected, "{median_ms} ms");
         }
     }
 

@@ -17,16 +17,16 @@ const UNLIMITED: u64 = u64::MAX;
 
 /// The resource limits of one process, and a label that names the process.
 pub(super) struct Limits {
-    of: &'static str,
+    label: &'static str,
     found: Result<Option<ProcessLimits>, ProcessError>,
 }
 
 impl Limits {
     /// Reads the limits of the daemon, or of this process if the daemon's pid is unknown.
-    pub(super) fn of(daemon_pid: Option<u32>) -> Self {
+    pub(super) fn read(daemon_pid: Option<u32>) -> Self {
         match daemon_pid {
-            Some(pid) => Self { of: "of the daemon", found: limits_of(pid) },
-            None => Self { of: "of this shell", found: limits_of(std::process::id()) },
+            Some(pid) => Self { label: "of the daemon", found: limits_of(pid) },
+            None => Self { label: "of this shell", found: limits_of(std::process::id()) },
         }
     }
 
@@ -36,41 +36,41 @@ impl Limits {
             "LimitNOFILE= in the unit of the daemon (`gantry install` installs it), or \
              `ulimit -n {FILES_MIN}` before it is started by hand"
         );
-        let of = |limits: ProcessLimits| (limits.open_files, FILES_MIN);
-        self.judge("open files", of, "guests and commands", &advice)
+        let select = |limits: ProcessLimits| (limits.open_files, FILES_MIN);
+        self.judge("open files", select, "guests and commands", &advice)
     }
 
     /// Checks the limit on locked memory.
     pub(super) fn locked_memory(&self) -> Finding {
         let advice = "LimitMEMLOCK=infinity in the unit of the daemon (`gantry install` \
                       installs it), or `ulimit -l unlimited` before it is started by hand";
-        let of = |limits: ProcessLimits| (limits.locked_memory_bytes, UNLIMITED);
-        self.judge("locked memory", of, "guests that lock their memory", advice)
+        let select = |limits: ProcessLimits| (limits.locked_memory_bytes, UNLIMITED);
+        self.judge("locked memory", select, "guests that lock their memory", advice)
     }
 
     fn judge(
         &self,
         check: &'static str,
-        of: impl Fn(ProcessLimits) -> (u64, u64),
-        whom: &str,
+        select: impl Fn(ProcessLimits) -> (u64, u64),
+        purpose: &str,
         advice: &str,
     ) -> Finding {
-        let (soft, wanted) = match &self.found {
-            Ok(Some(limits)) => of(*limits),
+        let (soft, required) = match &self.found {
+            Ok(Some(limits)) => select(*limits),
             Ok(None) => return warning(check, "the daemon has just ended", "look again"),
             Err(error) => {
-                let why = ErrorChain(error);
-                return warning(check, format!("the limit is not known: {why}"), advice);
+                let reason = ErrorChain(error);
+                return warning(check, format!("the limit is not known: {reason}"), advice);
             }
         };
         let shown = match soft {
-            UNLIMITED => format!("unlimited, {}", self.of),
-            limit => format!("{limit} {}", self.of),
+            UNLIMITED => format!("unlimited, {}", self.label),
+            limit => format!("{limit} {}", self.label),
         };
-        if soft >= wanted {
+        if soft >= required {
             ok(check, shown)
         } else {
-            warning(check, format!("{shown}, too low for {whom}"), advice)
+            warning(check, format!("{shown}, too low for {purpose}"), advice)
         }
     }
 }
@@ -83,25 +83,30 @@ mod tests {
 
     fn limits(open_files: u64, locked_memory_bytes: u64) -> Limits {
         let found = Ok(Some(ProcessLimits { open_files, locked_memory_bytes }));
-        Limits { of: "of the daemon", found }
+        Limits { label: "of the daemon", found }
     }
 
     #[test]
-    fn a_limit_below_what_is_wanted_is_a_warning_with_advice() {
+    fn a_low_limit_gives_a_warning_with_advice() {
         let low = limits(1024, 8 << 20);
         assert_eq!(low.open_files().verdict, Verdict::Warning);
         assert_eq!(low.open_files().found, "1024 of the daemon, too low for guests and commands");
         assert!(low.locked_memory().advice.expect("advice").contains("LimitMEMLOCK"));
         for enough in [limits(FILES_MIN, UNLIMITED), limits(UNLIMITED, UNLIMITED)] {
-            for fine in [enough.open_files(), enough.locked_memory()] {
-                assert_eq!((fine.verdict, fine.advice), (Verdict::Ok, None), "{}", fine.found);
+            for finding in [enough.open_files(), enough.locked_memory()] {
+                assert_eq!(
+                    (finding.verdict, finding.advice),
+                    (Verdict::Ok, None),
+                    "{}",
+                    finding.found
+                );
             }
         }
     }
 
     #[test]
-    fn without_a_daemon_the_limits_are_ours() {
-        let found = Limits::of(None).open_files().found;
+    fn without_a_daemon_this_process_is_checked() {
+        let found = Limits::read(None).open_files().found;
         assert!(found.contains("of this shell"), "{found}");
     }
 }

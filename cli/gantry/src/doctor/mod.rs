@@ -47,10 +47,10 @@ impl Subject {
         let node = state_dir.load_node().ok().flatten();
         let root = "/".into();
         let runner = Arc::new(RealRunner);
-        let kvm_trial: KvmTrial = |subject| {
+        let kvm_trial: KvmTrial = |host| {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
-            let runner = subject.runner.clone();
+            let runner = host.runner.clone();
             let program = Path::new(programs::QEMU);
             Box::pin(async move { try_kvm(&*runner, program, &scratch).await })
         };
@@ -89,45 +89,45 @@ fn show(path: &Path) -> String {
 }
 
 /// Runs all checks, and reports each finding as soon as it is available.
-pub(crate) async fn examine(subject: &Subject, say: &mut (dyn FnMut(Finding) + Send)) {
-    say(programs::qemu(subject).await);
-    say(devices::kvm(subject).await);
-    say(devices::tun(subject));
-    say(devices::vhost_net(subject));
-    say(devices::bridges(subject));
-    say(devices::cgroup(subject));
-    let daemon = daemon::Reached::of(subject).await;
-    let limits = Limits::of(daemon.pid());
-    say(limits.open_files());
-    say(limits.locked_memory());
-    say(disks::state_dir(subject));
-    say(disks::space(subject));
-    say(disks::speed(subject));
-    say(disks::file_storage(subject));
-    say(disks::allowed_paths(subject));
-    say(daemon::identity(subject));
-    say(daemon::certificates(subject));
-    say(daemon.judged(subject));
-    say(daemon::port(subject).await);
-    say(clock::kept(subject).await);
+pub(crate) async fn examine(host: &Subject, report: &mut (dyn FnMut(Finding) + Send)) {
+    report(programs::qemu(host).await);
+    report(devices::kvm(host).await);
+    report(devices::tun(host));
+    report(devices::vhost_net(host));
+    report(devices::bridges(host));
+    report(devices::cgroup(host));
+    let daemon = daemon::Reached::of(host).await;
+    let limits = Limits::read(daemon.pid());
+    report(limits.open_files());
+    report(limits.locked_memory());
+    report(disks::state_dir(host));
+    report(disks::space(host));
+    report(disks::speed(host));
+    report(disks::file_storage(host));
+    report(disks::allowed_paths(host));
+    report(daemon::identity(host));
+    report(daemon::certificates(host));
+    report(daemon.judged(host));
+    report(daemon::port(host).await);
+    report(clock::kept(host).await);
     let (master, info) = daemon::master(daemon.client()).await;
-    say(master);
+    report(master);
     if let Some(info) = info {
         let cluster = &info.cluster;
         let nodes = daemon::online_nodes(daemon.client()).await;
-        say(daemon::others(&info, nodes.len()));
-        say(daemon::guests(daemon.client()).await);
+        report(daemon::others(&info, nodes.len()));
+        report(daemon::guests(daemon.client()).await);
         if let Some(client) = daemon.client() {
-            say(daemon::instances(client).await);
+            report(daemon::instances(client).await);
         }
-        say(daemon::cluster_key(&info));
-        say(daemon::watcher(subject, &info));
-        say(clock::of_master(subject, daemon.client(), &nodes).await);
+        report(daemon::cluster_key(&info));
+        report(daemon::watcher(host, &info));
+        report(clock::of_master(host, daemon.client(), &nodes).await);
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
-            say(disks::shared_storage(cluster));
+            report(disks::shared_storage(cluster));
         }
         if cluster.enabled_disk_templates.iter().any(|template| template.is_on_lvm()) {
-            say(disks::volume_group(subject, cluster).await);
+            report(disks::volume_group(host, cluster).await);
         }
     }
 }

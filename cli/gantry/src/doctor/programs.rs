@@ -18,23 +18,26 @@ const QEMU_MAJOR_MIN: u32 = 5;
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Checks that QEMU is installed and recent enough.
-pub(super) async fn qemu(subject: &Subject) -> Finding {
+pub(super) async fn qemu(host: &Subject) -> Finding {
     const CHECK: &str = "qemu";
     let install = "install the Debian package qemu-system-x86, or use the fake hypervisor only";
     let command = Command::new(QEMU).args(["--version"]).timeout(ANSWER_TIME_MAX);
-    let text = match subject.runner.run(command).await {
+    let text = match host.runner.run(command).await {
         Ok(output) => output.text(),
         Err(CommandError::NotFound { .. }) => {
             return failed(CHECK, format!("{QEMU} is missing"), install);
         }
         Err(error) => return failed(CHECK, ErrorChain(&error).to_string(), install),
     };
-    let first = text.lines().next().unwrap_or_default().to_owned();
-    let version = first.split_whitespace().find(|word| word.starts_with(|c: char| c.is_numeric()));
+    let first_line = text.lines().next().unwrap_or_default().to_owned();
+    let version =
+        first_line.split_whitespace().find(|word| word.starts_with(|c: char| c.is_numeric()));
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     match major {
-        Some(major) if major >= QEMU_MAJOR_MIN => ok(CHECK, first),
-        Some(_) => failed(CHECK, first, format!("version {QEMU_MAJOR_MIN} or later is required")),
-        None => warning(CHECK, format!("{QEMU} says {first:?}"), "its version is not known"),
+        Some(major) if major >= QEMU_MAJOR_MIN => ok(CHECK, first_line),
+        Some(_) => {
+            failed(CHECK, first_line, format!("version {QEMU_MAJOR_MIN} or later is required"))
+        }
+        None => warning(CHECK, format!("{QEMU} says {first_line:?}"), "its version is not known"),
     }
 }

@@ -29,9 +29,9 @@ fn make(root: &Path, file: &str) {
     std::fs::write(path, "").expect("made");
 }
 
-async fn all(subject: &Subject) -> Vec<Finding> {
+async fn all(host: &Subject) -> Vec<Finding> {
     let mut findings = Vec::new();
-    examine(subject, &mut |finding| findings.push(finding)).await;
+    examine(host, &mut |finding| findings.push(finding)).await;
     findings
 }
 
@@ -69,37 +69,37 @@ async fn a_machine_with_everything_passes() {
 }
 
 #[tokio::test]
-async fn a_device_under_which_no_guest_executes_is_no_kvm() {
+async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
     let root = tempfile::tempdir().expect("a directory");
     make(root.path(), "dev/kvm");
     make(root.path(), "usr/bin/qemu-system-x86_64");
     let kvm_trial: KvmTrial = |_| std::future::ready(Err(TrialError::TooSlow)).boxed();
-    let subject = Subject { kvm_trial, ..subject(root.path(), ScriptedRunner::new()) };
-    let finding = devices::kvm(&subject).await;
+    let host = Subject { kvm_trial, ..subject(root.path(), ScriptedRunner::new()) };
+    let finding = devices::kvm(&host).await;
     assert_eq!(finding.verdict, Verdict::Warning);
     assert!(finding.found.contains(&TrialError::TooSlow.to_string()), "{}", finding.found);
 }
 
 #[test]
-fn a_directory_of_disks_that_is_not_allowed_is_found() {
+fn a_storage_directory_outside_the_allowed_paths_is_reported() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut subject = subject(root.path(), ScriptedRunner::new());
-    assert_eq!(disks::allowed_paths(&subject).verdict, Verdict::Ok);
-    subject.state_dir.create().expect("made");
+    let mut host = subject(root.path(), ScriptedRunner::new());
+    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Ok);
+    host.state_dir.create().expect("made");
     let file = root.path().join("disks").display().to_string();
-    subject.node = Some(disks::node_with_files_in(&file));
-    assert_eq!(disks::allowed_paths(&subject).verdict, Verdict::Warning, "there is no list");
-    let list = subject.state_dir.storage_paths();
+    host.node = Some(disks::node_with_files_in(&file));
+    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Warning, "there is no list");
+    let list = host.state_dir.storage_paths();
     std::fs::write(&list, "/srv/other\n").expect("written");
-    let finding = disks::allowed_paths(&subject);
+    let finding = disks::allowed_paths(&host);
     assert_eq!(finding.verdict, Verdict::Warning);
     assert!(finding.advice.expect("advice").contains(&file));
     std::fs::write(&list, format!("{file}\n")).expect("written");
-    assert_eq!(disks::allowed_paths(&subject).verdict, Verdict::Ok);
+    assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Ok);
 }
 
 #[tokio::test]
-async fn a_bare_machine_is_told_what_to_do_about_each() {
+async fn every_problem_of_a_bare_machine_comes_with_advice() {
     let root = tempfile::tempdir().expect("a directory");
     let missing = gantry_host::CommandError::NotFound { program: "/usr/bin/qemu".into() };
     let script = ScriptedRunner::new().run_line(QEMU, Err(missing)).prints(CLOCK, "no\n");
@@ -114,7 +114,7 @@ async fn a_bare_machine_is_told_what_to_do_about_each() {
 }
 
 #[tokio::test]
-async fn an_emulator_that_is_too_old_is_refused_by_its_version() {
+async fn an_old_qemu_version_fails() {
     let root = tempfile::tempdir().expect("a directory");
     let script = ScriptedRunner::new().prints(QEMU, "QEMU emulator version 2.11.1(Debian)\n");
     let finding = programs::qemu(&subject(root.path(), script)).await;
@@ -126,10 +126,10 @@ async fn an_emulator_that_is_too_old_is_refused_by_its_version() {
 async fn a_state_directory_that_is_open_to_others_fails() {
     use std::os::unix::fs::PermissionsExt;
     let root = tempfile::tempdir().expect("a directory");
-    let subject = subject(root.path(), ScriptedRunner::new());
-    subject.state_dir.create().expect("made");
-    assert_eq!(disks::state_dir(&subject).verdict, Verdict::Ok);
+    let host = subject(root.path(), ScriptedRunner::new());
+    host.state_dir.create().expect("made");
+    assert_eq!(disks::state_dir(&host).verdict, Verdict::Ok);
     let open = PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(subject.state_dir.path(), open).expect("set");
-    assert_eq!(disks::state_dir(&subject).verdict, Verdict::Failed);
+    std::fs::set_permissions(host.state_dir.path(), open).expect("set");
+    assert_eq!(disks::state_dir(&host).verdict, Verdict::Failed);
 }
