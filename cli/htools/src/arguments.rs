@@ -1,4 +1,4 @@
-//! Options that several of the tools have.
+//! Command-line options that several tools share.
 
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ pub(super) struct VerbosityArgs {
 }
 
 impl VerbosityArgs {
-    /// 1 is usual.
+    /// The verbosity level; the default is 1.
     pub(super) fn level(self) -> i32 {
         1 + i32::from(self.verbose) - i32::from(self.quiet)
     }
@@ -95,7 +95,7 @@ pub(super) struct EnoughArgs {
     min_gain_limit: f64,
 }
 
-/// Why the value of a numeric option is refused.
+/// Why the value of a numeric option is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NumberError {
     #[error("cannot parse string '{0}'")]
@@ -126,7 +126,7 @@ pub(super) fn above_zero(text: &str) -> Result<f64, NumberError> {
 }
 
 impl EnoughArgs {
-    /// The most moves or instances; a number below zero is none.
+    /// The maximum number of moves or instances. A negative value means no limit.
     pub(super) fn n_max(&self) -> Option<usize> {
         self.max_length.and_then(|n| usize::try_from(n).ok())
     }

@@ -1,4 +1,4 @@
-//! Moves as commands of Ganeti, in sets of jobs that can run at the same time.
+//! Formats moves as Ganeti commands, grouped into sets of jobs that can run in parallel.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use gantry_placement::index::NodeIdx;
 
 use super::outcome::{file_error, say, show};
 
-/// The script that `-CFILE` writes begins so.
+/// Header of the script that `-CFILE` writes.
 const SCRIPT_HEAD: &str = "#!/bin/sh
 
 # Auto-generated script for executing cluster rebalancing
@@ -28,8 +28,8 @@ check() {
 
 ";
 
-/// A move in letters, and its commands without `gnt-instance`. The name is that of the instance as
-/// it should stand there; `suffix` is left out of names of nodes.
+/// Returns a move in hbal's short notation, and its `gnt-instance` subcommands. `instance` is the
+/// name to print; `suffix` is stripped from node names.
 pub(super) fn move_text(
     cluster: &Cluster,
     step: &Step,
@@ -88,8 +88,8 @@ impl Job {
     }
 }
 
-/// Cuts moves into sets: those that follow each other and have no node in common. It begins at the
-/// end, as Ganeti's tools do, so that the last sets are the large ones.
+/// Groups consecutive moves that have no node in common into job sets. As in Ganeti, grouping
+/// starts at the end, so the last sets are the largest.
 pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
     let mut sets: Vec<Vec<Job>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
@@ -110,7 +110,7 @@ pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
     sets
 }
 
-/// Sets of jobs as a script.
+/// Formats job sets as the body of a shell script.
 pub(super) fn script(sets: &[Vec<Job>]) -> String {
     let mut text = String::new();
     for (at, set) in sets.iter().enumerate() {

@@ -1,9 +1,9 @@
-//! What `--help-completion` prints: each option with the kind of its value, as Ganeti's own
-//! completion reads it.
+//! Output of `--help-completion`: each option with the kind of its value, in the format that
+//! Ganeti's shell completion reads.
 
 use clap::{Arg, Command, ValueHint};
 
-/// All options of a tool, then its arguments.
+/// Lists all options of a tool, then its positional arguments.
 pub fn completions(command: &Command) -> String {
     let options = command.get_arguments().filter(|arg| !arg.is_positional());
     let mut text: String = options.map(option).collect();

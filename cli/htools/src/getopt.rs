@@ -1,8 +1,8 @@
-//! Short options with a value that may be left out.
+//! Rewrites short options with optional values, which clap does not support.
 //!
-//! Ganeti's tools take `-pFIELDS`, `-CFILE` and `-LSOCKET`, and each of them alone; what follows as
-//! a word of its own is no value then. The parser here knows that of long options only, so these
-//! are written as such before it sees them.
+//! Ganeti's tools accept `-pFIELDS`, `-CFILE` and `-LSOCKET`, and also a bare `-p`, `-C` or `-L`,
+//! in which case the next argument is not a value. clap can do this only for long options, so
+//! these options are converted to their long forms before parsing.
 
 use std::ffi::OsString;
 
@@ -10,10 +10,10 @@ use std::ffi::OsString;
 const OPTIONAL: [(char, &str); 3] =
     [('p', "--print-nodes"), ('C', "--print-commands"), ('L', "--luxi")];
 
-/// Short options that have a value, attached or as the next word.
+/// Short options that require a value, either attached or as the next argument.
 const REQUIRED: &str = "tmISGlegOUd";
 
-/// The words behind the name of a tool, as the parser takes them.
+/// Rewrites the arguments that follow the tool name into a form that clap parses.
 pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
     let mut read = Vec::with_capacity(words.len());
     let mut words = words.iter();
@@ -35,7 +35,7 @@ pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
     read
 }
 
-/// Writes letters behind one hyphen; says whether the next word is the value of the last one.
+/// Expands combined short options. Returns whether the next argument is the last one's value.
 fn rewrite(tool: &str, letters: &str, read: &mut Vec<OsString>) -> bool {
     for (at, letter) in letters.char_indices() {
         let rest = &letters[at + letter.len_utf8()..];

@@ -1,4 +1,4 @@
-//! `gantry placement hail`, `hail` (C281, X150)
+//! `gantry placement hail`, also installed as `hail`: the instance allocator.
 
 use std::path::{Path, PathBuf};
 
@@ -137,7 +137,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     Ok(())
 }
 
-/// What an instance does, in the word that scripts look for.
+/// Ganeti's name for the status, which scripts search the output for.
 fn state_word(status: InstanceStatus) -> &'static str {
     match status {
         InstanceStatus::AdminDown => "StatusDown",

@@ -1,4 +1,4 @@
-//! `gantry placement hcheck`, `hcheck` (C283)
+//! `gantry placement hcheck`, also installed as `hcheck`: the cluster health check.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -51,10 +51,10 @@ pub struct Args {
     uses: UseArgs,
 }
 
-/// Prefix of the keys.
+/// Prefix of the machine-readable keys.
 const PREFIX: &str = "HCHECK";
 
-/// What is counted, as a key and for people.
+/// The machine-readable key and the label of each counter.
 const COUNTS: [(&str, &str); 5] = [
     ("N1_FAIL", "Nodes not N+1 happy"),
     ("CONFLICT_TAGS", "Nodes with conflicting instances"),
@@ -63,7 +63,7 @@ const COUNTS: [(&str, &str); 5] = [
     ("GN1_FAIL", "Nodes not directly evacuateable"),
 ];
 
-/// What was counted of a group.
+/// The problem counts and the score of one group.
 struct Counted {
     group: GroupIdx,
     counts: Vec<i64>,
@@ -126,7 +126,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let after = report.count(&cluster, &layout);
         document["groups_after_rebalancing"] = objects(&cluster, &after);
         let phase = Phase { key: "FINAL", words: "after rebalancing" };
-        // Whether there is something wrong is said of the start only, as scripts know it.
+        // Scripts expect this flag to describe the initial state, even in the final report.
         report.print(ctx, &cluster, phase, &after, needs_rebalance)?;
     }
     if for_scripts {
@@ -140,7 +140,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-/// What was counted, as a document.
+/// The group statistics for `--json`.
 fn objects(cluster: &Cluster, groups: &[Counted]) -> Value {
     let object = |Counted { group, counts, score }: &Counted| {
         let counts = COUNTS.iter().zip(counts);
@@ -163,7 +163,7 @@ fn rebalanced(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -
     layout
 }
 
-/// How results are written.
+/// Collects and prints the statistics.
 struct Report {
     for_scripts: bool,
     verbosity: i32,

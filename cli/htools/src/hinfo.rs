@@ -1,4 +1,4 @@
-//! `gantry placement hinfo`, `hinfo` (C285)
+//! `gantry placement hinfo`, also installed as `hinfo`: prints cluster statistics.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

@@ -1,4 +1,4 @@
-//! `gantry placement hroller`, `hroller` (C286)
+//! `gantry placement hroller`, also installed as `hroller`: plans rolling reboots.
 
 use std::path::PathBuf;
 
@@ -108,7 +108,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     print(ctx, &args, &cluster, groups)
 }
 
-/// The groups follow Ganeti's rules, which know no quorum.
+/// Warns if rebooting `group` loses the Raft quorum, which Ganeti's grouping rules do not consider.
 fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -> Option<String> {
     let down: Vec<&str> = group.filter(|name| voters.iter().any(|voter| voter == name)).collect();
     (down.len() > 1 && 2 * down.len() >= voters.len()).then(|| {
@@ -165,10 +165,10 @@ fn choose_nodes(
     Ok(cluster.nodes().filter(is_chosen).collect())
 }
 
-/// How the heuristics did, the best first.
+/// Summarises the result of each colouring heuristic, the best first.
 fn describe(found: &[Colouring]) -> String {
     let mut found: Vec<&Colouring> = found.iter().collect();
-    // Of equals the last one comes first.
+    // The list is reversed below, so the last of equal results is printed first.
     found.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
     let mut text = String::new();
     let mut before = None;

@@ -1,4 +1,4 @@
-//! `gantry placement hscan`, `hscan` (C284)
+//! `gantry placement hscan`, also installed as `hscan`: saves clusters to text files.
 
 use std::path::PathBuf;
 
@@ -59,10 +59,10 @@ pub struct Args {
     static_kvm_node_memory: Option<i64>,
 }
 
-/// What the file of this node's cluster is called.
+/// Base name of the file for the local cluster.
 const LOCAL: &str = "LOCAL";
 
-/// With what it ends if a cluster could not be asked.
+/// Determines the exit code if a cluster could not be queried.
 const NOT_ALL: CommandErrorKind = CommandErrorKind::Usage;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

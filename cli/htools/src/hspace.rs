@@ -1,4 +1,4 @@
-//! `gantry placement hspace`, `hspace` (C282)
+//! `gantry placement hspace`, also installed as `hspace`: computes the remaining capacity.
 
 use std::path::PathBuf;
 
@@ -89,7 +89,7 @@ pub struct Args {
     limits: LimitArgs,
 }
 
-/// Why an option that describes the instances is refused.
+/// Why an option that describes the instances is invalid.
 #[derive(Debug, thiserror::Error)]
 enum SpecError {
     #[error("there is no disk template '{0}'")]
@@ -233,7 +233,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     report.standard(ctx, &cluster, standard_size, &standard)
 }
 
-/// Draws the cluster as it is, and full of instances of both kinds.
+/// Draws the initial cluster, and the cluster after tiered and after standard allocation.
 fn draw(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -253,10 +253,10 @@ fn draw(
     picture.write(ctx, args.svg.as_deref())
 }
 
-/// Where instances may go.
+/// Where and how instances may be allocated.
 struct Wanted {
     options: AllocateOptions,
-    /// Nothing if the cluster must not take any.
+    /// `None` if existing N+1 failures forbid any allocation.
     targets: Option<Targets>,
 }
 
@@ -307,7 +307,7 @@ impl Wanted {
         Ok(Self { options, targets: may_go_on.then_some(targets) })
     }
 
-    /// Says why nothing was placed where nothing was tried.
+    /// Records the failure reason if allocation was not even attempted.
     fn note_stop(&self, filled: &mut Filled) {
         if self.targets.is_none() {
             filled.refuse();
@@ -315,7 +315,7 @@ impl Wanted {
     }
 }
 
-/// Lets groups take no more instances.
+/// Marks groups as unallocable.
 fn close(cluster: &mut Cluster, groups: Vec<GroupIdx>) {
     for group in groups {
         cluster.description.groups[group.at()].alloc_policy = AllocPolicy::Unallocable;

@@ -1,4 +1,4 @@
-//! `gantry placement hsqueeze`, `hsqueeze` (C287)
+//! `gantry placement hsqueeze`, also installed as `hsqueeze`: plans powering nodes off and on.
 
 use std::path::PathBuf;
 
@@ -108,7 +108,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     result.finish(ctx, &args, &commands, Some(&squeezed))
 }
 
-/// What is said in the end.
+/// The texts that describe the chosen action.
 struct Outcome {
     title: &'static str,
     when: &'static str,
@@ -152,7 +152,7 @@ impl Outcome {
     }
 }
 
-/// Names as commands have them.
+/// Node names without the common suffix, as the commands use them.
 fn short_names(cluster: &Cluster, nodes: &[NodeIdx]) -> Vec<String> {
     let suffix = cluster.common_suffix();
     let short = |&node: &NodeIdx| {

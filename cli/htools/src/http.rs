@@ -1,4 +1,4 @@
-//! Documents from the remote API of a cluster.
+//! HTTP client for a cluster's remote API.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,21 +8,20 @@ use std::time::Duration;
 use tokio::task::JoinError;
 use ureq::tls::{PemItem, RootCerts, TlsConfig};
 
-/// Port of the remote API where the address names none.
+/// Default port of the remote API.
 const PORT: u16 = 5080;
 
-/// How long a connection may take to come about. A master that is up answers in milliseconds;
-/// longer only delays the message that it is not.
+/// A running master accepts connections within milliseconds, so a longer timeout would only delay
+/// the error.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long one document may take. Ganeti asks all nodes for it, and waits for those that are
-/// silent.
+/// Timeout for one request. Ganeti queries all nodes to answer it, and waits for unresponsive ones.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Largest document. One with 200,000 instances has about 400 MiB.
+/// Maximum size of a response. A list of 200,000 instances has about 400 MiB.
 const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// Where Debian and Red Hat keep the authorities that they trust.
+/// The CA bundles of Debian and Red Hat.
 const SYSTEM_AUTHORITIES: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
@@ -84,7 +83,7 @@ fn hint(problem: &ureq::Error) -> &'static str {
     }
 }
 
-/// Gets a document from a server that the system trusts.
+/// Fetches `path` from a server, verifying its certificate with the system's CAs.
 pub async fn get(address: &str, path: &str) -> Result<Vec<u8>, GetError> {
     get_trusting(address, path, TrustArgs::default()).await
 }
@@ -108,7 +107,7 @@ pub(super) async fn get_trusting(
     got.await?
 }
 
-/// An address as it may be shown: without the user and the password that may stand in it.
+/// Removes the user name and password from an address, so that it can be printed.
 pub(super) fn without_user(address: &str) -> String {
     let (scheme, rest) = address.split_once("://").unwrap_or(("", address));
     let host = rest.find('/').unwrap_or(rest.len());

@@ -1,11 +1,11 @@
-//! Keys and values that shells read.
+//! `KEY=value` output for `--machine-readable`.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
 use super::outcome::show;
 
-/// A value as a shell takes it.
+/// Quotes a value for the shell if necessary.
 fn quoted(value: &str) -> String {
     if value.chars().all(|c| c.is_alphanumeric() || c == '.') {
         value.to_owned()
@@ -14,7 +14,7 @@ fn quoted(value: &str) -> String {
     }
 }
 
-/// Prints keys behind a prefix, in capitals.
+/// Prints one `PREFIX_KEY=value` line per entry, with the key in upper case.
 pub(super) fn print_keys(
     ctx: &mut Context<'_>,
     prefix: &str,

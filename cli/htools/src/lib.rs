@@ -1,8 +1,8 @@
-//! `gantry placement`: Ganeti's placement tools, by their own names where links are made.
+//! `gantry placement`: Ganeti's htools, which are also installed under their original names.
 //!
-//! Options, output and exit codes are those of the originals, because scripts read them; `--json`
-//! gives one document besides. What is computed is in `gantry-placement`; here it is read, shown
-//! and written.
+//! Options, output and exit codes match the originals, because scripts depend on them. In addition,
+//! `--json` prints a single document. The algorithms are in `gantry-placement`; this crate handles
+//! input and output.
 
 mod arguments;
 mod commands;
@@ -62,7 +62,7 @@ pub enum PlacementCommand {
 }
 
 impl PlacementCommand {
-    /// Whether Ctrl-C only ends the search.
+    /// Whether the command handles Ctrl-C itself instead of being terminated by it.
     pub fn handles_interrupt(&self) -> bool {
         matches!(self, Self::Hbal(_))
     }

@@ -1,4 +1,4 @@
-//! Loads that monitoring daemons have measured (`--mond`).
+//! Reads load data from Ganeti's monitoring daemons (`--mond`).
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ use super::source::read_bytes;
 /// Where monitoring daemons listen.
 const PORT: u16 = 1815;
 
-/// How many are asked at the same time. They answer in milliseconds; more only fills the network.
+/// Maximum number of parallel requests. Daemons reply in milliseconds, so more would not help.
 const ASKED_MAX: usize = 32;
 
 /// Whether to ask them.
@@ -74,7 +74,7 @@ impl MonitoringArgs {
     }
 }
 
-/// Asks the daemon of each node.
+/// Fetches a report from the monitoring daemon of each node.
 async fn ask(
     ctx: &mut Context<'_>,
     description: &Description,

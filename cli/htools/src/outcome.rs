@@ -1,15 +1,15 @@
-//! How these tools fail: a line that begins with `Error:`, and exit code 1.
+//! Output and error helpers. The tools fail with a line that starts with `Error:` and exit code 1.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 
-/// An error in the words of the originals.
+/// An error in the format of Ganeti's htools.
 pub(super) fn error(text: impl std::fmt::Display) -> CommandError {
     let sentence = Failure::Sentence(format!("Error: {text}"));
     CommandError::new(CommandErrorKind::Failed, sentence)
 }
 
-/// Refuses arguments where there are none.
+/// Fails if a tool that takes no positional arguments has received any.
 pub(super) fn no_arguments(arguments: &[String]) -> Result<(), CommandError> {
     match arguments {
         [] => Ok(()),
@@ -17,7 +17,7 @@ pub(super) fn no_arguments(arguments: &[String]) -> Result<(), CommandError> {
     }
 }
 
-/// A file that could not be written or read.
+/// An error for a file that could not be read or written.
 pub(super) fn file_error(
     action: &'static str,
     path: &std::path::Path,
@@ -27,12 +27,12 @@ pub(super) fn file_error(
     CommandError::new(CommandErrorKind::Failed, Failure::File { action, path, source })
 }
 
-/// Lines of the result. A document has them in another form.
+/// Prints text unchanged, except with `--json`.
 pub(super) fn show(ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
     if ctx.json() { Ok(()) } else { ctx.print(text) }
 }
 
-/// One line of the result.
+/// Prints one line, except with `--json`.
 pub(super) fn say(ctx: &mut Context<'_>, line: &str) -> Result<(), CommandError> {
     if ctx.json() { Ok(()) } else { ctx.say(line) }
 }

@@ -1,7 +1,7 @@
-//! The cluster of this node, as the tools see it.
+//! Loads the cluster that this node belongs to.
 //!
-//! Its lists have the fields of Ganeti's remote API, so they are read as such documents. What they
-//! say more exactly than Ganeti's is put right afterwards.
+//! Query results have the same fields as Ganeti's remote API, so they go through the same parser.
+//! Details that only Gantry knows are filled in before and after parsing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,7 +39,7 @@ const NODE_FIELDS: [&str; 17] = [
     "master",
 ];
 
-/// Without `oper_ram`: an instance needs what it may use wherever it goes.
+/// Omits `oper_ram`, because a moved instance needs its maximum memory, not its current usage.
 const INSTANCE_FIELDS: [&str; 13] = [
     "name",
     "disk_usage",
@@ -56,20 +56,20 @@ const INSTANCE_FIELDS: [&str; 13] = [
     "uuid",
 ];
 
-/// How long a new master may take to hear from all nodes, and between two looks at that. It stops
-/// expecting them by itself after 10 s; lower would take nodes that are about to report for dead,
-/// higher only matters if masters change again and again.
+/// How long to wait for a new master to hear from all nodes. The master itself gives up on a node
+/// after 10 s. A shorter timeout could expire before that; a longer one only helps if the master
+/// keeps changing.
 const REPORTS_WAIT: Duration = Duration::from_secs(30);
 const REPORTS_EVERY: Duration = Duration::from_millis(200);
 
-/// Asks the cluster what it consists of.
+/// Queries the local cluster for its groups, nodes and instances.
 pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
     let client = ctx.client().await?;
     let info = complete_info(ctx, &client).await?;
     describe_with(&client, &info).await
 }
 
-/// The same, when the master has heard from all nodes that answer.
+/// Like [`describe`], for a caller that already has complete cluster info.
 pub(super) async fn describe_with(
     client: &Client,
     info: &ClusterInfo,
@@ -79,8 +79,8 @@ pub(super) async fn describe_with(
     described(info, &nodes, &instances)
 }
 
-/// Waits until the master has heard from all nodes that answer. Before that some look dead, and
-/// their instances would be moved.
+/// Waits until the master has heard from all reachable nodes, and returns the cluster info. Before
+/// that, some nodes look dead and their instances would be moved.
 pub async fn complete_info(
     ctx: &mut Context<'_>,
     client: &Client,
@@ -122,7 +122,7 @@ fn described(
     };
     let groups: Vec<Value> = info.groups.iter().map(group).collect();
     let mut nodes = objects(nodes);
-    // A witness keeps a copy of the log and never runs anything.
+    // A witness only holds a copy of the Raft log and never runs instances.
     nodes.retain(|node| node.get("witness") != Some(&json!(true)));
     let silent: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
     let mut instances = objects(instances);
@@ -149,7 +149,7 @@ fn described(
     Ok(description)
 }
 
-/// Rows as objects; a cell without a value is `null`.
+/// Converts rows to JSON objects. A cell without a value becomes `null`.
 fn objects(table: &Table) -> Vec<Map<String, Value>> {
     let object = |row: &Vec<Cell>| {
         let fields = table.fields.iter().zip(row).map(|(field, cell)| {
@@ -168,7 +168,8 @@ fn is_null(object: &Map<String, Value>, key: &str) -> bool {
     object.get(key).is_none_or(Value::is_null)
 }
 
-/// A node that should answer and does not takes no part; gives its name.
+/// Fills in missing node fields and marks unresponsive nodes offline. Returns the node's name if it
+/// is unresponsive although it should be in use.
 fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     let is_in_use =
         node.get("offline") != Some(&json!(true)) && node.get("vm_capable") != Some(&json!(false));
@@ -183,7 +184,7 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     if is_null(node, "mnode") {
         node.insert("mnode".to_owned(), json!(0));
     }
-    // The node's own system may use all processors and reserves none.
+    // The node's OS may use all CPUs and reserves none.
     node.insert("cnos".to_owned(), json!(0));
     let mut parameters = json!({"spindle_count": 1, "exclusive_storage": false});
     if let (Some(Value::Object(known)), Some(all)) =
@@ -196,8 +197,8 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     name.filter(|_| is_in_use && is_silent).map(str::to_owned)
 }
 
-/// Whether the cluster would refuse to move an instance, or only restart it elsewhere. A node that
-/// does not answer may still run its instances.
+/// Whether an instance must stay because the cluster would refuse to move it or could only restart
+/// it elsewhere. An unresponsive node may still be running its instances.
 fn is_pinned(instance: &Map<String, Value>, silent: &BTreeSet<String>) -> bool {
     let node = instance.get("pnode").and_then(Value::as_str);
     is_null(instance, "status")
@@ -209,7 +210,7 @@ fn complete_instance(instance: &mut Map<String, Value>) {
     if is_null(instance, "disk_usage") {
         instance.insert("disk_usage".to_owned(), json!(0));
     }
-    // Its node cannot say what the guest does, so its memory counts as used.
+    // The state of the guest is unknown, so count its memory as used.
     if is_null(instance, "status") {
         instance.insert("status".to_owned(), json!("ERROR_nodedown"));
     }

@@ -1,7 +1,7 @@
-//! Pictures of a cluster (`--svg`): what its nodes are loaded with, before and after.
+//! SVG charts of node load before and after a change (`--svg`).
 //!
-//! A node is a row. For each resource it has one bar for each state of the cluster, of which the
-//! full length is what the node or its policy allows. Moves are curves on the right.
+//! Each node is a row with one bar per resource and cluster state. A full bar is the limit set by
+//! the node or its policy. Moves are drawn as curves on the right.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use gantry_placement::index::NodeIdx;
 
 use super::outcome::file_error;
 
-/// A part of what a node has, from 0 to 1; more is too much.
+/// Computes the used fraction of a resource. A value above 1 means that the node is overloaded.
 type Part = fn(&Capacity, &Load) -> f64;
 
 const RESOURCES: [(&str, Part); 4] = [
@@ -31,12 +31,12 @@ const RESOURCES: [(&str, Part); 4] = [
     }),
 ];
 
-/// The colours of the states, in their order.
+/// One colour for each entry of `states`.
 const COLOURS: [&str; 3] = ["#b8bcc4", "#2f6fb4", "#3f9c6b"];
 const TOO_MUCH: &str = "#c8442f";
 const RESERVED: &str = "#d9b44a";
 
-/// What all measures below are in: units of the picture, a pixel each if it is not scaled.
+// All sizes are in SVG user units, which are pixels unless the chart is scaled.
 const MARGIN: usize = 16;
 const HEAD: usize = 78;
 const CHARACTER: usize = 8;
@@ -44,18 +44,18 @@ const BAR: (usize, usize) = (150, 6);
 const GAP: usize = 24;
 const MOVES: usize = 200;
 
-/// What is drawn.
+/// The data of a chart.
 pub(super) struct Picture<'a> {
     pub(super) title: &'a str,
     pub(super) cluster: &'a Cluster,
     pub(super) nodes: &'a [NodeIdx],
-    /// The same nodes at different times, with what to call that; three at most.
+    /// Up to three labelled layouts of the same nodes.
     pub(super) states: &'a [(&'a str, &'a Layout)],
     pub(super) steps: &'a [Step],
 }
 
 impl Picture<'_> {
-    /// Writes the picture, if that was asked for, and says so.
+    /// Writes the chart if a path is given, and reports that on standard error.
     pub(super) fn write(
         &self,
         ctx: &mut Context<'_>,
@@ -70,12 +70,12 @@ impl Picture<'_> {
         self.states.len() * (BAR.1 + 1) + 10
     }
 
-    /// The middle of a node's row.
+    /// The y coordinate of the middle of a row.
     fn row_middle(&self, row: usize) -> usize {
         HEAD + row * self.row_height() + self.row_height() / 2
     }
 
-    /// Where the first bars begin: after the longest name.
+    /// The x coordinate of the first bar, to the right of the longest node name.
     fn bars_begin(&self) -> usize {
         let suffix = self.cluster.common_suffix();
         let widths = self.nodes.iter().map(|&node| self.name(node, &suffix).chars().count());
@@ -168,7 +168,7 @@ impl Picture<'_> {
                 let (Some(&from), Some(&to)) = (rows.get(&from), rows.get(&to)) else { return };
                 let start = self.row_middle(from);
                 let end = self.row_middle(to);
-                // Long ways are drawn farther out, so that lines can be told apart.
+                // Longer curves bend farther out, so that they can be told apart.
                 let far = self.nodes.len().max(2) - 1;
                 let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / far;
                 let name = escaped(name);
@@ -194,7 +194,7 @@ impl Picture<'_> {
     }
 }
 
-/// A bar's length; what is no number is none.
+/// The length of a bar; zero if `usage` is not finite.
 fn length(part: f64) -> f64 {
     let part = if part.is_finite() { part.clamp(0.0, 1.0) } else { 0.0 };
     part * BAR.0 as f64

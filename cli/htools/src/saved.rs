@@ -1,4 +1,4 @@
-//! Clusters written to files (`-S`).
+//! Saves the cluster to a file (`-S`).
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,8 @@ use gantry_placement::text;
 
 use super::outcome::file_error;
 
-/// Writes a cluster beside others with the same name and says so.
+/// Writes the cluster to `PATH.EXTENSION` if a path is given, and reports that on standard error.
+/// `when` completes the message, for example "before balancing".
 pub(super) fn save(
     ctx: &mut Context<'_>,
     path: Option<&Path>,

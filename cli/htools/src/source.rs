@@ -1,4 +1,4 @@
-//! Where the tools get a cluster from.
+//! Loads the cluster from a file, a remote API, a simulation or the local node.
 
 use std::path::{Path, PathBuf};
 
@@ -15,16 +15,16 @@ use super::arguments::RulesArg;
 use super::http::{GetError, TrustArgs};
 use super::outcome::{error, file_error};
 
-/// Largest file that is read. A cluster of 10,000 nodes and 200,000 instances takes 20 MiB.
+/// Maximum size of an input file. A cluster of 10,000 nodes and 200,000 instances takes 20 MiB.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// The begin of an address that is a directory with the documents of a remote API.
+/// Prefix of an address that names a directory with saved remote API responses.
 const FILE_ADDRESS: &str = "file://";
 
-/// Under which its options stand in the help.
+/// Heading of these options in `--help`.
 pub(super) const HEADING: &str = "Where the cluster comes from";
 
-/// Where an option stands that hardly anybody needs.
+/// Display order that moves a rarely used option to the end of `--help`.
 const LAST: usize = 1000;
 
 /// Sources that all tools have.
@@ -63,10 +63,10 @@ pub(super) struct SourceArgs {
     rules: RulesArg,
 }
 
-/// What the system of a KVM node uses if nobody says it, as in Ganeti, whose nodes do not know.
+/// Default memory use of a KVM node's own OS, as in Ganeti, whose nodes do not report it.
 pub(super) const KVM_NODE_MEMORY_MIB: i64 = 4096;
 
-/// Reads a file as text.
+/// Reads a UTF-8 file. The error for invalid UTF-8 names the line.
 pub(super) fn read_text(path: &Path) -> Result<String, CommandError> {
     let bytes = read_bytes(path)?;
     String::from_utf8(bytes).map_err(|why| {
@@ -76,7 +76,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, CommandError> {
     })
 }
 
-/// Reads a file.
+/// Reads a file of at most [`FILE_BYTES_MAX`] bytes.
 pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
     use std::io::Read as _;
     let read = || {
@@ -93,23 +93,23 @@ pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
 }
 
 impl SourceArgs {
-    /// Whether it is the cluster of this node.
+    /// Whether the source is the local cluster (`-L`).
     pub(super) fn is_own(&self) -> bool {
         self.luxi.is_some()
     }
 
-    /// What the system of a KVM node uses; 0 is what nodes say.
+    /// Memory use of a KVM node's own OS; 0 means the value that each node reports.
     pub(super) fn kvm_node_memory_mib(&self) -> i64 {
         let default = if self.is_own() { 0 } else { KVM_NODE_MEMORY_MIB };
         self.static_kvm_node_memory.unwrap_or(default)
     }
 
-    /// Where the instances are.
+    /// The current placement of the instances.
     pub(super) fn layout(&self, cluster: &Cluster) -> Layout {
         Layout::reported(cluster, self.rules.into())
     }
 
-    /// The cluster, as the source describes it.
+    /// Loads the cluster from the selected source.
     pub(super) async fn describe(
         &self,
         ctx: &mut Context<'_>,
@@ -131,7 +131,7 @@ impl SourceArgs {
             return super::own::describe(ctx).await;
         }
         if !simulate.is_empty() {
-            // The last one that was given is the first group.
+            // The last `--simulate` option describes the first group.
             let groups: Vec<String> = simulate.iter().rev().cloned().collect();
             return simulated::simulated(&groups).map_err(|why| failed(&why));
         }
@@ -150,7 +150,7 @@ impl SourceArgs {
     }
 }
 
-/// Prepares a cluster for computing, and says what is not right with it.
+/// Builds the cluster model, and warns about inconsistent data.
 pub(super) fn prepare(
     ctx: &mut Context<'_>,
     description: Description,
@@ -170,7 +170,7 @@ pub(super) fn prepare(
     Ok(cluster)
 }
 
-/// Why the documents of a remote API give no cluster. Print it with its sources.
+/// Why a cluster could not be loaded from a remote API. Print it with its source chain.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RemoteError {
     #[error("{}", .path.display())]
@@ -181,7 +181,7 @@ pub(super) enum RemoteError {
     Json(#[from] JsonError),
 }
 
-/// What the remote API of a cluster says, or a directory with what it said.
+/// Loads a cluster from its remote API, or from a `file://` directory of saved responses.
 pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, RemoteError> {
     let mut documents = Vec::new();
     for (path, file) in [

@@ -1,4 +1,4 @@
-//! What `hspace` says, for people and as keys for scripts.
+//! The output of `hspace`, both human-readable and machine-readable.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -14,17 +14,17 @@ use super::hspace::Size;
 use super::keys::print_keys;
 use super::outcome::show;
 
-/// Prefix of the keys.
+/// Prefix of the machine-readable keys.
 const PREFIX: &str = "HTS";
 
 type Keys = Vec<(String, String)>;
 
-/// Which instances were placed.
+/// The allocation mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Ever smaller ones.
+    /// Instances shrink as space runs out.
     Tiered,
-    /// All of one size.
+    /// All instances have the same size.
     Standard,
 }
 
@@ -37,7 +37,7 @@ impl Kind {
     }
 }
 
-/// Says one thing after the other.
+/// Prints the report section by section, and collects the keys for `--json`.
 pub(super) struct SpaceReport {
     start: Totals,
     n_nodes: usize,
@@ -77,7 +77,7 @@ impl SpaceReport {
         }
     }
 
-    /// Prints keys, and keeps them for the document.
+    /// Records keys for `--json`, and prints them in machine-readable mode.
     fn keys(&mut self, ctx: &mut Context<'_>, keys: Keys) -> Result<(), CommandError> {
         for (key, value) in &keys {
             self.document.insert(key.to_lowercase(), json!(value));
@@ -143,7 +143,7 @@ impl SpaceReport {
         self.people(ctx, &text)
     }
 
-    /// Instances that got smaller.
+    /// Prints the result of tiered allocation.
     pub(super) fn tiered(
         &mut self,
         ctx: &mut Context<'_>,
@@ -189,7 +189,7 @@ impl SpaceReport {
         self.people(ctx, &text)
     }
 
-    /// Instances of one size, and the end.
+    /// Prints the result of standard allocation, and finishes the report.
     pub(super) fn standard(
         &mut self,
         ctx: &mut Context<'_>,
@@ -261,7 +261,7 @@ fn size_parts(size: Size) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Why no more fits, the most frequent reason first.
+/// Why no more instances fit, the most frequent reason first.
 fn reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
     let mut reasons = filled.reasons();
     reasons.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
@@ -294,7 +294,7 @@ fn phase(name: &str, totals: &Totals) -> Keys {
     all.into_iter().map(|(key, value)| (format!("{name}_{key}"), value)).collect()
 }
 
-/// What was used before, what more is used now, and what nobody can use.
+/// Ganeti's key metrics: resources used at the start, used by new instances, and left unusable.
 fn key_metrics(start: &Totals, end: &Totals) -> Keys {
     let all = gantry_placement::cluster::Used::between(start, end);
     let mut keys = Keys::new();

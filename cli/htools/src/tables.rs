@@ -1,4 +1,4 @@
-//! Tables of nodes, instances and metrics, as the originals print them.
+//! Tables of nodes, instances and metrics in the format of Ganeti's htools.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -7,7 +7,7 @@ use gantry_placement::index::{InstanceIdx, NodeIdx};
 use gantry_placement::numbers::{fixed, shown};
 use gantry_placement::score::{Balance, METRICS};
 
-/// Fields of nodes that are shown if none is named.
+/// The default node fields.
 const NODE_FIELDS: [&str; 22] = [
     "status", "name", "tmem", "nmem", "imem", "xmem", "fmem", "umem", "rmem", "tdsk", "fdsk",
     "tcpu", "ucpu", "pcnt", "scnt", "pfmem", "pfdsk", "rcpu", "cload", "mload", "dload", "nload",
@@ -15,8 +15,8 @@ const NODE_FIELDS: [&str; 22] = [
 
 const UNKNOWN: &str = "<unknown field>";
 
-/// A table: headers, whether each column has numbers, rows. Every line begins with `indent` and a
-/// blank.
+/// Formats a table. Each column has a header and a flag for numbers, which are right-aligned.
+/// Every line starts with `indent` and a space.
 pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
@@ -40,7 +40,7 @@ pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]
     text
 }
 
-/// All metrics with their values and weights.
+/// Formats all metrics with their values and weights.
 pub(super) fn metrics(balance: &Balance) -> String {
     let rows: Vec<Vec<String>> = METRICS
         .iter()
@@ -53,7 +53,7 @@ pub(super) fn metrics(balance: &Balance) -> String {
     table("  ", &[("Field", false), ("Value", true), ("Weight", true)], &rows)
 }
 
-/// Shows nodes, if that was asked for: their fields, or `+` and more fields.
+/// Prints the node table to standard error if `fields` is given.
 pub(super) fn show_nodes(
     ctx: &mut Context<'_>,
     fields: Option<&str>,
@@ -67,7 +67,7 @@ pub(super) fn show_nodes(
     ctx.warn(&format!("\n{title} status:\n{text}"))
 }
 
-/// Nodes with their fields.
+/// Formats a node table. `fields` is comma-separated; a leading `+` adds to the default fields.
 pub(super) fn node_table(
     fields: &str,
     cluster: &Cluster,
@@ -184,7 +184,7 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
     }
 }
 
-/// Shows instances, if that was asked for.
+/// Prints the instance table to standard error if `enabled` is set.
 pub(super) fn show_instances(
     ctx: &mut Context<'_>,
     wanted: bool,

@@ -1,4 +1,4 @@
-//! Which nodes of this cluster can be out of service at the same time, by `hroller`'s rules.
+//! Finds nodes of the local cluster that can be rebooted at the same time, by `hroller`'s rules.
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
@@ -8,7 +8,7 @@ use gantry_placement::reboot::{Leave, Singles, reboot_graph, reboot_groups};
 
 use super::source::prepare;
 
-/// The cluster at one moment.
+/// Computes reboot groups from a snapshot of the local cluster.
 pub struct Together {
     cluster: Cluster,
     layout: Layout,
@@ -21,8 +21,8 @@ impl Together {
         Ok(Self { layout: Layout::reported(&cluster, Rules::default()), cluster })
     }
 
-    /// The largest group among these nodes. It is empty if their guests fit nowhere else, or if
-    /// none of them takes instances.
+    /// The largest reboot group among these nodes. Empty if their guests fit nowhere else, or if
+    /// none of the nodes can host instances.
     pub fn largest(&self, names: &[&str]) -> Vec<&str> {
         let Self { cluster, layout } = self;
         let name = |node: NodeIdx| cluster.description.node(node).name.as_str();

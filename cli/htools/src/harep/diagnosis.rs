@@ -1,5 +1,6 @@
-//! Which repair an instance needs (rows S208 to S211, V83). It never concludes that a node is dead:
-//! only the mark `offline` says so.
+//! Decides which repair an instance needs.
+//!
+//! A node counts as dead only if it is marked offline.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::query::DiskHealth;
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::tags::Kind;
 
-/// How a node is marked.
+/// The administrative state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     Online,
@@ -15,7 +16,7 @@ pub(super) enum Mark {
     Offline,
 }
 
-/// What matters about an instance.
+/// The properties of an instance that determine its repair.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patient<'a> {
     pub(super) name: &'a str,
@@ -25,11 +26,11 @@ pub(super) struct Patient<'a> {
     /// `None` if the primary node does not report.
     pub(super) disk_health: Option<DiskHealth>,
     pub(super) should_run: bool,
-    /// It needs an OS for that, and disks with snapshots are not created again.
+    /// A reinstall needs an OS, and disks with snapshots cannot be recreated.
     pub(super) can_reinstall: bool,
 }
 
-/// The repair, and the opcodes of its job as Ganeti writes them.
+/// Returns the repair that is needed, if any, and the opcodes of its job in Ganeti's JSON format.
 pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
     let op = |verb: &str, mut fields: Value| {
         fields["OP_ID"] = json!(format!("OP_INSTANCE_{verb}"));
@@ -58,7 +59,7 @@ pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
         }
         Mark::Offline => return None,
         _ if it.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
-        // A split brain is left to the operator: its repair discards what one side has written.
+        // A split brain is left to the operator, because repairing it discards one side's writes.
         _ if it.secondary.is_some() && has_failed => replace("replace_auto"),
         Mark::Drained if can_leave && it.disk_health == Some(DiskHealth::Healthy) => {
             // A stopped instance loses nothing by a failover.

@@ -1,6 +1,7 @@
-//! `harep` (rows C288, S203 to S220, V80 to V87): takes each broken instance one step further.
+//! `gantry placement harep`, also installed as `harep`: automatic repair of instances.
 //!
-//! All its state is in tags, so any run can continue what another has begun.
+//! Each run advances every broken instance by one step. All state is kept in tags, so any run can
+//! continue where another one stopped.
 
 mod diagnosis;
 mod tags;
@@ -126,7 +127,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for instance in &instances {
         let name = instance.name.as_str();
         let of_group = of_groups.get(&instance.group).map_or(&[][..], Vec::as_slice);
-        // One instance must not keep the others from being repaired.
+        // An error for one instance must not prevent the repair of the others.
         let state = match run.look_at(instance, [of_group, &of_cluster]).await {
             Ok(state) => state,
             Err(error) => {
@@ -165,11 +166,11 @@ async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError
     Ok(all)
 }
 
-/// The kind and the name of something with tags.
+/// The kind and name of a tagged object. The cluster has no name.
 type Object<'a> = (&'a str, Option<&'a str>);
 
 impl Run<'_, '_> {
-    /// Reads a broken instance again first: the repairs before it may have taken long.
+    /// Advances one instance. A broken one is reloaded first: earlier repairs may have been slow.
     async fn look_at(
         &mut self,
         instance: &InstanceCondition,
@@ -184,7 +185,7 @@ impl Run<'_, '_> {
         self.step(&fresh, inherited).await
     }
 
-    /// Takes one instance one step further, and says how it stands then.
+    /// Advances the repair of one instance by one step, and returns its new status.
     async fn step(
         &mut self,
         instance: &InstanceCondition,
@@ -266,7 +267,7 @@ impl Run<'_, '_> {
         Ok(state)
     }
 
-    /// Replaces the tags of earlier repairs.
+    /// Tags the instance with `repair`, and removes the tags of earlier repairs.
     async fn record(
         &mut self,
         name: &str,
@@ -305,7 +306,7 @@ impl Run<'_, '_> {
             .await
     }
 
-    /// Runs one opcode to its end.
+    /// Submits one opcode and waits for its job. Does nothing in a dry run.
     async fn complete(&mut self, op: Value) -> Result<(), CommandError> {
         if self.args.dry_run {
             return Ok(());
@@ -316,7 +317,7 @@ impl Run<'_, '_> {
         if is_success(&end) { Ok(()) } else { Err(refusal(failure_of(end))) }
     }
 
-    /// Submits the job of a repair; `None` in a dry run, which prints it instead.
+    /// Submits the repair job. A dry run prints the job instead and returns `None`.
     async fn begin(
         &mut self,
         name: &str,
@@ -330,7 +331,7 @@ impl Run<'_, '_> {
         for op in ops {
             job.push(self.request(op)?);
         }
-        // The node may be back, or another run may have been faster, when the job gets its turn.
+        // By the time the job starts, the node may be back or another run may have done the repair.
         if let Some(first) = job.first_mut().filter(|_| kind != Kind::FixStorage) {
             let instance = name.parse().map_err(refusal)?;
             let offline = kind != Kind::Migrate;

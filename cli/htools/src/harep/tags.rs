@@ -1,10 +1,10 @@
-//! What tags allow `harep` to do, and the tags in which it keeps its state (rows S206 to S220).
+//! The tags that allow repairs, and the tags in which `harep` keeps its state.
 
 use gantry_model::ids::JobId;
 
 pub(super) const PREFIX: &str = "ganeti:watcher:autorepair:";
 
-/// A kind of repair. Each allows those before it.
+/// A kind of repair. Allowing one kind also allows those listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     FixStorage,
@@ -29,7 +29,7 @@ impl Kind {
     }
 }
 
-/// What may be done to an instance.
+/// Which repairs are allowed for an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Policy {
     NotEnabled,
@@ -37,16 +37,17 @@ pub(super) enum Policy {
     UpTo(Kind),
 }
 
-/// For a suspension, whether it is over. One with an unreadable time lasts: a typing error must
-/// not allow repairs.
+/// Whether a suspension tag has expired; `None` for other tags. A suspension with an invalid time
+/// never expires, because a typo must not enable repairs.
 pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
     let rest = tag.strip_prefix(PREFIX)?.strip_prefix("suspend")?;
     Some(rest.strip_prefix(':').and_then(|it| it.parse().ok()).is_some_and(|end: u64| end <= now_s))
 }
 
-/// From the tags of the instance, its group and the cluster. The nearest that says anything counts.
+/// Derives the policy from the tags of the instance, its group and the cluster, in this order. The
+/// first level with a relevant tag decides.
 pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
-    // During a merge, the nodes of the instances that it brings are offline but not broken.
+    // During a cluster merge, the nodes of the incoming instances are offline but not broken.
     if levels[0].iter().any(gantry_model::messages::is_merge_tag) {
         return Policy::Suspended;
     }
@@ -61,7 +62,7 @@ pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
     levels.into_iter().find_map(of_level).unwrap_or(Policy::NotEnabled)
 }
 
-/// How a repair stands. Of two tags of one repair, the greater is the later.
+/// The progress of a repair. If a repair has two tags, the greater stage is the more recent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     Pending,
@@ -78,7 +79,7 @@ const RESULTS: [(Stage, &str); 3] =
 pub(super) struct Repair {
     pub(super) kind: Kind,
     pub(super) id: String,
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     pub(super) at_s: u64,
     pub(super) stage: Stage,
     pub(super) jobs: Vec<JobId>,
@@ -115,11 +116,11 @@ impl Repair {
 #[error("it has two pending repairs; remove the tag of one")]
 pub(super) struct TwoPendingRepairs;
 
-/// The repair that says how an instance stands: the first failure, or else the one that is
-/// pending, or else the latest.
+/// Returns the repair that determines the instance's status: the first failed one, or else the
+/// pending one, or else the latest.
 ///
 /// # Errors
-/// When two are pending, because it is unclear which one to wait for.
+/// [`TwoPendingRepairs`] if several are pending, because it is unclear which one to wait for.
 pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
     let all: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
     let is_last = |one: &&Repair| all.iter().all(|it| it.id != one.id || it.stage <= one.stage);

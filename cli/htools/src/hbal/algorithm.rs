@@ -1,4 +1,4 @@
-//! Where the moves come from.
+//! Chooses and runs the balancing algorithm.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,10 +17,10 @@ use super::{Chosen, Start};
 use crate::arguments::{above_zero, not_negative};
 use crate::outcome::{error, say};
 
-/// Said when Ctrl-C ends the search.
+/// Printed when Ctrl-C ends the search.
 const INTERRUPTED: &str = "Interrupted: these are the best moves so far.";
 
-/// Between two looks at how far the search is.
+/// Interval between updates of the progress line.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 
 /// How moves are chosen.
@@ -33,7 +33,7 @@ enum Algorithm {
     Hbal,
 }
 
-/// Under which its options stand in the help.
+/// Heading of these options in `--help`.
 const HEADING: &str = "How the moves are found";
 
 /// How the search for moves goes.
@@ -63,17 +63,17 @@ pub(super) struct AlgorithmArgs {
     bandwidth: f64,
 }
 
-/// Moves, and where they lead.
+/// The moves that were found, and the resulting layout.
 pub(super) struct Solution {
     pub(super) steps: Vec<Step>,
     pub(super) layout: Layout,
-    /// Which moves run at the same time, if that is not as hbal has it.
+    /// Which moves run in parallel. `None` with `--algorithm=hbal`, which uses Ganeti's job sets.
     pub(super) schedule: Option<Schedule>,
     /// Whether Ctrl-C ended the search.
     pub(super) is_cut: bool,
 }
 
-/// What the search and those who wait for it tell each other.
+/// State shared between the search thread and the task that waits for it.
 #[derive(Debug, Default)]
 struct Watched {
     is_over: AtomicBool,
@@ -91,7 +91,7 @@ impl Watcher for Watched {
     }
 }
 
-/// Whether Ctrl-C was pressed; does not wait for it. After a yes it must not be asked again.
+/// Polls for Ctrl-C without waiting. Must not be called again after it has returned `true`.
 pub(super) async fn is_interrupted(ctx: &mut Context<'_>) -> bool {
     tokio::select! {
         biased;
@@ -101,7 +101,7 @@ pub(super) async fn is_interrupted(ctx: &mut Context<'_>) -> bool {
 }
 
 impl AlgorithmArgs {
-    /// Finds moves, and may print them.
+    /// Finds the moves, and prints them if `print_moves` is set.
     pub(super) async fn solve(
         &self,
         ctx: &mut Context<'_>,
@@ -139,7 +139,7 @@ impl AlgorithmArgs {
         Ok(Solution { steps, layout, schedule: Some(schedule), is_cut })
     }
 
-    /// Searches on other threads; time and Ctrl-C end it.
+    /// Runs the search on a blocking thread until it finishes, times out or is interrupted.
     async fn search(
         &self,
         ctx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Carrying moves out (`-X`): one set of jobs after the other, each when the one before has ended.
+//! Executes the moves (`-X`), one job set after the other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use super::{Args, Chosen, Start};
 use crate::commands::Job;
 use crate::outcome::{error, say};
 
-/// Most searches for moves that the cluster accepts. Each leaves out the instances that it would
-/// not have moved after the last one, so a second is rare. Lower gives up where few instances can
-/// move; higher keeps a cluster busy that refuses everything.
+/// Maximum number of searches for moves that the cluster accepts. Each search excludes the
+/// instances whose moves were rejected before, so even a second one is rare. A lower limit gives up
+/// on clusters where few instances can move; a higher one loads a cluster that rejects everything.
 const SEARCHES_MAX: usize = 10;
 
-/// Refuses what cannot be carried out before anything is looked for.
+/// Rejects `-X` for any source other than the local cluster, before the search starts.
 pub(super) fn check(args: &Args) -> Result<(), CommandError> {
     if args.exec && !args.source.is_own() {
         Err(error("hbal: Execution of commands possible only on LUXI"))
@@ -34,7 +34,7 @@ pub(super) fn check(args: &Args) -> Result<(), CommandError> {
     }
 }
 
-/// The opcodes of a move. A guest that runs is migrated and never restarted, as it was announced.
+/// The opcodes of a move. A running guest is migrated as announced, never failed over.
 pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
     let instance = cluster.description.instance(step.instance);
     let name = InstanceName::new(&instance.name).map_err(error)?;
@@ -69,7 +69,7 @@ pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, Com
     })
 }
 
-/// Finds moves, and prints them once the cluster would accept them.
+/// Searches until the cluster would accept all moves, then prints them.
 pub(super) async fn find_moves(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -98,8 +98,8 @@ pub(super) async fn find_moves(
     Err(error("the cluster has refused too many of the moves"))
 }
 
-/// Instances that the cluster would not move now, and why. Only the first opcode of each is
-/// looked at: the others begin where that has led.
+/// Returns the instances that the cluster would refuse to move now, with the reasons. Only the
+/// first opcode of each instance is checked, because the later ones depend on its result.
 async fn refused(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
@@ -113,7 +113,7 @@ async fn refused(
         let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
         let Err(why) = client.plan(NewJob { ops }).await else { continue };
         match why.fault() {
-            // The moves before it make room.
+            // Earlier moves will free the resources.
             Some(fault) if fault.code == FaultCode::InsufficientResources => {}
             Some(fault) => refused.push((step.instance, fault.clone())),
             None => return Err(why.into()),
@@ -122,7 +122,7 @@ async fn refused(
     Ok(refused)
 }
 
-/// Submits set after set, and waits for each. Ctrl-C ends it after the set that runs.
+/// Submits the job sets in order and waits for each. Ctrl-C stops after the current set.
 pub(super) async fn exec(
     ctx: &mut Context<'_>,
     options: &OpOptions,

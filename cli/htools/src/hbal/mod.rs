@@ -1,4 +1,4 @@
-//! `gantry placement hbal`, `hbal` (C280)
+//! `gantry placement hbal`, also installed as `hbal`: the cluster balancer.
 
 mod algorithm;
 mod exec;
@@ -108,7 +108,7 @@ fn priority(text: &str) -> Result<Priority, UnknownPriority> {
     Priority::from_str(text, false).map_err(|_| UnknownPriority { name: text.to_owned() })
 }
 
-/// The group that is balanced.
+/// The node group to balance.
 struct Chosen {
     name: String,
     nodes: Vec<NodeIdx>,
@@ -282,7 +282,7 @@ fn check_group(
     Ok(())
 }
 
-/// Where the group stands before anything moves.
+/// The layout and score of the group before any move.
 struct Start {
     layout: Layout,
     score: f64,

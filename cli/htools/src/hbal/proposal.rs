@@ -1,4 +1,4 @@
-//! The moves of `gantry placement hbal`, for the remote API.
+//! Computes the moves of `gantry placement hbal` for the remote API.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::outcome::error;
 use crate::own::describe_with;
 
-/// Someone waits for the answer. After this long, it has the best moves so far.
+/// A client is waiting, so after this time the search returns the best moves so far.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 struct Until(Instant);
@@ -73,9 +73,11 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
     }))
 }
 
-/// The score of a node group, and the moves that lower it, in the order in which they must run.
+/// Returns the score of a node group, and the moves that lower it in execution order.
 ///
-/// It fails when the cluster does not answer, or its master is too new to know all nodes.
+/// # Errors
+/// `NotDelivered` if the cluster does not answer, `TempInsufficientResources` if a new master has
+/// not heard from all nodes yet, the cluster's own fault if it returns one, or `InternalError`.
 #[must_use]
 pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result<Value, Fault>> {
     let proposing = async move {

@@ -1,4 +1,4 @@
-//! What is said of a solution.
+//! Prints the result of balancing.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::picture::Picture;
 use crate::saved::save;
 use crate::tables::{metrics, show_instances, show_nodes};
 
-/// Lines with moves, whose columns line up.
+/// Formats moves in aligned columns.
 pub(super) struct Lines {
     suffix: String,
     instance_width: usize,
@@ -66,7 +66,7 @@ impl Lines {
     }
 }
 
-/// Says what a solution leads to, and gives the commands for it; returns the jobs in their sets.
+/// Prints the result and the commands of a solution, and returns its job sets.
 pub(super) fn report(
     ctx: &mut Context<'_>,
     args: &Args,
@@ -147,7 +147,7 @@ fn gib(mib: i64) -> i64 {
     mib.saturating_add(1023) / 1024
 }
 
-/// A duration as people say it.
+/// Formats a duration, rounded up to minutes or days.
 fn about(duration: Duration) -> String {
     let minutes = duration.as_secs().div_ceil(60);
     match (minutes / 60, minutes % 60) {

@@ -1,4 +1,4 @@
-//! What nodes and instances say, and what the tools make of it.
+//! Tests the conversion of query results into a cluster description.
 
 use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
@@ -34,7 +34,7 @@ fn info() -> ClusterInfo {
     }
 }
 
-/// Rows that have some values of their own and the usual ones in the other fields.
+/// Builds a table from `rows`, taking missing fields from `defaults`.
 fn table(fields: &[&str], usual: &Value, rows: &[Value]) -> Table {
     let cell = |row: &Value, field: &str| match row.get(field).or(usual.get(field)) {
         None | Some(Value::Null) => Cell::NoData,
