@@ -37,7 +37,7 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "RATIO", value_parser = above_zero)]
     max_cpu: Option<f64>,
     /// Fraction of each node's disk space that must stay free, from 0 to 1
-    #[arg(long, value_name = "RATIO", default_value_t = 0.0, value_parser = number)]
+    #[arg(long, value_name = "RATIO", default_value_t = 0.0, value_parser = parse_number)]
     min_disk: f64,
 }
 
@@ -85,13 +85,19 @@ pub(super) struct EnoughArgs {
     #[arg(short = 'l', long, value_name = "N", allow_negative_numbers = true)]
     pub(super) max_length: Option<i64>,
     /// Stop when the score is this close to its lower bound
-    #[arg(short = 'e', long, value_name = "EPSILON", default_value_t = 1e-9, value_parser = number)]
+    #[arg(
+        short = 'e', long, value_name = "EPSILON", default_value_t = 1e-9,
+        value_parser = parse_number
+    )]
     pub(super) min_score: f64,
     /// Stop when a move improves the score by less than this, once the score is low
-    #[arg(short = 'g', long, value_name = "DELTA", default_value_t = 1e-2, value_parser = number)]
+    #[arg(
+        short = 'g', long, value_name = "DELTA", default_value_t = 1e-2,
+        value_parser = parse_number
+    )]
     min_gain: f64,
     /// Score below which --min-gain applies
-    #[arg(long, value_name = "SCORE", default_value_t = 1e-1, value_parser = number)]
+    #[arg(long, value_name = "SCORE", default_value_t = 1e-1, value_parser = parse_number)]
     min_gain_limit: f64,
 }
 
@@ -106,20 +112,20 @@ pub(super) enum NumberError {
     NotPositive,
 }
 
-fn number(text: &str) -> Result<f64, NumberError> {
+fn parse_number(text: &str) -> Result<f64, NumberError> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
     number.ok_or_else(|| NumberError::Malformed(text.to_owned()))
 }
 
 pub(super) fn not_negative(text: &str) -> Result<f64, NumberError> {
-    match number(text)? {
+    match parse_number(text)? {
         number if number >= 0.0 => Ok(number),
         _ => Err(NumberError::Negative),
     }
 }
 
 pub(super) fn above_zero(text: &str) -> Result<f64, NumberError> {
-    match number(text)? {
+    match parse_number(text)? {
         number if number > 0.0 => Ok(number),
         _ => Err(NumberError::NotPositive),
     }
@@ -147,17 +153,17 @@ impl MoveArgs {
         preparation.exclusion_tags = self.exclusion_tags.clone();
     }
 
-    pub(super) fn options(&self, enough: &EnoughArgs, restricted: bool) -> BalanceOptions {
+    pub(super) fn options(&self, stop: &EnoughArgs, restricted: bool) -> BalanceOptions {
         BalanceOptions {
             disk_moves: !self.no_disk_moves,
             instance_moves: !self.no_instance_moves,
             restricted_migration: restricted,
             ignore_soft_errors: self.ignore_soft_errors,
             evacuate_only: self.evac_mode,
-            gain_min: enough.min_gain,
-            gain_min_below: enough.min_gain_limit,
-            excess_min: enough.min_score,
-            n_moves_max: enough.n_max(),
+            gain_min: stop.min_gain,
+            gain_min_below: stop.min_gain_limit,
+            excess_min: stop.min_score,
+            n_moves_max: stop.n_max(),
         }
     }
 }
@@ -167,9 +173,9 @@ impl UseArgs {
         preparation.ignore_utilisation = self.ignore_dynu;
         if let Some(path) = &self.dynu_file {
             let text = super::source::read_text(path)?;
-            let used = gantry_placement::utilisation::read(&text);
-            preparation.utilisation = used.map_err(|why| {
-                error(format_args!("can't parse utilisation data: {}: {why}", path.display()))
+            let parsed = gantry_placement::utilisation::read(&text);
+            preparation.utilisation = parsed.map_err(|reason| {
+                error(format_args!("can't parse utilisation data: {}: {reason}", path.display()))
             })?;
         }
         Ok(())

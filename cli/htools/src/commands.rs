@@ -40,8 +40,8 @@ pub(super) fn move_text(
         let name = cluster.description.node(node).name.as_str();
         name.strip_suffix(suffix).unwrap_or(name).to_owned()
     };
-    let runs = cluster.description.instance(step.instance).status.is_running();
-    let verb = if runs { "migrate" } else { "failover" };
+    let is_running = cluster.description.instance(step.instance).status.is_running();
+    let verb = if is_running { "migrate" } else { "failover" };
     let migrate = || format!("{verb} -f {instance}");
     let replace = |to: &str| format!("replace-disks -n {to} {instance}");
     match step.how {
@@ -105,7 +105,9 @@ pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
             }
         }
     }
-    sets.iter_mut().for_each(|set| set.reverse());
+    for set in &mut sets {
+        set.reverse();
+    }
     sets.reverse();
     sets
 }
@@ -113,11 +115,11 @@ pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
 /// Formats job sets as the body of a shell script.
 pub(super) fn script(sets: &[Vec<Job>]) -> String {
     let mut text = String::new();
-    for (at, set) in sets.iter().enumerate() {
-        let number = at + 1;
+    for (index, set) in sets.iter().enumerate() {
+        let number = index + 1;
         text.push_str(&format!("\necho jobset {number}, {} jobs\n", set.len()));
-        for (at, job) in set.iter().enumerate() {
-            text.push_str(&format!("  echo job {number}/{}\n  check\n", at + 1));
+        for (index, job) in set.iter().enumerate() {
+            text.push_str(&format!("  echo job {number}/{}\n  check\n", index + 1));
             for command in &job.commands {
                 text.push_str(&format!("  gnt-instance {command}\n"));
             }
@@ -142,6 +144,6 @@ pub(super) fn write_commands(
         return show(ctx, &text);
     }
     std::fs::write(path, format!("{SCRIPT_HEAD}{script}"))
-        .map_err(|why| file_error("write", path, why))?;
+        .map_err(|error| file_error("write", path, error))?;
     say(ctx, &format!("The commands have been written to file '{}'", path.display()))
 }

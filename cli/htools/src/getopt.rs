@@ -15,46 +15,46 @@ const REQUIRED: &str = "tmISGlegOUd";
 
 /// Rewrites the arguments that follow the tool name into a form that clap parses.
 pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
-    let mut read = Vec::with_capacity(words.len());
+    let mut rewritten = Vec::with_capacity(words.len());
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let short = word.to_str().and_then(|word| word.strip_prefix('-'));
         match short {
             Some("-") => {
-                read.push(word.clone());
-                read.extend(words.by_ref().cloned());
+                rewritten.push(word.clone());
+                rewritten.extend(words.by_ref().cloned());
             }
             Some(letters) if !letters.is_empty() && !letters.starts_with('-') => {
-                if rewrite(tool, letters, &mut read) {
-                    read.extend(words.next().cloned());
+                if rewrite(tool, letters, &mut rewritten) {
+                    rewritten.extend(words.next().cloned());
                 }
             }
-            _ => read.push(word.clone()),
+            _ => rewritten.push(word.clone()),
         }
     }
-    read
+    rewritten
 }
 
 /// Expands combined short options. Returns whether the next argument is the last one's value.
-fn rewrite(tool: &str, letters: &str, read: &mut Vec<OsString>) -> bool {
-    for (at, letter) in letters.char_indices() {
-        let rest = &letters[at + letter.len_utf8()..];
+fn rewrite(tool: &str, letters: &str, rewritten: &mut Vec<OsString>) -> bool {
+    for (index, letter) in letters.char_indices() {
+        let rest = &letters[index + letter.len_utf8()..];
         if let Some((_, long)) = OPTIONAL.iter().find(|(short, _)| *short == letter) {
             let value = if rest.is_empty() { String::new() } else { format!("={rest}") };
-            read.push(format!("{long}{value}").into());
+            rewritten.push(format!("{long}{value}").into());
             return false;
         }
         // Everywhere else `-d` is short for --debug.
         let is_directory = letter == 'd' && tool == "hscan";
         if REQUIRED.contains(letter) && (letter != 'd' || is_directory) {
             let name = if is_directory { "--output-dir".to_owned() } else { format!("-{letter}") };
-            read.push(name.into());
+            rewritten.push(name.into());
             if !rest.is_empty() {
-                read.push(rest.into());
+                rewritten.push(rest.into());
             }
             return rest.is_empty();
         }
-        read.push(format!("-{letter}").into());
+        rewritten.push(format!("-{letter}").into());
     }
     false
 }
@@ -66,9 +66,9 @@ mod tests {
     #[track_caller]
     fn check(tool: &str, words: &str, expected: &str) {
         let words: Vec<OsString> = words.split(' ').map(OsString::from).collect();
-        let read = as_clap_reads_it(tool, &words);
-        let read: Vec<&str> = read.iter().filter_map(|word| word.to_str()).collect();
-        assert_eq!(read.join(" "), expected);
+        let rewritten = as_clap_reads_it(tool, &words);
+        let rewritten: Vec<&str> = rewritten.iter().filter_map(|word| word.to_str()).collect();
+        assert_eq!(rewritten.join(" "), expected);
     }
 
     #[test]

@@ -88,7 +88,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if let Some(path) = &args.text_data {
         let text = read_text(path)?;
         description = gantry_placement::text::read(&text, SameNames::Refused)
-            .map_err(|why| error(format_args!("{}: {why}", path.display())))?;
+            .map_err(|reason| error(format_args!("{}: {reason}", path.display())))?;
     } else if !args.simulate.is_empty() {
         let groups: Vec<String> = args.simulate.iter().rev().cloned().collect();
         description = gantry_placement::simulated::simulated(&groups).map_err(error)?;
@@ -114,8 +114,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let fields = args.print_nodes.as_deref();
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, &nodes)?;
-    let when = ("pre-ialloc", "before iallocator run");
-    save(ctx, args.save.as_deref(), when, &cluster.description)?;
+    save(ctx, args.save.as_deref(), "pre-ialloc", "before iallocator run", &cluster.description)?;
     let options = AllocateOptions {
         ignore_soft_errors: args.ignore_soft_errors,
         capacity_checks: !args.no_capacity_checks,
@@ -132,7 +131,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     show_nodes(ctx, fields, "Final cluster", &cluster, &layout, &nodes)?;
     if args.save.is_some() {
         let after = cluster.describe(&layout, None);
-        save(ctx, args.save.as_deref(), ("post-ialloc", "after iallocator run"), &after)?;
+        save(ctx, args.save.as_deref(), "post-ialloc", "after iallocator run", &after)?;
     }
     Ok(())
 }

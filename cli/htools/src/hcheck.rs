@@ -97,23 +97,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         n_counts: COUNTS.len() - usize::from(args.no_capacity_checks),
     };
     if for_scripts {
-        let key = |(at, group): (usize, &gantry_placement::description::Group)| {
-            (format!("GROUP_UUID_{at}"), group.uuid.clone())
+        let key = |(index, group): (usize, &gantry_placement::description::Group)| {
+            (format!("GROUP_UUID_{index}"), group.uuid.clone())
         };
         let keys: Vec<_> = cluster.description.groups.iter().enumerate().map(key).collect();
         print_keys(ctx, PREFIX, &keys)?;
     }
     let before = report.count(&cluster, &layout);
-    let needs_rebalance = before.iter().flat_map(|counted| &counted.counts).sum::<i64>() > 0;
+    let needs_rebalance = before.iter().flat_map(|stats| &stats.counts).sum::<i64>() > 0;
     if verbosity >= 1 && !for_scripts {
-        say(
-            ctx,
-            match (args.no_simulation, needs_rebalance) {
-                (true, _) => "Running in no-simulation mode.",
-                (false, true) => "Cluster needs rebalancing.",
-                (false, false) => "No need to rebalance cluster, no problems found.",
-            },
-        )?;
+        let message = if args.no_simulation {
+            "Running in no-simulation mode."
+        } else if needs_rebalance {
+            "Cluster needs rebalancing."
+        } else {
+            "No need to rebalance cluster, no problems found."
+        };
+        say(ctx, message)?;
     }
     let phase = Phase { key: "INIT", words: "initially" };
     report.print(ctx, &cluster, phase, &before, needs_rebalance)?;
@@ -154,8 +154,8 @@ fn objects(cluster: &Cluster, groups: &[Counted]) -> Value {
 }
 
 fn rebalanced(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
-    for at in 0..cluster.description.groups.len() {
-        let nodes = cluster.nodes_of(GroupIdx::of(at));
+    for index in 0..cluster.description.groups.len() {
+        let nodes = cluster.nodes_of(GroupIdx::of(index));
         let mut steepest = Steepest::new(cluster, layout, &nodes, options);
         while steepest.step().is_some() {}
         layout = steepest.layout;
@@ -216,9 +216,9 @@ impl Report {
             let last = (("SCORE", "Group score"), fixed(*score, 8));
             let key = format!("GROUP_{}", group.0);
             let title = format!("Statistics for group {name}");
-            self.print_one(ctx, phase, (&key, &title), counts, last)?;
+            self.print_one(ctx, phase, &key, &title, counts, last)?;
         }
-        let sum = |at: usize| groups.iter().map(|group| group.counts[at]).sum();
+        let sum = |index: usize| groups.iter().map(|group| group.counts[index]).sum();
         let counts: Vec<i64> = match groups {
             [] => Vec::new(),
             _ => (0..self.n_counts).map(sum).collect(),
@@ -230,21 +230,23 @@ impl Report {
             (false, false) => "False",
         };
         let last = (("NEED_REBALANCE", "Cluster is not healthy"), flag.to_owned());
-        self.print_one(ctx, phase, ("CLUSTER", "Cluster statistics"), &counts, last)
+        self.print_one(ctx, phase, "CLUSTER", "Cluster statistics", &counts, last)
     }
 
     fn print_one(
         &self,
         ctx: &mut Context<'_>,
         phase: Phase,
-        (key, title): (&str, &str),
+        key: &str,
+        title: &str,
         counts: &[i64],
         last: ((&str, &str), String),
     ) -> Result<(), CommandError> {
-        let counted = COUNTS.iter().zip(counts).map(|(names, count)| (*names, count.to_string()));
-        let all = counted.chain([last]);
+        let count_rows =
+            COUNTS.iter().zip(counts).map(|(names, count)| (*names, count.to_string()));
+        let rows = count_rows.chain([last]);
         if self.for_scripts {
-            let keys: Vec<(String, String)> = all
+            let keys: Vec<(String, String)> = rows
                 .map(|((name, _), value)| (format!("{}_{key}_{name}", phase.key), value))
                 .collect();
             return print_keys(ctx, PREFIX, &keys);
@@ -253,8 +255,8 @@ impl Report {
             return Ok(());
         }
         let mut text = format!("\n{title} {}\n", phase.words);
-        for ((_, words), value) in all {
-            text.push_str(&format!("    {words}: {value}\n"));
+        for ((_, label), value) in rows {
+            text.push_str(&format!("    {label}: {value}\n"));
         }
         show(ctx, &text)
     }

@@ -78,8 +78,8 @@ fn document(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
     let metrics: Map<String, Value> =
         metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect();
     let groups = cluster.description.groups.iter().zip(0..);
-    let groups = groups.map(|(group, at)| {
-        let nodes = cluster.nodes_of(GroupIdx(at));
+    let groups = groups.map(|(group, index)| {
+        let nodes = cluster.nodes_of(GroupIdx(index));
         let score = Balance::new(cluster, layout, &nodes).score();
         json!({"name": group.name, "nodes": nodes.len(), "score": score})
     });
@@ -112,9 +112,9 @@ fn say_sizes(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result
     if description.instances.is_empty() && verbosity > 1 {
         say(ctx, "Cluster is empty.")?;
     }
-    let plural = |n: usize, one: &str| match n {
-        1 => format!("1 {one}"),
-        _ => format!("{n} {one}s"),
+    let plural = |n: usize, noun: &str| match n {
+        1 => format!("1 {noun}"),
+        _ => format!("{n} {noun}s"),
     };
     say(
         ctx,
@@ -155,8 +155,8 @@ fn say_groups(
 ) -> Result<(), CommandError> {
     let mut rows = Vec::new();
     let mut all_happy = true;
-    for (at, group) in cluster.description.groups.iter().enumerate() {
-        let nodes = cluster.nodes_of(GroupIdx::of(at));
+    for (index, group) in cluster.description.groups.iter().enumerate() {
+        let nodes = cluster.nodes_of(GroupIdx::of(index));
         if nodes.is_empty() {
             continue;
         }

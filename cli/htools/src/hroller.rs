@@ -82,8 +82,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     check_master(ctx, &cluster, args.force)?;
     let layout = args.source.layout(&cluster);
-    let when = ("original", "before hroller run");
-    save(ctx, args.save.as_deref(), when, &cluster.description)?;
+    save(ctx, args.save.as_deref(), "original", "before hroller run", &cluster.description)?;
     let nodes = choose_nodes(&args, &cluster, &layout)?;
     let graph = reboot_graph(&cluster, &layout, &nodes, args.offline_maintenance)
         .ok_or_else(|| error("Cannot create node graph"))?;
@@ -102,7 +101,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         for group in &groups.groups {
             let names =
                 group.nodes.iter().map(|&node| cluster.description.node(node).name.as_str());
-            quorum_warning(names, &voters).map_or(Ok(()), |warning| ctx.warn(&warning))?;
+            if let Some(warning) = quorum_warning(names, &voters) {
+                ctx.warn(&warning)?;
+            }
         }
     }
     print(ctx, &args, &cluster, groups)
@@ -120,23 +121,23 @@ fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -
     })
 }
 
-fn stuck(why: Stuck) -> CommandError {
-    match why {
-        Stuck::NonRedundant => error(why).hint(
+fn stuck(reason: Stuck) -> CommandError {
+    match reason {
+        Stuck::NonRedundant => error(reason).hint(
             "--ignore-non-redundant lets such instances stay, --skip-non-redundant leaves out \
              their nodes",
         ),
-        Stuck::Shared | Stuck::Migration | Stuck::Copies => error(why),
+        Stuck::Shared | Stuck::Migration | Stuck::Copies => error(reason),
     }
 }
 
 fn check_master(ctx: &mut Context<'_>, cluster: &Cluster, force: bool) -> Result<(), CommandError> {
     let masters = cluster.description.nodes.iter().filter(|node| node.is_master);
     let masters: Vec<&str> = masters.map(|node| node.name.as_str()).collect();
-    let none = "No master node found (maybe not supported by backend).";
+    let no_master = "No master node found (maybe not supported by backend).";
     match masters.as_slice() {
-        [] if force => ctx.warn(&format!("Warning: {none}")),
-        [] => Err(error(none).hint("use --force to continue without one")),
+        [] if force => ctx.warn(&format!("Warning: {no_master}")),
+        [] => Err(error(no_master).hint("use --force to continue without one")),
         [_] => Ok(()),
         several => Err(error(format_args!("Found more than one master node: {several:?}"))),
     }
@@ -154,34 +155,38 @@ fn choose_nodes(
             Some(group.ok_or_else(|| error("Cannot find target group."))?)
         }
     };
-    let is_chosen = |&node: &NodeIdx| {
-        let is_redundant = |one| cluster.demand(one).has_secondary || cluster.is_everywhere(one);
+    let is_selected = |&node: &NodeIdx| {
+        let is_redundant =
+            |instance| cluster.demand(instance).has_secondary || cluster.is_everywhere(instance);
         let tags = &cluster.description.node(node).tags;
         !cluster.capacity(node).is_offline
             && (!args.skip_non_redundant || layout.primaries(node).all(is_redundant))
-            && args.node_tags.as_ref().is_none_or(|any| any.iter().any(|tag| tags.contains(tag)))
+            && args
+                .node_tags
+                .as_ref()
+                .is_none_or(|selected_tags| selected_tags.iter().any(|tag| tags.contains(tag)))
             && group.is_none_or(|group| cluster.capacity(node).group == group)
     };
-    Ok(cluster.nodes().filter(is_chosen).collect())
+    Ok(cluster.nodes().filter(is_selected).collect())
 }
 
 /// Summarises the result of each colouring heuristic, the best first.
-fn describe(found: &[Colouring]) -> String {
-    let mut found: Vec<&Colouring> = found.iter().collect();
+fn describe(colourings: &[Colouring]) -> String {
+    let mut colourings: Vec<&Colouring> = colourings.iter().collect();
     // The list is reversed below, so the last of equal results is printed first.
-    found.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
+    colourings.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
     let mut text = String::new();
-    let mut before = None;
-    for Colouring { name, groups } in found.into_iter().rev() {
+    let mut previous = None;
+    for Colouring { name, groups } in colourings.into_iter().rev() {
         let sizes: Vec<String> = groups.iter().map(|group| group.len().to_string()).collect();
         let n = groups.len();
-        text.push_str(match before {
+        text.push_str(match previous {
             None => "",
-            Some(before) if before == n => " TIE ",
+            Some(previous) if previous == n => " TIE ",
             Some(_) => " LOOSE ",
         });
         text.push_str(&format!("{name}: {n} ({})", sizes.join(",")));
-        before = Some(n);
+        previous = Some(n);
     }
     text
 }
@@ -206,9 +211,9 @@ fn print(
         say(ctx, &names.join(if args.one_step_only { "\n" } else { "," }))?;
         let mut moves = Vec::new();
         if args.print_moves {
-            for &(instance, place) in &group.moves {
+            for &(instance, location) in &group.moves {
                 let name = &cluster.description.instance(instance).name;
-                let nodes: Vec<&str> = place.nodes().map(node).collect();
+                let nodes: Vec<&str> = location.nodes().map(node).collect();
                 say(ctx, &format!("  {name} {}", nodes.join(" ")))?;
                 moves.push(json!({"instance": name, "nodes": nodes}));
             }
@@ -224,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_group_that_takes_the_quorum_gets_a_warning() {
+    fn only_a_group_that_breaks_the_quorum_gets_a_warning() {
         let voters = ["a", "b", "c", "d", "e"].map(String::from);
         let warns =
             |n_voters| quorum_warning(["a", "b", "x"].into_iter(), &voters[..n_voters]).is_some();

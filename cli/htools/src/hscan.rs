@@ -90,19 +90,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut n_failed = 0;
     if args.clusters.is_empty() {
         let description = super::own::describe(ctx).await?;
-        written.push(write(ctx, &args, (LOCAL, width), description, 0)?);
+        written.push(write(ctx, &args, LOCAL, width, description, 0)?);
     }
     for address in &args.clusters {
         let name = without_user(address);
         match remote(address, &args.trust).await {
             Ok(description) => {
-                let own_memory = KVM_NODE_MEMORY_MIB;
-                written.push(write(ctx, &args, (&name, width), description, own_memory)?);
+                written.push(write(ctx, &args, &name, width, description, KVM_NODE_MEMORY_MIB)?);
             }
             Err(error) => {
-                let why = ErrorChain(&error).to_string();
-                written.push(json!({"name": name, "error": why}));
-                say(ctx, &format!("\nError for {name}: failed to load data. Details:\n{why}"))?;
+                let reason = ErrorChain(&error).to_string();
+                written.push(json!({"name": name, "error": reason}));
+                say(ctx, &format!("\nError for {name}: failed to load data. Details:\n{reason}"))?;
                 n_failed += 1;
             }
         }
@@ -117,7 +116,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 fn write(
     ctx: &mut Context<'_>,
     args: &Args,
-    (name, width): (&str, usize),
+    name: &str,
+    width: usize,
     description: Description,
     kvm_node_memory_mib: i64,
 ) -> Result<Value, CommandError> {
@@ -128,8 +128,8 @@ fn write(
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let (bad_nodes, bad_instances) = cluster.failing_n1(&layout, &nodes);
     let described = &cluster.description.nodes;
-    let total = |of: fn(&gantry_placement::description::Node) -> f64| {
-        described.iter().map(of).fold(0.0, |sum, one| sum + one)
+    let total = |field: fn(&gantry_placement::description::Node) -> f64| {
+        described.iter().map(field).fold(0.0, |sum, value| sum + value)
     };
     let score = Balance::new(&cluster, &layout, &nodes).score();
     let free_disk: i64 = described.iter().map(|node| node.free_disk_mib).sum();
@@ -153,7 +153,7 @@ fn write(
     }
     let path = args.output_dir.join(format!("{}.data", name.replace('/', "_")));
     std::fs::write(&path, text::write(&cluster.description))
-        .map_err(|why| file_error("write", &path, why))?;
+        .map_err(|source| file_error("write", &path, source))?;
     Ok(json!({
         "name": name,
         "file": path,

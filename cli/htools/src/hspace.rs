@@ -42,16 +42,16 @@ pub struct Args {
     #[arg(long, value_name = "SPEC")]
     simulate: Vec<String>,
     /// Disk template of the instances
-    #[arg(long, value_name = "TEMPLATE", value_parser = template)]
+    #[arg(long, value_name = "TEMPLATE", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
     /// Number of spindles that an instance uses
     #[arg(long, value_name = "SPINDLES", value_parser = clap::value_parser!(i64).range(0..))]
     spindle_use: Option<i64>,
     /// Size of a standard instance: disk, memory, CPUs and, optionally, spindles
-    #[arg(long, value_name = "DISK,MEMORY,CPUS", value_parser = size)]
+    #[arg(long, value_name = "DISK,MEMORY,CPUS", value_parser = parse_size)]
     standard_alloc: Option<Size>,
     /// Size of the largest instance; later ones are smaller
-    #[arg(long, value_name = "DISK,MEMORY,CPUS", value_parser = size)]
+    #[arg(long, value_name = "DISK,MEMORY,CPUS", value_parser = parse_size)]
     tiered_alloc: Option<Size>,
     /// Maximum number of instances to place
     #[arg(short = 'l', long, value_name = "N", allow_negative_numbers = true)]
@@ -102,7 +102,7 @@ enum SpecError {
     Size(#[from] SizeError),
 }
 
-fn template(text: &str) -> Result<DiskTemplate, SpecError> {
+fn parse_template(text: &str) -> Result<DiskTemplate, SpecError> {
     DiskTemplate::of_name(text).ok_or_else(|| SpecError::UnknownTemplate(text.to_owned()))
 }
 
@@ -115,7 +115,7 @@ pub(super) struct Size {
     pub(super) n_spindles: i64,
 }
 
-fn size(text: &str) -> Result<Size, SpecError> {
+fn parse_size(text: &str) -> Result<Size, SpecError> {
     let parts: Vec<&str> = text.split(',').collect();
     let count = |text: &str| {
         let count = text.parse::<i64>().ok().filter(|count| (0..=1 << 40).contains(count));
@@ -193,10 +193,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut report = SpaceReport::new(&cluster, &layout, template, for_scripts);
     report.cluster(ctx)?;
 
-    let wanted = Wanted::new(ctx, &args, &mut cluster, &layout, template)?;
+    let allocation = Wanted::new(ctx, &args, &mut cluster, &layout, template)?;
     let n_max = args.max_length.and_then(|n| usize::try_from(n).ok());
     let start = Filled::start(layout);
-    let now = start.clone();
+    let initial = start.clone();
 
     let largest: Vec<Size> = match args.tiered_alloc {
         Some(size) => vec![size],
@@ -205,31 +205,31 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let &largest_first =
         largest.first().ok_or_else(|| error("Empty list of specs received from the cluster"))?;
     let mut tiered = start.clone();
-    if let Some(targets) = &wanted.targets {
-        let mut filler = Filler::new(&mut cluster, targets, &wanted.options);
+    if let Some(targets) = &allocation.targets {
+        let mut filler = Filler::new(&mut cluster, targets, &allocation.options);
         for size in &largest {
             let instance = size.instance(template, spindle_use);
             tiered = fill_in_tiers(&mut filler, tiered, &instance, n_max);
         }
         filler.finish(&tiered);
     }
-    wanted.note_stop(&mut tiered);
+    allocation.note_stop(&mut tiered);
     show(ctx, &args, &cluster, Kind::Tiered, &tiered)?;
     report.tiered(ctx, &cluster, largest_first, &tiered)?;
 
     let standard_size = args.standard_alloc.unwrap_or_else(|| Size::from(&policy.std));
     let mut standard = start;
-    if let Some(targets) = &wanted.targets {
-        let mut filler = Filler::new_after(&mut cluster, targets, &wanted.options, &standard);
+    if let Some(targets) = &allocation.targets {
+        let mut filler = Filler::new_after(&mut cluster, targets, &allocation.options, &standard);
         let instance = standard_size.instance(template, spindle_use);
         standard = filler.fill(standard, &instance, n_max);
         filler.finish(&standard);
     } else {
         Filler::forget(&mut cluster, &standard);
     }
-    wanted.note_stop(&mut standard);
+    allocation.note_stop(&mut standard);
     show(ctx, &args, &cluster, Kind::Standard, &standard)?;
-    draw(ctx, &args, &cluster, [&now, &tiered, &standard])?;
+    draw(ctx, &args, &cluster, [&initial, &tiered, &standard])?;
     report.standard(ctx, &cluster, standard_size, &standard)
 }
 
@@ -238,19 +238,19 @@ fn draw(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
-    [now, tiered, standard]: [&Filled; 3],
+    [initial, tiered, standard]: [&Filled; 3],
 ) -> Result<(), CommandError> {
     let n_tiered = tiered.placed.len();
     let n_standard = standard.placed.len();
     let title = format!("Room for {n_tiered} instances in tiers, or {n_standard} standard ones");
     let states = [
-        ("now", &now.layout),
+        ("now", &initial.layout),
         ("tiered", &tiered.layout),
         ("standard instances", &standard.layout),
     ];
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let picture = Picture { title: &title, cluster, nodes: &nodes, states: &states, steps: &[] };
-    picture.write(ctx, args.svg.as_deref())
+    let chart = Picture { title: &title, cluster, nodes: &nodes, states: &states, steps: &[] };
+    chart.write(ctx, args.svg.as_deref())
 }
 
 /// Where and how instances may be allocated.
@@ -297,14 +297,14 @@ impl Wanted {
             group.alloc_policy != AllocPolicy::Unallocable
         };
         let some_open = cluster.description.groups.iter().any(is_open);
-        let may_go_on = args.accept_existing_errors
+        let may_allocate = args.accept_existing_errors
             || (args.independent_groups && some_open)
             || bad_nodes.is_empty();
         let targets = Targets::among(cluster, &nodes, &options, template.n_nodes(), true);
-        if may_go_on && let Some(lack) = targets.lack(cluster) {
-            return Err(error(format_args!("failure during allocation: {lack}")));
+        if may_allocate && let Some(shortage) = targets.lack(cluster) {
+            return Err(error(format_args!("failure during allocation: {shortage}")));
         }
-        Ok(Self { options, targets: may_go_on.then_some(targets) })
+        Ok(Self { options, targets: may_allocate.then_some(targets) })
     }
 
     /// Records the failure reason if allocation was not even attempted.
@@ -352,7 +352,7 @@ fn show(
         let lower = name.to_lowercase();
         let when = format!("after {lower} allocation");
         let described = cluster.describe(&filled.layout, None);
-        save(ctx, args.save.as_deref(), (&lower, &when), &described)?;
+        save(ctx, args.save.as_deref(), &lower, &when, &described)?;
     }
     Ok(())
 }

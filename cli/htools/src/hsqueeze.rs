@@ -67,8 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
-    let when = ("original", "before hsqueeze run");
-    save(ctx, args.save.as_deref(), when, &cluster.description)?;
+    save(ctx, args.save.as_deref(), "original", "before hsqueeze run", &cluster.description)?;
     let names = |nodes: &[NodeIdx]| -> Vec<String> {
         nodes.iter().map(|&node| cluster.description.node(node).name.clone()).collect()
     };
@@ -98,7 +97,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if nodes.is_empty() {
         let result = Outcome { title: "'No action'", when: "after hsqueeze doing nothing" };
         result.print(ctx, &args, &[])?;
-        save(ctx, args.save.as_deref(), ("squeezed", result.when), &cluster.description)?;
+        save(ctx, args.save.as_deref(), "squeezed", result.when, &cluster.description)?;
         return result.finish(ctx, &args, "echo Nothing to do", None);
     }
     let squeezed = switch(&cluster, &layout, &nodes, true);
@@ -146,7 +145,7 @@ impl Outcome {
             && args.save.is_some()
         {
             let after = cluster.describe(layout, None);
-            save(ctx, args.save.as_deref(), ("squeezed", self.when), &after)?;
+            save(ctx, args.save.as_deref(), "squeezed", self.when, &after)?;
         }
         Ok(())
     }

@@ -98,13 +98,13 @@ pub(super) async fn get_trusting(
     } else {
         format!("https://{address}:{PORT}{path}")
     };
-    let got = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         fetch(&url, &trust).map_err(|problem| GetError::Request {
             url: without_user(&url),
             problem: Box::new(problem),
         })
     });
-    got.await?
+    task.await?
 }
 
 /// Removes the user name and password from an address, so that it can be printed.

@@ -55,16 +55,16 @@ impl MonitoringArgs {
         let reports = match &self.mond_data {
             None => ask(ctx, description, collector).await?,
             Some(path) => {
-                let mut reports = read_file(&read_bytes(path)?, collector).map_err(|why| {
-                    error(format_args!("can't parse MonD data: {}: {why}", path.display()))
+                let mut reports = read_file(&read_bytes(path)?, collector).map_err(|reason| {
+                    error(format_args!("can't parse MonD data: {}: {reason}", path.display()))
                 })?;
                 description.nodes.iter().map(|node| reports.remove(&node.name)).collect()
             }
         };
         match collector.loads(description, &reports) {
             Ok(loads) => preparation.cpu_loads = loads,
-            Err(why) => {
-                ctx.warn(&why.to_string())?;
+            Err(reason) => {
+                ctx.warn(&reason.to_string())?;
                 if self.exit_on_missing_mond_data {
                     return Err(error("Not all required data available"));
                 }
@@ -81,7 +81,7 @@ async fn ask(
     collector: Collector,
 ) -> Result<Vec<Option<Report>>, CommandError> {
     let path = format!("/1/report/default/{}", collector.name());
-    let ask = |name: String| {
+    let fetch_report = |name: String| {
         let path = path.clone();
         async move {
             let answer = get(&format!("http://{name}:{PORT}"), &path).await;
@@ -90,7 +90,7 @@ async fn ask(
         }
     };
     let names: Vec<String> = description.nodes.iter().map(|node| node.name.clone()).collect();
-    let answers = stream::iter(names).map(ask).buffered(ASKED_MAX);
+    let answers = stream::iter(names).map(fetch_report).buffered(ASKED_MAX);
     let answers: Vec<(String, Option<Report>)> = answers.collect().await;
     for (name, _) in answers.iter().filter(|(_, report)| report.is_none()) {
         let collector = collector.name();

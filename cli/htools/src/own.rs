@@ -85,7 +85,7 @@ pub async fn complete_info(
     ctx: &mut Context<'_>,
     client: &Client,
 ) -> Result<ClusterInfo, CommandError> {
-    let until = Instant::now() + REPORTS_WAIT;
+    let deadline = Instant::now() + REPORTS_WAIT;
     loop {
         let info = client.cluster().await?;
         if info.unheard.is_empty() {
@@ -93,7 +93,7 @@ pub async fn complete_info(
             return Ok(info);
         }
         let nodes = info.unheard.join(", ");
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return Err(error(format_args!(
                 "the master is new and has not heard from {nodes} yet; try again"
             )));
@@ -124,9 +124,10 @@ fn described(
     let mut nodes = objects(nodes);
     // A witness only holds a copy of the Raft log and never runs instances.
     nodes.retain(|node| node.get("witness") != Some(&json!(true)));
-    let silent: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
+    let unresponsive: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
     let mut instances = objects(instances);
-    let is_pinned: Vec<bool> = instances.iter().map(|one| is_pinned(one, &silent)).collect();
+    let is_pinned: Vec<bool> =
+        instances.iter().map(|instance| is_pinned(instance, &unresponsive)).collect();
     instances.iter_mut().for_each(complete_instance);
     let hypervisor = info.cluster.enabled_hypervisors.first().map(ToString::to_string);
     let cluster = json!({
@@ -136,12 +137,12 @@ fn described(
         "default_hypervisor": hypervisor.unwrap_or_default(),
     });
     let bytes = |value: &Value| value.to_string().into_bytes();
-    let all = [json!(groups), json!(nodes), json!(instances), cluster];
-    let [groups, nodes, instances, info] = all.each_ref().map(bytes);
+    let values = [json!(groups), json!(nodes), json!(instances), cluster];
+    let [groups, nodes, instances, info] = values.each_ref().map(bytes);
     let documents =
         Documents { groups: &groups, nodes: &nodes, instances: &instances, info: &info };
     let mut description = read(&documents)
-        .map_err(|why| error(format_args!("failed to load data, aborting: {why}")))?;
+        .map_err(|reason| error(format_args!("failed to load data, aborting: {reason}")))?;
     for (instance, is_pinned) in description.instances.iter_mut().zip(is_pinned) {
         instance.is_pinned = is_pinned;
     }
@@ -173,8 +174,8 @@ fn is_null(object: &Map<String, Value>, key: &str) -> bool {
 fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     let is_in_use =
         node.get("offline") != Some(&json!(true)) && node.get("vm_capable") != Some(&json!(false));
-    let is_silent = ["mtotal", "mfree", "ctotal"].iter().any(|key| is_null(node, key));
-    if is_silent {
+    let is_unresponsive = ["mtotal", "mfree", "ctotal"].iter().any(|key| is_null(node, key));
+    if is_unresponsive {
         node.insert("offline".to_owned(), json!(true));
     }
     let tags = node.get("tags").and_then(Value::as_array);
@@ -187,23 +188,23 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     // The node's OS may use all CPUs and reserves none.
     node.insert("cnos".to_owned(), json!(0));
     let mut parameters = json!({"spindle_count": 1, "exclusive_storage": false});
-    if let (Some(Value::Object(known)), Some(all)) =
+    if let (Some(Value::Object(known)), Some(merged)) =
         (node.get("ndparams"), parameters.as_object_mut())
     {
-        all.extend(known.iter().map(|(key, value)| (key.clone(), value.clone())));
+        merged.extend(known.iter().map(|(key, value)| (key.clone(), value.clone())));
     }
     node.insert("ndparams".to_owned(), parameters);
     let name = node.get("name").and_then(Value::as_str);
-    name.filter(|_| is_in_use && is_silent).map(str::to_owned)
+    name.filter(|_| is_in_use && is_unresponsive).map(str::to_owned)
 }
 
 /// Whether an instance must stay because the cluster would refuse to move it or could only restart
 /// it elsewhere. An unresponsive node may still be running its instances.
-fn is_pinned(instance: &Map<String, Value>, silent: &BTreeSet<String>) -> bool {
+fn is_pinned(instance: &Map<String, Value>, unresponsive: &BTreeSet<String>) -> bool {
     let node = instance.get("pnode").and_then(Value::as_str);
     is_null(instance, "status")
         || instance.get("live_migration") == Some(&json!(false))
-        || node.is_some_and(|node| silent.contains(node))
+        || node.is_some_and(|node| unresponsive.contains(node))
 }
 
 fn complete_instance(instance: &mut Map<String, Value>) {

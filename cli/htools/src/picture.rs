@@ -62,7 +62,7 @@ impl Picture<'_> {
         path: Option<&Path>,
     ) -> Result<(), CommandError> {
         let Some(path) = path else { return Ok(()) };
-        std::fs::write(path, self.draw()).map_err(|why| file_error("write", path, why))?;
+        std::fs::write(path, self.draw()).map_err(|error| file_error("write", path, error))?;
         ctx.warn(&format!("The picture has been written to file '{}'", path.display()))
     }
 
@@ -102,15 +102,15 @@ impl Picture<'_> {
              fill=\"context-stroke\"/></marker></defs>\n\
              <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
         );
-        label(&mut text, (MARGIN, 24), "font-size=\"16\" font-weight=\"bold\"", self.title);
+        label(&mut text, MARGIN, 24, "font-size=\"16\" font-weight=\"bold\"", self.title);
         self.draw_legend(&mut text);
         for (column, (title, _)) in RESOURCES.iter().enumerate() {
             let left = bars_begin + column * (BAR.0 + GAP);
-            label(&mut text, (left, HEAD - 8), "font-weight=\"bold\"", title);
+            label(&mut text, left, HEAD - 8, "font-weight=\"bold\"", title);
         }
         let suffix = self.cluster.common_suffix();
         for (row, &node) in self.nodes.iter().enumerate() {
-            self.draw_node(&mut text, (row, bars_begin), node, &suffix);
+            self.draw_node(&mut text, row, bars_begin, node, &suffix);
         }
         self.draw_moves(&mut text, bars_end);
         text.push_str("</svg>\n");
@@ -123,39 +123,40 @@ impl Picture<'_> {
         let mut left = MARGIN;
         for (name, colour) in names.chain(more) {
             rectangle(text, (left, 38), (10.0, 10), colour);
-            label(text, (left + 14, 47), "", name);
+            label(text, left + 14, 47, "", name);
             left += 14 + name.chars().count() * 7 + GAP / 2;
         }
         if !self.steps.is_empty() {
-            let words = "lines: guests that migrate; dashed: disks that are copied";
-            label(text, (left, 47), "", words);
+            let caption = "lines: guests that migrate; dashed: disks that are copied";
+            label(text, left, 47, "", caption);
         }
     }
 
     fn draw_node(
         &self,
         text: &mut String,
-        (row, bars_begin): (usize, usize),
+        row: usize,
+        bars_begin: usize,
         node: NodeIdx,
         suffix: &str,
     ) {
         let capacity = self.cluster.capacity(node);
         let style = if capacity.is_offline { "fill=\"#999\" font-style=\"italic\"" } else { "" };
-        label(text, (MARGIN, self.row_middle(row) + 4), style, &self.name(node, suffix));
+        label(text, MARGIN, self.row_middle(row) + 4, style, &self.name(node, suffix));
         let top = HEAD + row * self.row_height() + 5;
-        for (column, (_, part)) in RESOURCES.iter().enumerate() {
+        for (column, (_, usage)) in RESOURCES.iter().enumerate() {
             let left = bars_begin + column * (BAR.0 + GAP);
             for (state, (_, layout)) in self.states.iter().enumerate() {
                 let load = layout.load(node);
                 let top = top + state * (BAR.1 + 1);
-                let part = part(capacity, load);
+                let usage = usage(capacity, load);
                 rectangle(text, (left, top), (length(1.0), BAR.1), "#f0f1f3");
                 if column == 0 {
                     let reserved = load.reserved_memory_mib as f64 / capacity.total_memory_mib;
-                    rectangle(text, (left, top), (length(part + reserved), BAR.1), RESERVED);
+                    rectangle(text, (left, top), (length(usage + reserved), BAR.1), RESERVED);
                 }
-                let colour = if part > 1.0 { TOO_MUCH } else { COLOURS[state % COLOURS.len()] };
-                rectangle(text, (left, top), (length(part), BAR.1), colour);
+                let colour = if usage > 1.0 { TOO_MUCH } else { COLOURS[state % COLOURS.len()] };
+                rectangle(text, (left, top), (length(usage), BAR.1), colour);
             }
         }
     }
@@ -164,13 +165,13 @@ impl Picture<'_> {
         let rows: BTreeMap<NodeIdx, usize> = self.nodes.iter().copied().zip(0..).collect();
         for (step, number) in self.steps.iter().zip(1..) {
             let name = &self.cluster.description.instance(step.instance).name;
-            let mut curve = |from: NodeIdx, to: NodeIdx, (offset, style): (usize, &str)| {
+            let mut curve = |from: NodeIdx, to: NodeIdx, offset: usize, style: &str| {
                 let (Some(&from), Some(&to)) = (rows.get(&from), rows.get(&to)) else { return };
                 let start = self.row_middle(from);
                 let end = self.row_middle(to);
                 // Longer curves bend farther out, so that they can be told apart.
-                let far = self.nodes.len().max(2) - 1;
-                let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / far;
+                let max_distance = self.nodes.len().max(2) - 1;
+                let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / max_distance;
                 let name = escaped(name);
                 let _infallible = writeln!(
                     text,
@@ -181,13 +182,13 @@ impl Picture<'_> {
             };
             if step.from.primary != step.to.primary {
                 let style = "stroke=\"#2f6fb4\" stroke-width=\"1.5\"";
-                curve(step.from.primary, step.to.primary, (30, style));
+                curve(step.from.primary, step.to.primary, 30, style);
             }
             let has_disks = |node: NodeIdx| step.from.nodes().any(|old| old == node);
             if step.to.secondary.is_some() {
                 for node in step.to.nodes().filter(|&node| !has_disks(node)) {
                     let style = "stroke=\"#c8742f\" stroke-dasharray=\"4 3\"";
-                    curve(step.from.primary, node, (20, style));
+                    curve(step.from.primary, node, 20, style);
                 }
             }
         }
@@ -195,9 +196,9 @@ impl Picture<'_> {
 }
 
 /// The length of a bar; zero if `usage` is not finite.
-fn length(part: f64) -> f64 {
-    let part = if part.is_finite() { part.clamp(0.0, 1.0) } else { 0.0 };
-    part * BAR.0 as f64
+fn length(usage: f64) -> f64 {
+    let usage = if usage.is_finite() { usage.clamp(0.0, 1.0) } else { 0.0 };
+    usage * BAR.0 as f64
 }
 
 fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
@@ -210,9 +211,10 @@ fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: 
     );
 }
 
-fn label(text: &mut String, (left, base): (usize, usize), style: &str, words: &str) {
-    let words = escaped(words);
-    let _infallible = writeln!(text, "<text x=\"{left}\" y=\"{base}\" {style}>{words}</text>");
+fn label(text: &mut String, left: usize, baseline: usize, style: &str, content: &str) {
+    let content = escaped(content);
+    let _infallible =
+        writeln!(text, "<text x=\"{left}\" y=\"{baseline}\" {style}>{content}</text>");
 }
 
 fn escaped(text: &str) -> String {

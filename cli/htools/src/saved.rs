@@ -14,7 +14,8 @@ use super::outcome::file_error;
 pub(super) fn save(
     ctx: &mut Context<'_>,
     path: Option<&Path>,
-    (extension, when): (&str, &str),
+    extension: &str,
+    when: &str,
     description: &Description,
 ) -> Result<(), CommandError> {
     let Some(path) = path else { return Ok(()) };
@@ -22,7 +23,7 @@ pub(super) fn save(
     name.push(format!(".{extension}"));
     let path = PathBuf::from(name);
     std::fs::write(&path, text::write(description))
-        .map_err(|why| file_error("write", &path, why))?;
+        .map_err(|error| file_error("write", &path, error))?;
     let path = path.display();
     ctx.warn(&format!("The cluster state {when} has been written to file '{path}'"))
 }

@@ -25,7 +25,7 @@ const FILE_ADDRESS: &str = "file://";
 pub(super) const HEADING: &str = "Where the cluster comes from";
 
 /// Display order that moves a rarely used option to the end of `--help`.
-const LAST: usize = 1000;
+const DISPLAY_LAST: usize = 1000;
 
 /// Sources that all tools have.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -59,7 +59,7 @@ pub(super) struct SourceArgs {
     #[arg(help_heading = HEADING, long, value_name = "N")]
     static_kvm_node_memory: Option<i64>,
     /// Use the rules of this Ganeti version
-    #[arg(long, value_name = "VERSION", value_enum, default_value_t, display_order = LAST)]
+    #[arg(long, value_name = "VERSION", value_enum, default_value_t, display_order = DISPLAY_LAST)]
     rules: RulesArg,
 }
 
@@ -69,8 +69,8 @@ pub(super) const KVM_NODE_MEMORY_MIB: i64 = 4096;
 /// Reads a UTF-8 file. The error for invalid UTF-8 names the line.
 pub(super) fn read_text(path: &Path) -> Result<String, CommandError> {
     let bytes = read_bytes(path)?;
-    String::from_utf8(bytes).map_err(|why| {
-        let valid = &why.as_bytes()[..why.utf8_error().valid_up_to()];
+    String::from_utf8(bytes).map_err(|invalid| {
+        let valid = &invalid.as_bytes()[..invalid.utf8_error().valid_up_to()];
         let line = 1 + valid.iter().filter(|&&byte| byte == b'\n').count();
         error(format_args!("{}: line {line}: it is not valid UTF-8", path.display()))
     })
@@ -84,7 +84,7 @@ pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
         std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
-    let bytes = read().map_err(|why| file_error("read", path, why))?;
+    let bytes = read().map_err(|source| file_error("read", path, source))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         Err(error(format_args!("{}: it is larger than 1 GiB", path.display())))
     } else {
@@ -116,16 +116,18 @@ impl SourceArgs {
         simulate: &[String],
         same_names: SameNames,
     ) -> Result<Description, CommandError> {
-        let given = [self.master.is_some(), self.luxi.is_some(), self.text_data.is_some()];
-        if given.into_iter().filter(|given| *given).count() > 1 {
+        let sources = [self.master.is_some(), self.luxi.is_some(), self.text_data.is_some()];
+        if sources.into_iter().filter(|is_selected| *is_selected).count() > 1 {
             let text = "Only one of the rapi, luxi, and data files options should be given.";
             return Err(error(text));
         }
-        let failed = |why: &dyn std::fmt::Display| {
-            error(format_args!("failed to load data, aborting: {why}"))
+        let failed = |reason: &dyn std::fmt::Display| {
+            error(format_args!("failed to load data, aborting: {reason}"))
         };
         if let Some(address) = &self.master {
-            return remote(address, &self.trust).await.map_err(|why| failed(&ErrorChain(&why)));
+            return remote(address, &self.trust)
+                .await
+                .map_err(|reason| failed(&ErrorChain(&reason)));
         }
         if self.is_own() {
             return super::own::describe(ctx).await;
@@ -133,18 +135,18 @@ impl SourceArgs {
         if !simulate.is_empty() {
             // The last `--simulate` option describes the first group.
             let groups: Vec<String> = simulate.iter().rev().cloned().collect();
-            return simulated::simulated(&groups).map_err(|why| failed(&why));
+            return simulated::simulated(&groups).map_err(|reason| failed(&reason));
         }
         if let Some(path) = &self.text_data {
             let text = read_text(path)?;
             return text::read(&text, same_names)
-                .map_err(|why| failed(&format_args!("{}: {why}", path.display())));
+                .map_err(|reason| failed(&format_args!("{}: {reason}", path.display())));
         }
         if let Some(path) = &self.ialloc_src {
-            let asked = request::read(&read_bytes(path)?);
-            return asked
-                .map(|asked| asked.description)
-                .map_err(|why| failed(&format_args!("{}: {why}", path.display())));
+            let input = request::read(&read_bytes(path)?);
+            return input
+                .map(|input| input.description)
+                .map_err(|reason| failed(&format_args!("{}: {reason}", path.display())));
         }
         Err(error("failed to load data, aborting: No backend selected! Exiting."))
     }
@@ -158,7 +160,7 @@ pub(super) fn prepare(
     verbosity: i32,
 ) -> Result<Cluster, CommandError> {
     let cluster = Cluster::new(description, preparation)
-        .map_err(|why| error(format_args!("failed to load data, aborting: {why}")))?;
+        .map_err(|reason| error(format_args!("failed to load data, aborting: {reason}")))?;
     let inconsistencies = cluster.inconsistencies();
     if verbosity != 0 && !inconsistencies.is_empty() {
         ctx.warn("Warning: cluster has inconsistent data:")?;
@@ -199,6 +201,8 @@ pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Descripti
         };
         documents.push(document);
     }
-    let [groups, nodes, instances, info] = documents.as_slice() else { unreachable!("four") };
+    let [groups, nodes, instances, info] = documents.as_slice() else {
+        unreachable!("four documents were fetched")
+    };
     Ok(rapi::read(&rapi::Documents { groups, nodes, instances, info })?)
 }

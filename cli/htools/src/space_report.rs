@@ -91,20 +91,21 @@ impl SpaceReport {
 
     pub(super) fn cluster(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let start = self.start.clone();
-        let mut all = vec![
+        let mut resources = vec![
             ("MEM", fixed(start.memory_mib, 0)),
             ("DSK", fixed(start.disk_mib, 0)),
             ("CPU", fixed(start.n_cpus, 0)),
             ("VCPU", start.n_vcpus_policy.to_string()),
             ("SPN", fixed(start.n_spindles, 0)),
         ];
-        let prefixed = all.iter().map(|(key, value)| (format!("CLUSTER_{key}"), value.clone()));
-        let mut found: Keys = prefixed.collect();
-        found.extend(keys(&[("CLUSTER_NODES", self.n_nodes.to_string())]));
-        self.keys(ctx, found)?;
+        let prefixed =
+            resources.iter().map(|(key, value)| (format!("CLUSTER_{key}"), value.clone()));
+        let mut entries: Keys = prefixed.collect();
+        entries.extend(keys(&[("CLUSTER_NODES", self.n_nodes.to_string())]));
+        self.keys(ctx, entries)?;
         self.keys(ctx, phase("INI", &start))?;
         if !self.has_spindles {
-            all.pop();
+            resources.pop();
         }
         let n_instances = match start.n_instances {
             0 => "no".to_owned(),
@@ -116,29 +117,31 @@ impl SpaceReport {
                 "The cluster has {} nodes and the following resources:\n  {}.\n\
                  There are {n_instances} initial instances on the cluster.\n",
                 self.n_nodes,
-                parts(&all)
+                parts(&resources)
             ),
         )
     }
 
     fn size(&mut self, ctx: &mut Context<'_>, kind: Kind, size: Size) -> Result<(), CommandError> {
-        let (prefix, words) = match kind {
+        let (prefix, label) = match kind {
             Kind::Tiered => ("TSPEC_INI", "Tiered (initial size)"),
             Kind::Standard => ("SPEC", "Standard (fixed-size)"),
         };
-        let mut all = size_parts(size);
-        let mut found: Keys =
-            all.iter().map(|(key, value)| (format!("{prefix}_{key}"), value.clone())).collect();
-        found.push((format!("{prefix}_RQN"), self.template.n_nodes().to_string()));
-        found.push((format!("{prefix}_DISK_TEMPLATE"), self.template.to_string()));
-        self.keys(ctx, found)?;
+        let mut resources = size_parts(size);
+        let mut entries: Keys = resources
+            .iter()
+            .map(|(key, value)| (format!("{prefix}_{key}"), value.clone()))
+            .collect();
+        entries.push((format!("{prefix}_RQN"), self.template.n_nodes().to_string()));
+        entries.push((format!("{prefix}_DISK_TEMPLATE"), self.template.to_string()));
+        self.keys(ctx, entries)?;
         if !self.has_spindles {
-            all.pop();
+            resources.pop();
         }
         let template = self.template;
         let text = format!(
-            "{words} instance spec is:\n  {}, using disk template '{template}'.\n",
-            parts(&all)
+            "{label} instance spec is:\n  {}, using disk template '{template}'.\n",
+            parts(&resources)
         );
         self.people(ctx, &text)
     }
@@ -167,23 +170,23 @@ impl SpaceReport {
             }
         }
         self.keys(ctx, phase("TRL", &end))?;
-        let one = |(size, n): &(Size, usize)| {
+        let format_tier = |(size, n): &(Size, usize)| {
             let Size { memory_mib, disk_mib, n_vcpus, n_spindles } = size;
             format!("{memory_mib},{disk_mib},{n_vcpus},{n_spindles}={n}")
         };
-        let all: Vec<String> = sizes.iter().map(one).collect();
-        self.keys(ctx, keys(&[("TSPEC", all.join(" "))]))?;
+        let tiers: Vec<String> = sizes.iter().map(format_tier).collect();
+        self.keys(ctx, keys(&[("TSPEC", tiers.join(" "))]))?;
         self.keys(ctx, key_metrics(&self.start, &end))?;
         let mut text = "Tiered allocation results:\n".to_owned();
         if sizes.is_empty() {
             text.push_str("  - no instances allocated\n");
         }
         for (size, n) in sizes {
-            let mut all = size_parts(size);
+            let mut resources = size_parts(size);
             if !self.has_spindles {
-                all.pop();
+                resources.pop();
             }
-            text.push_str(&format!("  - {n:>3} instances of spec {}\n", parts(&all)));
+            text.push_str(&format!("  - {n:>3} instances of spec {}\n", parts(&resources)));
         }
         text.push_str(&self.result(&end, filled));
         self.people(ctx, &text)
@@ -205,13 +208,13 @@ impl SpaceReport {
         let n_after = end.n_instances;
         let usage = gantry_placement::numbers::ratio(n_before, n_after);
         let reasons = reasons(filled);
-        let main = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
+        let main_reason = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
         self.keys(
             ctx,
             keys(&[
                 ("ALLOC_USAGE", fixed(usage, 8)),
                 ("ALLOC_INSTANCES", n_placed.to_string()),
-                ("ALLOC_FAIL_REASON", main.to_uppercase()),
+                ("ALLOC_FAIL_REASON", main_reason.to_uppercase()),
             ]),
         )?;
         let counts =
@@ -231,10 +234,10 @@ impl SpaceReport {
 
     fn result(&self, end: &Totals, filled: &Filled) -> String {
         let reasons = reasons(filled);
-        let main = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
+        let main_reason = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
         let mut text = format!(
-            "  - most likely failure reason: {main}\n  - initial cluster score: {}\n  -   final \
-             cluster score: {}\n",
+            "  - most likely failure reason: {main_reason}\n  - initial cluster score: {}\n  \
+             -   final cluster score: {}\n",
             fixed(self.start.score, 8),
             fixed(end.score, 8)
         );
@@ -244,8 +247,8 @@ impl SpaceReport {
             used.push(("spindles", end.spindle_use()));
         }
         let width = used.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
-        for (name, part) in used {
-            let percent = fixed(part * 100.0, 2);
+        for (name, fraction) in used {
+            let percent = fixed(fraction * 100.0, 2);
             text.push_str(&format!("  - {name:>width$} usage efficiency: {percent:>5}%\n"));
         }
         text
@@ -269,7 +272,7 @@ fn reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
 }
 
 fn phase(name: &str, totals: &Totals) -> Keys {
-    let all = [
+    let entries = [
         ("SCORE", fixed(totals.score, 8)),
         ("INST_CNT", totals.n_instances.to_string()),
         ("MEM_FREE", totals.free_memory_mib.to_string()),
@@ -291,14 +294,14 @@ fn phase(name: &str, totals: &Totals) -> Keys {
         ("MNODE_MEM_AVAIL", totals.available_memory_max_mib.to_string()),
         ("MNODE_DSK_AVAIL", totals.available_disk_max_mib.to_string()),
     ];
-    all.into_iter().map(|(key, value)| (format!("{name}_{key}"), value)).collect()
+    entries.into_iter().map(|(key, value)| (format!("{name}_{key}"), value)).collect()
 }
 
 /// Ganeti's key metrics: resources used at the start, used by new instances, and left unusable.
 fn key_metrics(start: &Totals, end: &Totals) -> Keys {
-    let all = gantry_placement::cluster::Used::between(start, end);
+    let usage = gantry_placement::cluster::Used::between(start, end);
     let mut keys = Keys::new();
-    for (name, used) in ["USED", "POOL", "UNAV"].into_iter().zip(all) {
+    for (name, used) in ["USED", "POOL", "UNAV"].into_iter().zip(usage) {
         for (key, value) in [
             ("CPU", used.n_vcpus.to_string()),
             ("NPU", shown(used.n_cpus)),

@@ -29,7 +29,7 @@ pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]
         text.push_str(indent);
         for ((cell, width), (_, is_number)) in row.iter().zip(&widths).zip(columns) {
             let width = *width;
-            text.push_str(&if is_number {
+            text.push_str(&if *is_number {
                 format!(" {cell:>width$}")
             } else {
                 format!(" {cell:<width$}")
@@ -74,14 +74,14 @@ pub(super) fn node_table(
     layout: &Layout,
     nodes: &[NodeIdx],
 ) -> String {
-    let named = |text: &str| -> Vec<String> {
+    let split_fields = |text: &str| -> Vec<String> {
         text.split(',').filter(|field| !field.is_empty()).map(str::to_owned).collect()
     };
-    let usual = || NODE_FIELDS.map(str::to_owned).to_vec();
+    let defaults = || NODE_FIELDS.map(str::to_owned).to_vec();
     let fields = match fields.strip_prefix('+') {
-        Some(more) => [usual(), named(more)].concat(),
-        None if fields.is_empty() => usual(),
-        None => named(fields),
+        Some(extra) => [defaults(), split_fields(extra)].concat(),
+        None if fields.is_empty() => defaults(),
+        None => split_fields(fields),
     };
     let columns: Vec<(&str, bool)> = fields.iter().map(|field| header(field)).collect();
     let suffix = cluster.common_suffix();
@@ -187,24 +187,24 @@ fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: 
 /// Prints the instance table to standard error if `enabled` is set.
 pub(super) fn show_instances(
     ctx: &mut Context<'_>,
-    wanted: bool,
+    enabled: bool,
     title: &str,
     cluster: &Cluster,
     layout: &Layout,
     instances: &[InstanceIdx],
 ) -> Result<(), CommandError> {
-    if !wanted {
+    if !enabled {
         return Ok(());
     }
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let row = |&idx: &InstanceIdx| {
         let instance = cluster.description.instance(idx);
-        let place = layout.place(idx);
+        let location = layout.place(idx);
         let mut row = vec![
             if instance.status.is_running() { "R" } else { " " }.to_owned(),
             instance.name.clone(),
-            name(place.primary),
-            place.secondary.map(name).unwrap_or_default(),
+            name(location.primary),
+            location.secondary.map(name).unwrap_or_default(),
             if instance.auto_balance { "Y" } else { "N" }.to_owned(),
             format!("{:>3}", instance.n_vcpus),
             format!("{:>5}", instance.memory_mib),

@@ -26,13 +26,13 @@ impl Together {
     pub fn largest(&self, names: &[&str]) -> Vec<&str> {
         let Self { cluster, layout } = self;
         let name = |node: NodeIdx| cluster.description.node(node).name.as_str();
-        let is_meant =
+        let is_selected =
             |&node: &NodeIdx| !cluster.capacity(node).is_offline && names.contains(&name(node));
-        let nodes: Vec<NodeIdx> = cluster.nodes().filter(is_meant).collect();
+        let nodes: Vec<NodeIdx> = cluster.nodes().filter(is_selected).collect();
         let leave = Leave { singles: Singles::Shared, copies: false };
         let graph = reboot_graph(cluster, layout, &nodes, false);
-        let found = graph.and_then(|graph| reboot_groups(cluster, layout, &graph, leave).ok());
-        let first = found.and_then(|found| found.groups.into_iter().next());
+        let result = graph.and_then(|graph| reboot_groups(cluster, layout, &graph, leave).ok());
+        let first = result.and_then(|result| result.groups.into_iter().next());
         first.into_iter().flat_map(|group| group.nodes).map(name).collect()
     }
 }

@@ -31,39 +31,39 @@ pub(super) struct Patient<'a> {
 }
 
 /// Returns the repair that is needed, if any, and the opcodes of its job in Ganeti's JSON format.
-pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
+pub(super) fn diagnose(instance: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
     let op = |verb: &str, mut fields: Value| {
         fields["OP_ID"] = json!(format!("OP_INSTANCE_{verb}"));
-        fields["instance_name"] = json!(it.name);
+        fields["instance_name"] = json!(instance.name);
         fields
     };
     let replace = |mode| (Kind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
-    let can_leave = it.template.is_everywhere() || it.secondary == Some(Mark::Online);
-    let is_lost = match it.secondary {
+    let can_leave = instance.template.is_everywhere() || instance.secondary == Some(Mark::Online);
+    let is_lost = match instance.secondary {
         Some(secondary) => secondary == Mark::Offline,
-        None => it.template.is_on_lvm(),
+        None => instance.template.is_on_lvm(),
     };
     let has_failed =
-        matches!(it.disk_health, Some(DiskHealth::Failed | DiskHealth::SecondaryFailed));
-    Some(match it.primary {
+        matches!(instance.disk_health, Some(DiskHealth::Failed | DiskHealth::SecondaryFailed));
+    Some(match instance.primary {
         Mark::Offline if can_leave => {
             (Kind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
         }
-        Mark::Offline if is_lost && it.can_reinstall => {
+        Mark::Offline if is_lost && instance.can_reinstall => {
             let stop = op("SHUTDOWN", json!({ "ignore_offline_nodes": true }));
-            let mut ops = Vec::from_iter(it.should_run.then_some(stop));
+            let mut ops = Vec::from_iter(instance.should_run.then_some(stop));
             ops.push(op("RECREATE_DISKS", json!({ "iallocator": "." })));
             ops.push(op("REINSTALL", json!({})));
-            ops.extend(it.should_run.then(|| op("STARTUP", json!({}))));
+            ops.extend(instance.should_run.then(|| op("STARTUP", json!({}))));
             (Kind::Reinstall, ops)
         }
         Mark::Offline => return None,
-        _ if it.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
+        _ if instance.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
         // A split brain is left to the operator, because repairing it discards one side's writes.
-        _ if it.secondary.is_some() && has_failed => replace("replace_auto"),
-        Mark::Drained if can_leave && it.disk_health == Some(DiskHealth::Healthy) => {
+        _ if instance.secondary.is_some() && has_failed => replace("replace_auto"),
+        Mark::Drained if can_leave && instance.disk_health == Some(DiskHealth::Healthy) => {
             // A stopped instance loses nothing by a failover.
-            let verb = if it.should_run { "MIGRATE" } else { "FAILOVER" };
+            let verb = if instance.should_run { "MIGRATE" } else { "FAILOVER" };
             (Kind::Migrate, vec![op(verb, json!({}))])
         }
         Mark::Drained | Mark::Online => return None,
@@ -81,7 +81,7 @@ mod tests {
 
     // covers: S208 S209 S210 S211 V83
     #[test]
-    fn the_least_that_helps_is_done() {
+    fn the_least_invasive_repair_is_chosen() {
         let reinstall = "reinstall SHUTDOWN RECREATE_DISKS REINSTALL STARTUP";
         let cases = [
             (Drbd, Online, Some(Online), Some(Healthy), ""),
@@ -102,7 +102,7 @@ mod tests {
             let name = "web1";
             let should_run = true;
             let can_reinstall = true;
-            let it = Patient {
+            let candidate = Patient {
                 name,
                 template,
                 primary,
@@ -111,14 +111,15 @@ mod tests {
                 should_run,
                 can_reinstall,
             };
-            let words = diagnose(&it).into_iter().flat_map(|(kind, ops)| {
+            let words = diagnose(&candidate).into_iter().flat_map(|(kind, ops)| {
                 let ids = ops.into_iter().map(|op| OpRequest::from_ganeti(&op).expect("valid"));
-                let verbs = ids.map(|it| it.op.op_id().trim_start_matches("OP_INSTANCE_"));
+                let verbs =
+                    ids.map(|request| request.op.op_id().trim_start_matches("OP_INSTANCE_"));
                 std::iter::once(kind.as_str()).chain(verbs)
             });
-            assert_eq!(Vec::from_iter(words).join(" "), expected, "{it:?}");
-            let otherwise = diagnose(&Patient { can_reinstall: false, ..it });
-            assert!(otherwise.is_none_or(|(kind, _)| kind != Kind::Reinstall));
+            assert_eq!(Vec::from_iter(words).join(" "), expected, "{candidate:?}");
+            let without_reinstall = diagnose(&Patient { can_reinstall: false, ..candidate });
+            assert!(without_reinstall.is_none_or(|(kind, _)| kind != Kind::Reinstall));
         }
     }
 }

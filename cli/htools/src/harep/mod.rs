@@ -110,28 +110,28 @@ fn refusal(text: impl ToString) -> CommandError {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let of_cluster = client.cluster().await?.cluster.tags;
+    let cluster_tags = client.cluster().await?.cluster.tags;
     let groups: Vec<TaggedGroup> = client.list(&[]).await?;
     let marks = marks(&client).await?;
     let instances: Vec<InstanceCondition> = client.list(&[]).await?;
     let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks };
-    let mut of_groups = BTreeMap::new();
+    let mut tags_by_group = BTreeMap::new();
     let mut counts = BTreeMap::new();
     let mut states = json!({});
-    run.end_suspensions(("cluster", None), &of_cluster).await?;
+    run.end_suspensions(("cluster", None), &cluster_tags).await?;
     for group in groups {
         run.end_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags).await?;
-        of_groups.insert(group.name, group.tags);
+        tags_by_group.insert(group.name, group.tags);
     }
-    let mut is_good = true;
+    let mut all_succeeded = true;
     for instance in &instances {
         let name = instance.name.as_str();
-        let of_group = of_groups.get(&instance.group).map_or(&[][..], Vec::as_slice);
+        let group_tags = tags_by_group.get(&instance.group).map_or(&[][..], Vec::as_slice);
         // An error for one instance must not prevent the repair of the others.
-        let state = match run.look_at(instance, [of_group, &of_cluster]).await {
+        let state = match run.look_at(instance, [group_tags, &cluster_tags]).await {
             Ok(state) => state,
             Err(error) => {
-                is_good = false;
+                all_succeeded = false;
                 run.ctx
                     .warn(&format!("Instance {name}: {}", error_lines(&error, false).join("\n")))?;
                 FAILED
@@ -143,8 +143,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.set_document(json!({ "instances": states }));
     let rule = "---------------------";
     ctx.say(&format!("{rule}\nInstance status count\n{rule}"))?;
-    counts.iter().try_for_each(|(state, count)| ctx.say(&format!("{state}: {count}")))?;
-    if is_good {
+    for (state, count) in &counts {
+        ctx.say(&format!("{state}: {count}"))?;
+    }
+    if all_succeeded {
         Ok(())
     } else {
         Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
@@ -152,18 +154,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError> {
-    let mut all = BTreeMap::new();
+    let mut by_node = BTreeMap::new();
     for node in client.list::<NodeView>(&[]).await? {
-        let mark = if node.offline {
+        let state = if node.offline {
             Mark::Offline
         } else if node.drained {
             Mark::Drained
         } else {
             Mark::Online
         };
-        all.insert(node.name, mark);
+        by_node.insert(node.name, state);
     }
-    Ok(all)
+    Ok(by_node)
 }
 
 /// The kind and name of a tagged object. The cluster has no name.
@@ -189,11 +191,11 @@ impl Run<'_, '_> {
     async fn step(
         &mut self,
         instance: &InstanceCondition,
-        [of_group, of_cluster]: [&[String]; 2],
+        [group_tags, cluster_tags]: [&[String]; 2],
     ) -> Result<&'static str, CommandError> {
         let name = instance.name.as_str();
         let tags = instance.tags.as_slice();
-        let policy = tags::policy([tags, of_group, of_cluster], self.now_s);
+        let policy = tags::policy([tags, group_tags, cluster_tags], self.now_s);
         self.end_suspensions(("instance", Some(name)), tags).await?;
         let last = match tags::current(tags).map_err(refusal)? {
             Some(Repair { stage: Stage::Failure, .. }) => return Ok(FAILED),
@@ -203,22 +205,22 @@ impl Run<'_, '_> {
             last => last,
         };
         let Some((kind, ops)) = self.needs(instance) else { return Ok(HEALTHY) };
-        let word = kind.as_str();
+        let kind_name = kind.as_str();
         let id = uuid::Uuid::new_v4().to_string();
         let mut repair =
             Repair { kind, id, at_s: self.now_s, stage: Stage::Pending, jobs: Vec::new() };
         match policy {
-            Policy::UpTo(most) if kind <= most => {
-                self.ctx.say(&format!("Executing {word} repair on {name}"))?;
+            Policy::UpTo(allowed) if kind <= allowed => {
+                self.ctx.say(&format!("Executing {kind_name} repair on {name}"))?;
                 repair.jobs.extend(self.begin(name, kind, &ops).await?);
                 self.record(name, tags, &repair).await?;
                 return Ok(PENDING);
             }
-            Policy::UpTo(most) => {
+            Policy::UpTo(allowed) => {
                 self.ctx.say(&format!(
-                    "Not performing a repair of type {word} on {name} because only repairs up to \
-                     {} are allowed",
-                    most.as_str()
+                    "Not performing a repair of type {kind_name} on {name} because only repairs \
+                     up to {} are allowed",
+                    allowed.as_str()
                 ))?;
                 repair.stage = Stage::NotPermitted;
                 if last.is_none_or(|last| (last.kind, last.stage) != (kind, repair.stage)) {
@@ -234,12 +236,12 @@ impl Run<'_, '_> {
     }
 
     fn needs(&self, instance: &InstanceCondition) -> Option<(Kind, Vec<Value>)> {
-        let mark = |node: &NodeName| self.marks.get(node).copied().unwrap_or(Mark::Online);
+        let node_state = |node: &NodeName| self.marks.get(node).copied().unwrap_or(Mark::Online);
         diagnose(&Patient {
             name: instance.name.as_str(),
             template: instance.disk_template,
-            primary: mark(&instance.primary),
-            secondary: instance.secondaries.first().map(mark),
+            primary: node_state(&instance.primary),
+            secondary: instance.secondaries.first().map(node_state),
             disk_health: instance.disk_health,
             should_run: instance.admin_state == AdminState::Up,
             can_reinstall: instance.os.is_some() && instance.snapshots.is_empty(),
@@ -288,20 +290,19 @@ impl Run<'_, '_> {
         object: Object<'_>,
         tags: &[String],
     ) -> Result<(), CommandError> {
-        let over = tags.iter().filter(|tag| tags::has_expired(tag, self.now_s) == Some(true));
-        self.remove(object, over.collect()).await
+        let expired = tags.iter().filter(|tag| tags::has_expired(tag, self.now_s) == Some(true));
+        self.remove(object, expired.collect()).await
     }
 
-    async fn remove(
-        &mut self,
-        (kind, name): Object<'_>,
-        tags: Vec<&String>,
-    ) -> Result<(), CommandError> {
+    async fn remove(&mut self, object: Object<'_>, tags: Vec<&String>) -> Result<(), CommandError> {
+        let (kind, name) = object;
         if tags.is_empty() {
             return Ok(());
         }
         self.ctx.say(&format!(">>> Removing the following tags from {}:", name.unwrap_or(kind)))?;
-        tags.iter().try_for_each(|tag| self.ctx.say(&format!("{tag:?}")))?;
+        for tag in &tags {
+            self.ctx.say(&format!("{tag:?}"))?;
+        }
         self.complete(json!({ "OP_ID": "OP_TAGS_DEL", "kind": kind, "name": name, "tags": tags }))
             .await
     }
@@ -313,7 +314,7 @@ impl Run<'_, '_> {
         }
         let Some(job) = self.submit(vec![self.request(&op)?]).await? else { return Ok(()) };
         let client = self.ctx.client().await?;
-        let end = follow(self.ctx, &client, (job, Place::ALONE), true).await?;
+        let end = follow(self.ctx, &client, job, Place::ALONE, true).await?;
         if is_success(&end) { Ok(()) } else { Err(refusal(failure_of(end))) }
     }
 

@@ -24,8 +24,8 @@ impl Kind {
     }
 
     fn from_word(word: &str) -> Option<Self> {
-        let all = [Self::FixStorage, Self::Migrate, Self::Failover, Self::Reinstall];
-        all.into_iter().find(|kind| kind.as_str() == word)
+        let kinds = [Self::FixStorage, Self::Migrate, Self::Failover, Self::Reinstall];
+        kinds.into_iter().find(|kind| kind.as_str() == word)
     }
 }
 
@@ -41,7 +41,11 @@ pub(super) enum Policy {
 /// never expires, because a typo must not enable repairs.
 pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
     let rest = tag.strip_prefix(PREFIX)?.strip_prefix("suspend")?;
-    Some(rest.strip_prefix(':').and_then(|it| it.parse().ok()).is_some_and(|end: u64| end <= now_s))
+    Some(
+        rest.strip_prefix(':')
+            .and_then(|time| time.parse().ok())
+            .is_some_and(|end: u64| end <= now_s),
+    )
 }
 
 /// Derives the policy from the tags of the instance, its group and the cluster, in this order. The
@@ -52,14 +56,14 @@ pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
         return Policy::Suspended;
     }
     let suspends = |tag: &String| has_expired(tag, now_s) == Some(false);
-    let of_level = |tags: &[String]| {
+    let level_policy = |tags: &[String]| {
         if tags.iter().any(suspends) {
             return Some(Policy::Suspended);
         }
         let kinds = tags.iter().filter_map(|tag| Kind::from_word(tag.strip_prefix(PREFIX)?));
         kinds.min().map(Policy::UpTo)
     };
-    levels.into_iter().find_map(of_level).unwrap_or(Policy::NotEnabled)
+    levels.into_iter().find_map(level_policy).unwrap_or(Policy::NotEnabled)
 }
 
 /// The progress of a repair. If a repair has two tags, the greater stage is the more recent one.
@@ -91,7 +95,7 @@ impl Repair {
         let (kind, id, at, stage, jobs) = match parts[..] {
             ["pending", kind, id, at, jobs] => (kind, id, at, Stage::Pending, jobs),
             ["result", kind, id, at, result, jobs] => {
-                (kind, id, at, RESULTS.into_iter().find(|it| it.1 == result)?.0, jobs)
+                (kind, id, at, RESULTS.into_iter().find(|(_, name)| *name == result)?.0, jobs)
             }
             _ => return None,
         };
@@ -105,7 +109,7 @@ impl Repair {
         let Self { id, at_s, .. } = self;
         let kind = self.kind.as_str();
         let jobs = Vec::from_iter(self.jobs.iter().map(ToString::to_string)).join("+");
-        match RESULTS.into_iter().find(|it| it.0 == self.stage) {
+        match RESULTS.into_iter().find(|(stage, _)| *stage == self.stage) {
             Some((_, result)) => format!("{PREFIX}result:{kind}:{id}:{at_s}:{result}:{jobs}"),
             None => format!("{PREFIX}pending:{kind}:{id}:{at_s}:{jobs}"),
         }
@@ -122,17 +126,20 @@ pub(super) struct TwoPendingRepairs;
 /// # Errors
 /// [`TwoPendingRepairs`] if several are pending, because it is unclear which one to wait for.
 pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
-    let all: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
-    let is_last = |one: &&Repair| all.iter().all(|it| it.id != one.id || it.stage <= one.stage);
-    let at = |stage| all.iter().filter(is_last).filter(move |it| it.stage == stage);
-    if let Some(failure) = at(Stage::Failure).min_by_key(|it| it.at_s) {
+    let repairs: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
+    let is_last = |repair: &&Repair| {
+        repairs.iter().all(|other| other.id != repair.id || other.stage <= repair.stage)
+    };
+    let in_stage =
+        |stage| repairs.iter().filter(is_last).filter(move |repair| repair.stage == stage);
+    if let Some(failure) = in_stage(Stage::Failure).min_by_key(|repair| repair.at_s) {
         return Ok(Some(failure.clone()));
     }
-    if at(Stage::Pending).count() > 1 {
+    if in_stage(Stage::Pending).count() > 1 {
         return Err(TwoPendingRepairs);
     }
-    let latest = || all.iter().filter(is_last).max_by_key(|it| it.at_s);
-    Ok(at(Stage::Pending).next().or_else(latest).cloned())
+    let latest = || repairs.iter().filter(is_last).max_by_key(|repair| repair.at_s);
+    Ok(in_stage(Stage::Pending).next().or_else(latest).cloned())
 }
 
 #[cfg(test)]
@@ -145,7 +152,7 @@ mod tests {
 
     // covers: S205 S206 S207 S212 S213 S214 S215 S216
     #[test]
-    fn the_nearest_object_decides_and_on_it_the_most_careful_tag() {
+    fn the_nearest_object_and_its_most_restrictive_tag_decide() {
         let cases = [
             (["", "", ""], Policy::NotEnabled),
             (["", "", "reinstall fix-storage"], Policy::UpTo(Kind::FixStorage)),
@@ -158,13 +165,17 @@ mod tests {
             (["suspend:tomorrow", "", "failover"], Policy::Suspended),
         ];
         for (levels, expected) in cases {
-            let all = levels.map(tags);
-            assert_eq!(policy(all.each_ref().map(Vec::as_slice), 100), expected, "{levels:?}");
+            let level_tags = levels.map(tags);
+            assert_eq!(
+                policy(level_tags.each_ref().map(Vec::as_slice), 100),
+                expected,
+                "{levels:?}"
+            );
         }
     }
 
     #[test]
-    fn a_merge_suspends_only_the_instances_that_it_brings() {
+    fn a_merge_suspends_only_the_incoming_instances() {
         let merge = [gantry_model::messages::MergeTags::of(gantry_model::ids::ClusterUuid(
             uuid::Uuid::nil(),
         ))
@@ -177,7 +188,7 @@ mod tests {
 
     // covers: S218 S220 V81 V82
     #[test]
-    fn a_failure_outweighs_a_pending_repair_and_that_a_success() {
+    fn failure_takes_precedence_over_pending_and_pending_over_success() {
         let failure = "result:failover:a:5:failure:3+4";
         let pending = "pending:migrate:b:6:7";
         let success = "result:migrate:c:9:success:8";
@@ -187,8 +198,8 @@ mod tests {
             (format!("result:reinstall:e:8:enoperm: {success} pending:migrate:c:1:8"), success),
         ];
         for (words, expected) in cases {
-            let found = current(&tags(&words)).expect("clear").expect("there is one");
-            assert_eq!([found.tag()], *tags(expected));
+            let repair = current(&tags(&words)).expect("clear").expect("there is one");
+            assert_eq!([repair.tag()], *tags(expected));
         }
         assert!(current(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
     }

@@ -107,18 +107,18 @@ impl AlgorithmArgs {
         ctx: &mut Context<'_>,
         cluster: &Arc<Cluster>,
         start: &Start,
-        chosen: &Chosen,
+        group: &Chosen,
         options: &BalanceOptions,
-        shows: bool,
+        print_moves: bool,
     ) -> Result<Solution, CommandError> {
-        let lines = Lines::new(cluster, chosen);
+        let lines = Lines::new(cluster, group);
         if self.algorithm == Algorithm::Hbal {
-            let mut steepest = Steepest::new(cluster, start.layout.clone(), &chosen.nodes, options);
+            let mut steepest = Steepest::new(cluster, start.layout.clone(), &group.nodes, options);
             let mut steps = Vec::new();
             let mut is_cut = false;
             while let Some(step) = steepest.step() {
                 steps.push(step);
-                if shows {
+                if print_moves {
                     say(ctx, &lines.line(cluster, &step, steps.len()))?;
                 }
                 is_cut = is_interrupted(ctx).await;
@@ -129,11 +129,11 @@ impl AlgorithmArgs {
             }
             return Ok(Solution { steps, layout: steepest.layout, schedule: None, is_cut });
         }
-        let (steps, layout, is_cut) = self.search(ctx, cluster, start, chosen, options).await?;
-        let nodes = &chosen.nodes;
+        let (steps, layout, is_cut) = self.search(ctx, cluster, start, group, options).await?;
+        let nodes = &group.nodes;
         let schedule = schedule(cluster, &start.layout, nodes, &steps, options, self.bandwidth);
         let steps: Vec<Step> = schedule.sets.iter().flatten().copied().collect();
-        if shows {
+        if print_moves {
             lines.say_all(ctx, cluster, &steps)?;
         }
         Ok(Solution { steps, layout, schedule: Some(schedule), is_cut })
@@ -145,7 +145,7 @@ impl AlgorithmArgs {
         ctx: &mut Context<'_>,
         cluster: &Arc<Cluster>,
         start: &Start,
-        chosen: &Chosen,
+        group: &Chosen,
         options: &BalanceOptions,
     ) -> Result<(Vec<Step>, Layout, bool), CommandError> {
         let options = PlanOptions {
@@ -154,39 +154,41 @@ impl AlgorithmArgs {
             n_visits_max: self.max_steps,
             seed: self.seed,
         };
-        let watched = Arc::new(Watched::default());
+        let control = Arc::new(Watched::default());
         let cluster = Arc::clone(cluster);
         let layout = start.layout.clone();
-        let nodes = chosen.nodes.clone();
-        let watcher = Arc::clone(&watched);
+        let nodes = group.nodes.clone();
+        let watcher = Arc::clone(&control);
         let mut search = tokio::task::spawn_blocking(move || {
             let plan = plan(&cluster, &layout, &nodes, &options, &*watcher);
             (plan.steps, plan.layout)
         });
         let mut is_cut = false;
-        let stop = || watched.is_over.store(true, Ordering::Relaxed);
-        let end = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
-        let is_watched = ctx.io.stderr_is_terminal && !ctx.json();
-        let mut next = Instant::now() + STATUS_EVERY;
+        let stop = || control.is_over.store(true, Ordering::Relaxed);
+        let deadline = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
+        let shows_progress = ctx.io.stderr_is_terminal && !ctx.json();
+        let mut next_update = Instant::now() + STATUS_EVERY;
         loop {
-            let is_over = watched.should_stop();
+            let is_over = control.should_stop();
             tokio::select! {
                 biased;
-                found = &mut search => {
+                result = &mut search => {
                     ctx.clear_status()?;
-                    let found = found.map(|(steps, layout)| (steps, layout, is_cut));
-                    return found.map_err(|why| error(format_args!("the search failed: {why}")));
+                    let result = result.map(|(steps, layout)| (steps, layout, is_cut));
+                    return result
+                        .map_err(|reason| error(format_args!("the search failed: {reason}")));
                 }
                 () = &mut ctx.io.interrupt, if !is_cut => {
                     stop();
                     is_cut = true;
                     ctx.warn(INTERRUPTED)?;
                 }
-                () = sleep_until(end.unwrap_or(next)), if end.is_some() && !is_over => stop(),
-                () = sleep_until(next), if is_watched => {
-                    let done = watched.permille.load(Ordering::Relaxed) / 10;
-                    ctx.show_status(&format!("looking for moves: {done} %"))?;
-                    next = Instant::now() + STATUS_EVERY;
+                () = sleep_until(deadline.unwrap_or(next_update)),
+                    if deadline.is_some() && !is_over => stop(),
+                () = sleep_until(next_update), if shows_progress => {
+                    let percent = control.permille.load(Ordering::Relaxed) / 10;
+                    ctx.show_status(&format!("looking for moves: {percent} %"))?;
+                    next_update = Instant::now() + STATUS_EVERY;
                 }
             }
         }

@@ -65,7 +65,9 @@ pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, Com
         Move::ReplaceSecondary(to) => vec![replace(to)?],
         Move::ReplaceAndFailover(to) => vec![replace(to)?, migrate(None)],
         Move::ReplacePrimary(to) => vec![migrate(None), replace(to)?, migrate(None)],
-        Move::ReplaceBoth(one, other) => vec![replace(one)?, migrate(None), replace(other)?],
+        Move::ReplaceBoth(primary, secondary) => {
+            vec![replace(primary)?, migrate(None), replace(secondary)?]
+        }
     })
 }
 
@@ -75,21 +77,21 @@ pub(super) async fn find_moves(
     args: &Args,
     cluster: &mut Arc<Cluster>,
     start: &Start,
-    chosen: &Chosen,
+    group: &Chosen,
     options: &BalanceOptions,
 ) -> Result<Solution, CommandError> {
     for _ in 0..SEARCHES_MAX {
-        let solution = args.algorithm.solve(ctx, cluster, start, chosen, options, false).await?;
-        let refused = if solution.is_cut {
+        let solution = args.algorithm.solve(ctx, cluster, start, group, options, false).await?;
+        let rejected = if solution.is_cut {
             Vec::new()
         } else {
             refused(ctx, cluster, &solution.steps).await?
         };
-        if refused.is_empty() {
-            Lines::new(cluster, chosen).say_all(ctx, cluster, &solution.steps)?;
+        if rejected.is_empty() {
+            Lines::new(cluster, group).say_all(ctx, cluster, &solution.steps)?;
             return Ok(solution);
         }
-        for (instance, fault) in refused {
+        for (instance, fault) in rejected {
             let name = &cluster.description.instance(instance).name;
             ctx.warn(&format!("{name} stays where it is: {}", fault.one_line()))?;
             Arc::make_mut(cluster).pin(instance);
@@ -107,19 +109,19 @@ async fn refused(
 ) -> Result<Vec<(InstanceIdx, Fault)>, CommandError> {
     let client = ctx.client().await?;
     let mut seen = BTreeSet::new();
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for step in steps.iter().filter(|step| seen.insert(step.instance)) {
         let first = opcodes(cluster, step)?.into_iter().take(1);
         let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
-        let Err(why) = client.plan(NewJob { ops }).await else { continue };
-        match why.fault() {
+        let Err(error) = client.plan(NewJob { ops }).await else { continue };
+        match error.fault() {
             // Earlier moves will free the resources.
             Some(fault) if fault.code == FaultCode::InsufficientResources => {}
-            Some(fault) => refused.push((step.instance, fault.clone())),
-            None => return Err(why.into()),
+            Some(fault) => rejected.push((step.instance, fault.clone())),
+            None => return Err(error.into()),
         }
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 /// Submits the job sets in order and waits for each. Ctrl-C stops after the current set.
@@ -154,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_that_runs_is_migrated_and_never_restarted() {
+    fn a_running_guest_is_migrated_and_never_restarted() {
         let node = |name: &str| format!("{name}|1000|0|900|1000|900|4|N|g|1\n");
         let instance =
             |name: &str, status| format!("{name}|100|100|1|{status}|Y|n1||sharedfile||1\n");

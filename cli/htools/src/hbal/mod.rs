@@ -94,7 +94,7 @@ pub struct Args {
     #[arg(long)]
     first_job_group: bool,
     /// Priority of the jobs
-    #[arg(long, value_name = "PRIORITY", value_parser = priority)]
+    #[arg(long, value_name = "PRIORITY", value_parser = parse_priority)]
     priority: Option<Priority>,
 }
 
@@ -104,7 +104,7 @@ struct UnknownPriority {
     name: String,
 }
 
-fn priority(text: &str) -> Result<Priority, UnknownPriority> {
+fn parse_priority(text: &str) -> Result<Priority, UnknownPriority> {
     Priority::from_str(text, false).map_err(|_| UnknownPriority { name: text.to_owned() })
 }
 
@@ -144,13 +144,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     if let Some((description, preparation)) = original {
         let as_read = Cluster::new(description, &preparation).map_err(error)?.description;
-        let when = ("original", "before balancing");
-        save(ctx, args.save.as_deref(), when, &as_read)?;
+        save(ctx, args.save.as_deref(), "original", "before balancing", &as_read)?;
     }
-    let chosen = choose_group(ctx, &cluster, args.group.as_deref())?;
+    let group = choose_group(ctx, &cluster, args.group.as_deref())?;
     let options = args.moves.options(&args.enough, args.restricted_migration);
-    check_group(ctx, &cluster, &layout, &chosen, &options, verbosity)?;
-    balance(ctx, &args, Arc::new(cluster), layout, &chosen, &options).await
+    check_group(ctx, &cluster, &layout, &group, &options, verbosity)?;
+    balance(ctx, &args, Arc::new(cluster), layout, &group, &options).await
 }
 
 fn say_what_was_read(
@@ -186,8 +185,8 @@ fn say_what_stays(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), Comman
     match cluster.description.instances.iter().filter(|instance| instance.is_pinned).count() {
         0 => Ok(()),
         n => {
-            let why = "they cannot migrate while they run, or their nodes do not answer";
-            say(ctx, &format!("Instances that stay where they are: {n} ({why})."))
+            let reason = "they cannot migrate while they run, or their nodes do not answer";
+            say(ctx, &format!("Instances that stay where they are: {n} ({reason})."))
         }
     }
 }
@@ -195,10 +194,10 @@ fn say_what_stays(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), Comman
 fn choose_group(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
-    wanted: Option<&str>,
+    requested: Option<&str>,
 ) -> Result<Chosen, CommandError> {
     let groups = &cluster.description.groups;
-    let chosen = match wanted {
+    let selected = match requested {
         Some(name) => {
             let Some(group) = cluster.description.group_named(name) else {
                 ctx.warn(&format!("Node group {name} not found. Node group list is:"))?;
@@ -226,14 +225,14 @@ fn choose_group(
             }
         }
     };
-    let is_here = |instance: &InstanceIdx| {
+    let is_in_group = |instance: &InstanceIdx| {
         let primary = cluster.description.instance(*instance).primary;
-        cluster.capacity(primary).group == chosen
+        cluster.capacity(primary).group == selected
     };
     Ok(Chosen {
-        name: groups[chosen.at()].name.clone(),
-        nodes: cluster.nodes_of(chosen),
-        instances: cluster.instances().filter(is_here).collect(),
+        name: groups[selected.at()].name.clone(),
+        nodes: cluster.nodes_of(selected),
+        instances: cluster.instances().filter(is_in_group).collect(),
     })
 }
 
@@ -241,15 +240,15 @@ fn check_group(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     layout: &Layout,
-    chosen: &Chosen,
+    group: &Chosen,
     options: &BalanceOptions,
     verbosity: i32,
 ) -> Result<(), CommandError> {
-    let n_nodes = chosen.nodes.len();
-    let n_instances = chosen.instances.len();
+    let n_nodes = group.nodes.len();
+    let n_instances = group.instances.len();
     say(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
-    say(ctx, &format!("Selected node group: {}", chosen.name))?;
-    let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &chosen.nodes);
+    say(ctx, &format!("Selected node group: {}", group.name))?;
+    let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &group.nodes);
     if verbosity >= 1 {
         let n_nodes = bad_nodes.len();
         let n_instances = bad_instances.len();
@@ -266,7 +265,7 @@ fn check_group(
         )?;
     }
     let violates = |node: &&NodeIdx| !bad_nodes.contains(node) && cluster.violates(layout, **node);
-    let n_violating = chosen.nodes.iter().filter(violates).count();
+    let n_violating = group.nodes.iter().filter(violates).count();
     if n_violating > 0 {
         say(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
         say(
@@ -293,10 +292,10 @@ async fn balance(
     args: &Args,
     mut cluster: Arc<Cluster>,
     layout: Layout,
-    chosen: &Chosen,
+    group: &Chosen,
     options: &BalanceOptions,
 ) -> Result<(), CommandError> {
-    let Chosen { nodes, instances, .. } = chosen;
+    let Chosen { nodes, instances, .. } = group;
     show_instances(ctx, args.print_instances, "Initial", &cluster, &layout, instances)?;
     let fields = args.print_nodes.as_deref();
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, nodes)?;
@@ -323,18 +322,18 @@ async fn balance(
     say(ctx, "Trying to minimize the CV...")?;
     let start = Start { layout, score };
     let solution = if args.exec {
-        exec::find_moves(ctx, args, &mut cluster, &start, chosen, options).await?
+        exec::find_moves(ctx, args, &mut cluster, &start, group, options).await?
     } else {
-        args.algorithm.solve(ctx, &cluster, &start, chosen, options, true).await?
+        args.algorithm.solve(ctx, &cluster, &start, group, options, true).await?
     };
-    let sets = report(ctx, args, &cluster, &start, chosen, &solution)?;
-    match () {
-        () if !args.exec => Ok(()),
-        () if solution.is_cut => ctx.warn("Nothing was carried out: the search was interrupted."),
-        () => {
-            let priority = args.priority.unwrap_or(Priority::Normal).number();
-            let options = OpOptions { dry_run: false, priority };
-            exec::exec(ctx, &options, &cluster, &sets).await
-        }
+    let sets = report(ctx, args, &cluster, &start, group, &solution)?;
+    if !args.exec {
+        return Ok(());
     }
+    if solution.is_cut {
+        return ctx.warn("Nothing was carried out: the search was interrupted.");
+    }
+    let priority = args.priority.unwrap_or(Priority::Normal).number();
+    let options = OpOptions { dry_run: false, priority };
+    exec::exec(ctx, &options, &cluster, &sets).await
 }

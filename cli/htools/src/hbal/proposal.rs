@@ -33,12 +33,14 @@ impl Watcher for Until {
 }
 
 fn shown(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
-    let names = |place: Place| {
-        Value::from_iter(place.nodes().map(|node| cluster.description.node(node).name.as_str()))
+    let names = |location: Place| {
+        Value::from_iter(location.nodes().map(|node| cluster.description.node(node).name.as_str()))
     };
     let fields = |op| {
         let mut fields = json!(OpRequest::from(op).input_fields());
-        fields.as_object_mut().map(|all| all.remove("reason"));
+        if let Some(object) = fields.as_object_mut() {
+            object.remove("reason");
+        }
         fields
     };
     Ok(json!({
@@ -53,15 +55,15 @@ fn shown(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
 fn search(description: Description, group: &str) -> Result<Value, CommandError> {
     let preparation = Preparation { kvm_node_memory_mib: 0, ..Preparation::default() };
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
-    let nodes = cluster.description.group_named(group).map(|it| cluster.nodes_of(it));
+    let nodes = cluster.description.group_named(group).map(|index| cluster.nodes_of(index));
     let nodes = nodes.unwrap_or_default();
     let layout = Layout::reported(&cluster, Rules::default());
     let mut initial = 0.0;
     let mut steps = Vec::new();
     if !nodes.is_empty() && cluster.instances().len() > 0 {
         initial = Balance::new(&cluster, &layout, &nodes).score();
-        let until = Until(Instant::now() + SEARCH_TIME);
-        steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &until).steps;
+        let deadline = Until(Instant::now() + SEARCH_TIME);
+        steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &deadline).steps;
     }
     let cost = Cost::of_all(&cluster, &steps);
     Ok(json!({
@@ -89,14 +91,15 @@ pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result
         let description = describe_with(&client, &info).await?;
         tokio::task::spawn_blocking(move || search(description, &group)).await.map_err(error)?
     };
-    let fault = |why: CommandError| {
-        let code = match &*why.error {
+    let fault = |failure: CommandError| {
+        let code = match &*failure.error {
             Failure::Client(_) => FaultCode::NotDelivered,
             _ => FaultCode::InternalError,
         };
-        why.fault()
+        failure
+            .fault()
             .cloned()
-            .unwrap_or_else(|| Fault::new(code, failure_lines(&why.error).join(" ")))
+            .unwrap_or_else(|| Fault::new(code, failure_lines(&failure.error).join(" ")))
     };
     Box::pin(async move { proposing.await.map_err(fault) })
 }

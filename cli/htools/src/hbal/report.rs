@@ -27,12 +27,12 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn new(cluster: &Cluster, chosen: &Chosen) -> Self {
+    pub(super) fn new(cluster: &Cluster, group: &Chosen) -> Self {
         let suffix = cluster.common_suffix();
         let width = |name: &str| name.strip_suffix(&suffix).unwrap_or(name).chars().count();
         let description = &cluster.description;
-        let instances = chosen.instances.iter().map(|&idx| width(&description.instance(idx).name));
-        let nodes = chosen.nodes.iter().map(|&idx| width(&description.node(idx).name));
+        let instances = group.instances.iter().map(|&idx| width(&description.instance(idx).name));
+        let nodes = group.nodes.iter().map(|&idx| width(&description.node(idx).name));
         let instance_width = instances.max().unwrap_or_default();
         let place_width = 2 * nodes.max().unwrap_or_default() + 1;
         Self { suffix, instance_width, place_width }
@@ -44,24 +44,27 @@ impl Lines {
         cluster: &Cluster,
         steps: &[Step],
     ) -> Result<(), CommandError> {
-        steps.iter().zip(1..).try_for_each(|(step, n)| say(ctx, &self.line(cluster, step, n)))
+        for (step, number) in steps.iter().zip(1..) {
+            say(ctx, &self.line(cluster, step, number))?;
+        }
+        Ok(())
     }
 
     pub(super) fn line(&self, cluster: &Cluster, step: &Step, number: usize) -> String {
         let short = |name: &str| name.strip_suffix(&self.suffix).unwrap_or(name).to_owned();
-        let place = |place: Place| {
-            let names = place.nodes().map(|node| short(&cluster.description.node(node).name));
+        let node_names = |location: Place| {
+            let names = location.nodes().map(|node| short(&cluster.description.node(node).name));
             names.collect::<Vec<_>>().join(":")
         };
         let name = short(&cluster.description.instance(step.instance).name);
-        let (how, _) = move_text(cluster, step, &name, &self.suffix);
-        let from = place(step.from);
-        let to = place(step.to);
+        let (actions, _) = move_text(cluster, step, &name, &self.suffix);
+        let from = node_names(step.from);
+        let to = node_names(step.to);
         let score = fixed(step.score, 8);
         let Self { instance_width, place_width, .. } = self;
         format!(
             "  {number:>3}. {name:<instance_width$} {from:<place_width$} => {to:<place_width$} \
-             {score:>12} a={how}"
+             {score:>12} a={actions}"
         )
     }
 }
@@ -72,33 +75,33 @@ pub(super) fn report(
     args: &Args,
     cluster: &Cluster,
     start: &Start,
-    chosen: &Chosen,
+    group: &Chosen,
     solution: &Solution,
 ) -> Result<Vec<Vec<Job>>, CommandError> {
-    let Chosen { nodes, instances, .. } = chosen;
+    let Chosen { nodes, instances, .. } = group;
     let steps = &solution.steps;
     let layout = &solution.layout;
     let verbosity = args.verbosity.level();
     let end = Balance::new(cluster, layout, nodes);
     let from = fixed(start.score, 8);
     let to = fixed(end.score(), 8);
-    match (steps.is_empty(), verbosity > 2) {
-        (true, _) => say(ctx, "No solution found")?,
-        (false, true) => {
-            show(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
-        }
-        (false, false) => say(ctx, &format!("Cluster score improved from {from} to {to}"))?,
+    if steps.is_empty() {
+        say(ctx, "No solution found")?;
+    } else if verbosity > 2 {
+        show(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
+    } else {
+        say(ctx, &format!("Cluster score improved from {from} to {to}"))?;
     }
     if verbosity >= 1 {
         say(ctx, &format!("Solution length={}", steps.len()))?;
     }
-    let least = least_score(cluster, &start.layout, nodes);
+    let lower_bound = least_score(cluster, &start.layout, nodes);
     if verbosity >= 1 && solution.schedule.is_some() {
-        say(ctx, &format!("Lower bound for the score: {}", fixed(least, 8)))?;
+        say(ctx, &format!("Lower bound for the score: {}", fixed(lower_bound, 8)))?;
         say_cost(ctx, cluster, solution)?;
     }
     let sets = sets(args, cluster, solution);
-    ctx.set_document(document(cluster, (start.score, end.score(), least), solution, &sets));
+    ctx.set_document(document(cluster, start.score, end.score(), lower_bound, solution, &sets));
     let title = if args.first_job_group {
         "First set of jobs:"
     } else {
@@ -107,14 +110,14 @@ pub(super) fn report(
     write_commands(ctx, args.print_commands.as_deref(), title, &script(&sets))?;
     if args.save.is_some() {
         let balanced = cluster.describe(layout, Some(nodes));
-        save(ctx, args.save.as_deref(), ("balanced", "after balancing"), &balanced)?;
+        save(ctx, args.save.as_deref(), "balanced", "after balancing", &balanced)?;
     }
     let from = fixed(start.score, 2);
     let to = fixed(end.score(), 2);
-    let title = format!("{}: score {from} to {to}", chosen.name);
+    let title = format!("{}: score {from} to {to}", group.name);
     let states = [("before", &start.layout), ("after", layout)];
-    let picture = Picture { title: &title, cluster, nodes, states: &states, steps };
-    picture.write(ctx, args.svg.as_deref())?;
+    let chart = Picture { title: &title, cluster, nodes, states: &states, steps };
+    chart.write(ctx, args.svg.as_deref())?;
     show_instances(ctx, args.print_instances, "Final", cluster, layout, instances)?;
     let fields = args.print_nodes.as_deref();
     show_nodes(ctx, fields, "Final cluster", cluster, layout, nodes)?;
@@ -176,12 +179,14 @@ fn sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
 
 fn document(
     cluster: &Cluster,
-    (initial, score, least): (f64, f64, f64),
+    initial: f64,
+    score: f64,
+    lower_bound: f64,
     solution: &Solution,
     sets: &[Vec<Job>],
 ) -> Value {
-    let place = |place: Place| {
-        let names = place.nodes().map(|node| cluster.description.node(node).name.clone());
+    let node_names = |location: Place| {
+        let names = location.nodes().map(|node| cluster.description.node(node).name.clone());
         names.collect::<Vec<String>>()
     };
     let moves =
@@ -193,7 +198,7 @@ fn document(
         let commands: Vec<String> =
             commands.iter().map(|line| format!("gnt-instance {line}")).collect();
         json!({
-            "instance": name, "from": place(from), "to": place(to), "score": score,
+            "instance": name, "from": node_names(from), "to": node_names(to), "score": score,
             "actions": actions, "job_set": number,
             "commands": commands,
         })
@@ -202,7 +207,7 @@ fn document(
     json!({
         "initial_score": initial,
         "score": score,
-        "least_score": least,
+        "least_score": lower_bound,
         "moves": moves.collect::<Vec<Value>>(),
         "copied_mib": cost.copied_mib,
         "migrated_mib": cost.migrated_mib,

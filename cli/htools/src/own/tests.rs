@@ -35,8 +35,8 @@ fn info() -> ClusterInfo {
 }
 
 /// Builds a table from `rows`, taking missing fields from `defaults`.
-fn table(fields: &[&str], usual: &Value, rows: &[Value]) -> Table {
-    let cell = |row: &Value, field: &str| match row.get(field).or(usual.get(field)) {
+fn table(fields: &[&str], defaults: &Value, rows: &[Value]) -> Table {
+    let cell = |row: &Value, field: &str| match row.get(field).or(defaults.get(field)) {
         None | Some(Value::Null) => Cell::NoData,
         Some(value) => Cell::Value(value.clone()),
     };
@@ -75,7 +75,7 @@ fn prepared(description: Description) -> (Prepared, Layout) {
 }
 
 #[test]
-fn nothing_is_missing_where_guests_have_not_touched_their_memory() {
+fn memory_that_guests_have_not_touched_is_no_inconsistency() {
     let web = |name: &str, status: &str| json!({"name": name, "status": status});
     let instances = [web("web1", "running"), web("web2", "ERROR_down"), web("web3", "ADMIN_down")];
     let (cluster, layout) = prepared(cluster(&[json!({"name": "n1", "mfree": 5_000})], &instances));
@@ -86,14 +86,14 @@ fn nothing_is_missing_where_guests_have_not_touched_their_memory() {
 }
 
 #[test]
-fn the_ratio_of_virtual_processors_is_for_instances() {
+fn only_instances_count_towards_the_vcpu_ratio() {
     let (cluster, layout) = prepared(cluster(&[json!({"name": "n1"})], &[json!({"name": "web1"})]));
     let node = cluster.nodes().next().expect("one");
     assert_eq!(layout.load(node).real.n_vcpus, 1);
 }
 
 #[test]
-fn what_the_cluster_would_not_move_stays() {
+fn instances_that_the_cluster_would_not_move_are_pinned() {
     let nodes = [json!({"name": "n1"}), json!({"name": "n2", "mtotal": null})];
     let instances = [
         json!({"name": "moves"}),
@@ -103,8 +103,8 @@ fn what_the_cluster_would_not_move_stays() {
         json!({"name": "silent", "pnode": "n2", "status": "ERROR_nodedown"}),
     ];
     let (cluster, _) = prepared(cluster(&nodes, &instances));
-    let can_move = cluster.instances().filter(|one| cluster.demand(*one).is_movable);
-    let names = can_move.map(|one| cluster.description.instance(one).name.as_str());
+    let can_move = cluster.instances().filter(|instance| cluster.demand(*instance).is_movable);
+    let names = can_move.map(|instance| cluster.description.instance(instance).name.as_str());
     assert_eq!(names.collect::<Vec<_>>(), ["moves", "stopped"]);
 }
 
