@@ -1,4 +1,4 @@
-//! Runs work on files on a thread that may block.
+//! Runs file operations on the blocking thread pool.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use gantry_host::{Pool, run_blocking};
 
 use crate::error::HvError;
 
-/// Does blocking work on a path.
+/// Runs `work` on the blocking pool. `attempt` is the verb for the error message.
 pub(crate) async fn on_path<T: Send + 'static>(
     attempt: &'static str,
     path: PathBuf,

@@ -1,7 +1,7 @@
-//! The tests that every hypervisor passes.
+//! Conformance tests that every hypervisor must pass.
 //!
 //! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
-//! makes one test per case. The guests are [tiny guests](crate::test_guest) or behave like them.
+//! generates one test per case. Guests are [tiny guests](crate::test_guest) or behave like them.
 
 mod changes;
 pub mod migration;
@@ -29,38 +29,39 @@ use crate::error::HvError;
 use crate::shutdown_timeout::Urge;
 use crate::test_guest::TINY_GUEST_UP;
 
-/// How long anything may take that must happen. Emulated guests on a busy machine need seconds;
-/// a suite that fails waits this long once.
+/// Timeout for anything that is expected to happen. Emulated guests need seconds on a busy machine,
+/// and only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// How long an obedient guest gets to shut down. Only one that does not obey takes as long.
+/// Shutdown timeout for a cooperative guest. It only expires if a test fails.
 const STOP_TIME: Duration = Duration::from_secs(180);
 
-/// How long a deaf guest gets: enough for it to notice, little enough for the suite.
+/// Shutdown timeout for a guest that ignores the request: enough to deliver it, but still short.
 const DEAF_STOP_TIME: Duration = Duration::from_millis(400);
 
-/// A place to test a hypervisor in.
+/// Test fixture that provides a hypervisor and guests for it.
 pub trait Bench: Send {
     /// The hypervisor under test.
     fn hypervisor(&self) -> Arc<dyn Hypervisor>;
 
-    /// A guest that was never started, with its disks, ready to boot.
+    /// Returns a new guest and its disks, ready to boot.
     fn guest(&mut self) -> (GuestSpec, Vec<Device>);
 
-    /// The daemon dies: the hypervisor is dropped and nobody watches.
+    /// Simulates a daemon crash: drops the hypervisor and leaves the guests unmonitored.
     fn crash(&mut self);
 
-    /// A new daemon: another hypervisor over the same world.
+    /// Simulates a daemon restart: creates a new hypervisor over the same guests and files.
     fn restart(&mut self);
 
-    /// The guest dies as by a power failure. `report` is its last.
+    /// Kills a guest without the hypervisor's knowledge. `report` is the guest's latest report.
     fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()>;
 }
 
-/// Makes one test per case: `conformance_tests!(bench; console reset pause balloon hotplug)`, with
-/// the capabilities that the hypervisor has. `bench()` returns a [`Bench`]. If the tests need a
-/// tool or a lab, write `bench, ignore = "needs QEMU"; ...`. The cases for `reset` and `pause`
-/// watch the guest's console.
+/// Generates one test per case: `conformance_tests!(fixture; console reset pause balloon hotplug)`.
+///
+/// List the capabilities that the hypervisor has. `fixture()` returns a [`Bench`]. If the tests
+/// need a tool or a lab, write `fixture, ignore = "needs QEMU"; ...`. The cases for `reset` and
+/// `pause` read the guest's console.
 #[macro_export]
 macro_rules! conformance_tests {
     (@console $bench:tt) => {
@@ -190,7 +191,7 @@ async fn read_until(console: &mut dyn ConsoleStream, text: &str) {
     }
 }
 
-/// Waits for a change of a guest that satisfies a condition; gives all until then.
+/// Waits for a change of the guest that matches `predicate`, and returns all changes up to it.
 async fn until_change(
     events: &mut broadcast::Receiver<HvEvent>,
     instance: InstanceUuid,
@@ -217,7 +218,7 @@ async fn until_exited(
     until_change(events, instance, |change| matches!(change, GuestChange::Exited { .. })).await
 }
 
-/// All guests; none of them is unreadable.
+/// Lists all guests, and asserts that none is unreadable.
 async fn list(hv: &dyn Hypervisor) -> Vec<GuestReport> {
     let listing = hv.list().await.expect("lists");
     assert!(listing.unreadable.is_empty(), "{:?}", listing.unreadable);
@@ -234,7 +235,7 @@ fn start_of(spec: &GuestSpec, paused: bool) -> InstanceStart {
     InstanceStart { spec: spec.clone(), paused }
 }
 
-/// Starts, reports what was asked for, pushes `Started`.
+/// A started guest matches its spec in all reports, and a `Started` event is sent.
 pub async fn a_started_guest_runs_and_is_reported(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let hv = bench.hypervisor();
@@ -251,7 +252,7 @@ pub async fn a_started_guest_runs_and_is_reported(bench: &mut dyn Bench) {
     hv.kill(instance).await.expect("killed");
 }
 
-/// The same epoch again is a success and no second guest.
+/// Starting the same epoch again succeeds and creates no second guest.
 pub async fn the_same_start_again_changes_nothing(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let hv = bench.hypervisor();
@@ -276,7 +277,7 @@ pub async fn another_epoch_is_refused_while_one_runs(bench: &mut dyn Bench) {
     hv.kill(guest.instance()).await.expect("killed");
 }
 
-/// After a newer epoch was here an older one is too late, even if nothing runs.
+/// Once a newer epoch has run on the node, an older one is refused, even if no guest is running.
 pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     bench.hypervisor().kill(guest.instance()).await.expect("killed");
@@ -291,7 +292,7 @@ pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
     hv.kill(new.instance).await.expect("killed");
 }
 
-/// The same start again lets a guest go on that was left before its first instruction.
+/// Starting the same epoch resumes a guest that was started paused.
 pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
@@ -303,7 +304,7 @@ pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
     hv.kill(spec.instance).await.expect("killed");
 }
 
-/// Paused is before the first instruction; a stop does not wait for a guest that cannot hear.
+/// A guest that is started paused executes nothing, and stopping it does not wait for a shutdown.
 pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
@@ -320,7 +321,7 @@ pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
     assert!(is_gone(&*hv, spec.instance).await);
 }
 
-/// A crash after the hypervisor made the guest and before its first instruction: not started.
+/// If the daemon crashes between creating a guest and resuming it, recovery rolls the start back.
 pub async fn half_a_start_is_taken_back(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     bench.hypervisor().start_paused(&spec, &disks).await.expect("starts");
@@ -335,7 +336,7 @@ pub async fn half_a_start_is_taken_back(bench: &mut dyn Bench) {
     hv.kill(spec.instance).await.expect("killed");
 }
 
-/// Asked, it shuts down; events tell that it did and that it was asked.
+/// A guest shuts down on request, and the event shows that the shutdown was requested.
 pub async fn an_obedient_guest_shuts_down_when_asked(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let instance = guest.instance();
@@ -351,7 +352,7 @@ pub async fn an_obedient_guest_shuts_down_when_asked(bench: &mut dyn Bench) {
     assert!(is_gone(&*hv, instance).await);
 }
 
-/// One that ignores the request is killed when its time is over.
+/// A guest that ignores the shutdown request is killed after the timeout.
 pub async fn a_deaf_guest_is_killed_in_time(bench: &mut dyn Bench) {
     let guest = deaf(bench).await;
     let hv = bench.hypervisor();
@@ -360,7 +361,7 @@ pub async fn a_deaf_guest_is_killed_in_time(bench: &mut dyn Bench) {
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
-/// A later request wins over the patience of the first.
+/// A later request can shorten the timeout of a stop that is in progress.
 pub async fn a_deaf_guest_is_killed_as_soon_as_somebody_wants_that(bench: &mut dyn Bench) {
     let guest = deaf(bench).await;
     let hv = bench.hypervisor();
@@ -375,7 +376,7 @@ pub async fn a_deaf_guest_is_killed_as_soon_as_somebody_wants_that(bench: &mut d
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
-/// Nobody wants it down any more: it is as it was, and can be stopped later.
+/// If a stop is canceled, the guest keeps running and can be stopped later.
 pub async fn a_guest_that_is_given_up_runs_on(bench: &mut dyn Bench) {
     let guest = deaf(bench).await;
     let hv = bench.hypervisor();
@@ -393,7 +394,7 @@ pub async fn a_guest_that_is_given_up_runs_on(bench: &mut dyn Bench) {
     hv.kill(guest.instance()).await.expect("killed");
 }
 
-/// A guest that ignores requests to shut down.
+/// Starts a guest that ignores shutdown requests.
 async fn deaf(bench: &mut dyn Bench) -> Running {
     let mut guest = running(bench).await;
     guest.press(b'i').await;
@@ -401,7 +402,7 @@ async fn deaf(bench: &mut dyn Bench) -> Running {
     guest
 }
 
-/// Without time it is not asked; once stopped, stopping is done.
+/// A kill sends no shutdown request, and a later stop reports that the guest is already down.
 pub async fn a_killed_guest_is_gone_and_stays_stopped(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let instance = guest.instance();
@@ -416,7 +417,7 @@ pub async fn a_killed_guest_is_gone_and_stays_stopped(bench: &mut dyn Bench) {
     assert_eq!(again, StoppedBy::AlreadyDown);
 }
 
-/// A guest that shuts itself down unasked was shut down by its user.
+/// A shutdown that Gantry did not request is reported as a user shutdown.
 pub async fn a_shutdown_by_its_user_is_told_apart(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let instance = guest.instance();
@@ -429,7 +430,7 @@ pub async fn a_shutdown_by_its_user_is_told_apart(bench: &mut dyn Bench) {
     assert!(is_gone(&*bench.hypervisor(), instance).await);
 }
 
-/// After a reboot it boots from the same disk again, in the same process.
+/// After a reset, the guest boots again from the same disk in the same process.
 pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let instance = guest.instance();
@@ -442,7 +443,7 @@ pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
     hv.kill(instance).await.expect("killed");
 }
 
-/// Rebooting or watching what does not run is refused, stopping it is done.
+/// A guest that is not running cannot be reset and has no console, but stopping it succeeds.
 pub async fn what_does_not_run_cannot_be_used(bench: &mut dyn Bench) {
     let (spec, _) = bench.guest();
     let hv = bench.hypervisor();
@@ -459,7 +460,7 @@ pub async fn what_does_not_run_cannot_be_used(bench: &mut dyn Bench) {
     assert!(is_gone(&*hv, spec.instance).await);
 }
 
-/// A new daemon finds the guest, has its console, hears of its end.
+/// A new daemon adopts the guest, can use its console and sees it exit.
 pub async fn guests_outlive_the_daemon(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let instance = guest.instance();
@@ -480,7 +481,7 @@ pub async fn guests_outlive_the_daemon(bench: &mut dyn Bench) {
     assert_eq!(changes.first(), Some(&GuestChange::Started), "{changes:?}");
 }
 
-/// What ended while no daemon lived is cleaned up and told, once.
+/// A guest that exited while no daemon was running is cleaned up and reported once.
 pub async fn a_death_that_nobody_saw_is_told(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let instance = guest.instance();
@@ -509,7 +510,7 @@ pub async fn a_start_without_its_disks_leaves_nothing(bench: &mut dyn Bench) {
     hv.kill(spec.instance).await.expect("killed");
 }
 
-/// Before, during and after: what became of a start.
+/// Recovery finds the outcome of a start before the guest runs, while it runs and after it exits.
 pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let start = start_of(&spec, false);
@@ -534,7 +535,7 @@ pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
     assert!(matches!(recovered, Recovery::Failed(_)), "too late: {recovered:?}");
 }
 
-/// A stop is seen by the guest's absence.
+/// Recovery treats a stop as done once the guest is gone.
 pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let instance = guest.instance();
@@ -548,7 +549,7 @@ pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
     assert_eq!(recovered, Recovery::Done(CallOutcome::default()));
 }
 
-/// A reset is recognised by its mark.
+/// Recovery recognises a reset by its `mark`.
 pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let instance = guest.instance();
@@ -567,7 +568,7 @@ pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
     assert!(matches!(recovered, Recovery::Failed(_)), "{recovered:?}");
 }
 
-/// A reader that comes later sees what was said before, and both see the end.
+/// A reader that connects late sees the earlier output, and the stream ends with the guest.
 pub async fn all_readers_of_a_console_see_all(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let hv = bench.hypervisor();

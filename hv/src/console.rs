@@ -1,8 +1,8 @@
 //! A guest's serial console, shared by any number of readers.
 //!
-//! The hypervisor holds the one connection to the guest and feeds a [`ConsoleHub`]; each
-//! [`Console`] reads from what the hub retains and writes into the hub's queue of input. No task of
-//! its own: a console can be read in a simulation too.
+//! The hypervisor holds the only connection to the guest and feeds a [`ConsoleHub`]. Each
+//! [`Console`] reads from the hub's output buffer and writes to its input queue. The hub spawns no
+//! task, so it also works in simulations.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,21 +13,21 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
-/// How much of a console's output is retained for readers that come late or are slow. Lower loses
-/// the beginning of a boot that went wrong; higher costs this much memory for each guest.
+/// Size of the output buffer for late or slow readers. A smaller one loses the start of a failed
+/// boot; a larger one costs memory for every guest.
 pub const CONSOLE_KEPT_BYTES: usize = 64 * 1024;
 
-/// Most input that waits for a guest that does not read. A pasted screen fits; beyond that the
-/// writer waits. Higher only costs memory.
+/// Limit of queued input for a guest that is not reading. A pasted screen fits; beyond that, the
+/// writer waits.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// What a guest does with input, where there is no process that could take it.
+/// Handles console input for a guest that has no process to send it to.
 pub(crate) type InputHandler = Arc<dyn Fn(&[u8]) + Send + Sync>;
 
 #[derive(Default)]
 struct Shared {
     output: VecDeque<u8>,
-    /// Offset of the byte after the last of `output`, counted from the first ever.
+    /// Total number of bytes ever written, which is the stream offset of the end of `output`.
     output_end: u64,
     input: VecDeque<u8>,
     closed: bool,
@@ -55,7 +55,7 @@ impl std::fmt::Debug for ConsoleHub {
 }
 
 impl ConsoleHub {
-    /// A console without output yet.
+    /// Creates an empty console.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::default()
@@ -66,7 +66,7 @@ impl ConsoleHub {
         Arc::new(Self { handler: Some(handler), ..Self::default() })
     }
 
-    /// The guest has written.
+    /// Appends the guest's output and wakes the readers.
     pub fn push_output(&self, bytes: &[u8]) {
         let waiting = self.with(|shared| {
             shared.output.extend(bytes);
@@ -78,12 +78,12 @@ impl ConsoleHub {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// The output that is retained.
+    /// Returns a copy of the buffered output.
     pub(crate) fn retained(&self) -> Vec<u8> {
         self.with(|shared| shared.output.iter().copied().collect())
     }
 
-    /// The guest is gone: readers see the end after what is retained.
+    /// Marks the guest as gone. Readers see end of file after the buffered output.
     pub fn close(&self) {
         let waiting = self.with(|shared| {
             shared.closed = true;
@@ -92,7 +92,7 @@ impl ConsoleHub {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits for input and takes all that is there. Cancel-safe.
+    /// Waits for input and takes all of it. Cancel-safe.
     pub async fn take_input(&self) -> Vec<u8> {
         loop {
             let came = self.input_came.notified();
@@ -109,7 +109,7 @@ impl ConsoleHub {
         }
     }
 
-    /// A reader and writer, from the oldest retained byte on.
+    /// Opens a stream that starts reading at the oldest buffered byte.
     #[must_use]
     pub fn open(self: &Arc<Self>) -> Console {
         Console { hub: Arc::clone(self), next: 0 }
@@ -120,7 +120,7 @@ impl ConsoleHub {
     }
 }
 
-/// One reader and writer of a console. A reader that is too slow skips what is no longer retained.
+/// One client of a console. A reader that is too slow skips output that has left the buffer.
 #[derive(Debug)]
 pub struct Console {
     hub: Arc<ConsoleHub>,
@@ -137,7 +137,7 @@ impl AsyncRead for Console {
         let poll = self.hub.with(|shared| {
             let oldest = shared.output_end - shared.output.len() as u64;
             next = next.max(oldest);
-            // At most CONSOLE_KEPT_BYTES, therefore an index.
+            // The difference is at most the buffer size, so the cast is lossless.
             let start = (next - oldest) as usize;
             let (front, back) = shared.output.as_slices();
             let rest =

@@ -1,13 +1,13 @@
-//! What every hypervisor promises; the conformance suite checks it of each.
+//! The [`Hypervisor`] trait and its guarantees, which the conformance suite checks.
 //!
-//! - A guest never runs twice on a node: [`Hypervisor::start`] of an epoch that runs already
-//!   changes nothing and succeeds; while another epoch runs, or after a newer one ran here, it is
-//!   refused.
-//! - Guests outlive the daemon: dropping the hypervisor touches no guest, and one made later over
-//!   the same place finds them all ([`Hypervisor::list`] adopts them).
-//! - `query`, `list` and `recover` ask the world now; nothing is answered from memory.
-//! - Changes are pushed as [`HvEvent`]s, the end of a guest included, whoever ended it.
-//! - A future may be dropped at any point: the effect is then there or not, and asking tells which.
+//! - A guest never runs twice on a node. [`Hypervisor::start`] of an epoch that is already running
+//!   succeeds without effect. It is refused while another epoch runs, or if a newer one has run.
+//! - Guests outlive the daemon. Dropping the hypervisor affects no guest, and a new hypervisor over
+//!   the same directory adopts them all in [`Hypervisor::list`].
+//! - `query`, `list` and `recover` check the actual state of the guests; nothing is cached.
+//! - Every change is sent as an [`HvEvent`], including a guest's exit, whatever caused it.
+//! - A future may be dropped at any point. The operation has then either happened or not, and a
+//!   query shows which.
 
 pub(crate) mod capabilities;
 pub(crate) mod epoch;
@@ -33,92 +33,92 @@ use crate::error::HvError;
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::Patience;
 
-/// Most events kept for a receiver that does not keep up. A start or a stop makes three to five, so
-/// this is a storm of several hundred guests at once. Lower makes receivers list again after such a
-/// storm; higher costs memory (some 64 bytes each).
+/// Capacity of the event channel. A start or stop causes three to five events, so this covers
+/// several hundred guests at once. With less, slow receivers must list the guests again after such
+/// a burst; each slot costs about 64 bytes.
 pub const EVENTS_KEPT: usize = 4096;
 
-/// What a hypervisor on this node is and can do now.
+/// The current status of a hypervisor on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HvFacts {
     /// Whether guests can be started.
     pub usable: bool,
-    /// Name and version, for people; if not usable, why and what to do.
+    /// Human-readable name and version or, if the hypervisor is unusable, the reason and a remedy.
     pub version: String,
     /// How guests are executed, such as `kvm` or `tcg`; empty if not usable.
     pub accelerator: String,
-    /// What the operator should know, such as: emulated, because /dev/kvm is not usable.
+    /// Notes for the operator, for example that guests are emulated because /dev/kvm is unusable.
     pub notes: Vec<String>,
 }
 
-/// A guest was started, or ran already.
+/// The result of starting a guest, which may have been running already.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Started {
-    /// The guest, asked after the start.
+    /// The guest's state after the start.
     pub report: GuestReport,
-    /// Lines for the job's log, such as: emulated, because /dev/kvm is not usable.
+    /// Lines for the job log, for example that the guest is emulated because /dev/kvm is unusable.
     pub notes: Vec<String>,
 }
 
-/// How a guest came to its end.
+/// How a guest was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoppedBy {
-    /// It did not run.
+    /// The guest was not running.
     AlreadyDown,
-    /// It was asked and shut itself down.
+    /// The guest shut down on request.
     Guest,
-    /// Killed: it was not to be asked (no ACPI, no time given, paused).
+    /// The guest was killed without a shutdown request (no ACPI, zero timeout, or paused).
     KilledUnasked,
-    /// Killed: it was asked and did not obey in time.
+    /// The guest was killed because it did not shut down in time.
     KilledAfterTimeout,
 }
 
-/// All guests of a hypervisor, as far as each could be read.
+/// All guests of a hypervisor, including those whose state could not be read.
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// Those that could, by instance.
+    /// The guests whose state is known, ordered by instance.
     pub guests: Vec<GuestReport>,
-    /// Those that are there, or may be, and of which it could not be found out. Never absent: who
-    /// takes one of these for gone may start it twice.
+    /// Guests that exist or may exist, but whose state could not be read. Never treat them as
+    /// absent: that could start a guest twice.
     pub unreadable: BTreeMap<InstanceUuid, HvError>,
 }
 
-/// A change of a guest.
+/// A state change of a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HvEvent {
-    /// Which guest.
+    /// The instance that the guest belongs to.
     pub instance: InstanceUuid,
-    /// Which start of it.
+    /// The epoch in which the guest was started.
     pub epoch: RunEpoch,
-    /// What happened.
+    /// The kind of change.
     pub change: GuestChange,
 }
 
 /// What happened to a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuestChange {
-    /// It executes its first instruction, or is there again after a restart of the daemon.
+    /// The guest has begun executing, or was adopted after a daemon restart.
     Started,
-    /// It has shut down; `Exited` follows.
+    /// The guest has shut down. `Exited` follows.
     Shutdown {
-        /// By its own doing. False: the hypervisor was told to end it.
+        /// Whether the guest shut itself down, as opposed to being terminated by the hypervisor.
         guest: bool,
-        /// After a stop asked for it. `guest` without `requested` is a shutdown by its user.
+        /// Whether a stop had requested it. `guest` without `requested` is a user shutdown.
         requested: bool,
     },
-    /// Its processor was reset.
+    /// The guest was reset.
     Reset,
-    /// It no longer executes but exists.
+    /// The guest was paused and still exists.
     Stopped,
-    /// It executes again.
+    /// The guest is executing again after a pause.
     Resumed,
-    /// The memory that it uses has changed.
+    /// The guest's memory size has changed.
     Resized,
-    /// Nothing of it is left on this node.
+    /// The guest is gone from this node.
     Exited {
-        /// Last words of its hypervisor, for people; may be empty.
+        /// The hypervisor's last human-readable output; may be empty.
         detail: String,
-        /// The signal that ended it, if that is known.
+        /// The signal that ended the guest, if known.
         signal: Option<i32>,
     },
 }
@@ -126,105 +126,110 @@ pub enum GuestChange {
 /// An intent whose result was not recorded.
 #[derive(Clone, Copy, Debug)]
 pub enum GuestIntent<'a> {
-    /// A start.
+    /// Starting a guest.
     Start(&'a InstanceStart),
-    /// A stop.
+    /// Stopping a guest.
     Stop(&'a InstanceStop),
-    /// A reboot.
+    /// Resetting a guest.
     Reboot(&'a InstanceReboot),
 }
 
 /// A hypervisor on one node.
 pub trait Hypervisor: Send + Sync + 'static {
-    /// Which one.
+    /// The type of this hypervisor.
     fn kind(&self) -> HypervisorKind;
 
-    /// Its optional abilities.
+    /// The optional traits that this hypervisor implements.
     fn capabilities(&self) -> Capabilities<'_>;
 
-    /// What it is and can do on this node. Never fails: what is wrong is in the answer.
+    /// The hypervisor's status on this node. Problems are reported in the result.
     fn node_facts(&self) -> BoxFuture<'_, HvFacts>;
 
-    /// [`HvFacts::version`] alone, which every report and most jobs ask for. A hypervisor whose
-    /// other facts take long to find out answers this without them.
+    /// Only [`HvFacts::version`], which every report and most jobs need. Override this if the other
+    /// facts are slow to collect.
     fn version(&self) -> BoxFuture<'_, String> {
         Box::pin(async { self.node_facts().await.version })
     }
 
-    /// The memory and processors that it can give to guests. `kernel` is what the daemon's own
-    /// kernel sees, which under Xen is only dom0.
+    /// The memory and CPUs available for guests. `kernel` is the view of the daemon's own kernel,
+    /// which under Xen covers only dom0.
     ///
     /// # Errors
-    /// When the hypervisor cannot be asked.
+    /// Fails if the hypervisor cannot be queried.
     fn resources<'a>(&'a self, kernel: &'a KernelView)
     -> BoxFuture<'a, Result<Resources, HvError>>;
 
-    /// Bytes of this kernel's memory that a guest occupies whose report has no process. May block.
+    /// Bytes of host memory used by a guest whose report names no process. May block.
     fn occupied_bytes(&self, _instance: InstanceUuid) -> u64 {
         0
     }
 
-    /// Where the usage of its guests is counted, unless that is the process in their reports.
-    /// Guests that cannot be measured now are left out.
+    /// Where to read each guest's resource usage, if not from the process in its report. Omits
+    /// guests that cannot be measured at the moment.
     fn meters(&self) -> BoxFuture<'_, Vec<(InstanceUuid, gantry_host::Meter)>> {
         Box::pin(async { Vec::new() })
     }
 
-    /// Whether it could run this guest here: program there, parameters understood. Gives warnings.
+    /// Checks that the guest could run here: the programs are installed and the parameters are
+    /// valid. Returns warnings.
     ///
     /// # Errors
-    /// When a start would certainly be refused; names the field, the value and what is accepted.
+    /// Fails if a start would certainly be refused. [`HvError::Invalid`] names the field, its value
+    /// and the accepted values.
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>>;
 
-    /// Starts a guest on `disks`, which are those of `spec` in the same order. If this epoch
-    /// exists and is paused, it is resumed.
+    /// Starts a guest. `disks` are the devices for the disks in `spec`, in the same order. If a
+    /// paused guest of this epoch exists, it is resumed.
     ///
     /// # Errors
-    /// When it is refused (see the contract above) or fails; then nothing of it is left.
+    /// [`HvError::OtherEpochRuns`] or [`HvError::StaleEpoch`] if the epoch is refused, and other
+    /// variants if the start fails. A failed start leaves nothing behind.
     fn start<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
     ) -> BoxFuture<'a, Result<Started, HvError>>;
 
-    /// Stops a guest: asks it, asks again, kills it when `patience` is over; without any it is
-    /// killed at once. Returns when it is gone.
+    /// Repeatedly asks a guest to shut down, and kills it when `timeout` expires. A zero timeout
+    /// kills it immediately. Returns when the guest is gone.
     ///
     /// # Errors
-    /// When it could not even be killed, or was given up: then it still runs.
+    /// [`HvError::StillRuns`] if the stop was canceled, and other variants if the guest could not
+    /// be killed. The guest is still running then.
     fn stop(
         &self,
         instance: InstanceUuid,
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>>;
 
-    /// The guest, if it is there.
+    /// The guest's current state, or `None` if the guest does not exist.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// Fails if the state cannot be determined.
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>>;
 
-    /// All guests, by instance; those that an earlier daemon left are adopted: from then on their
-    /// events are pushed. Guests that ended unseen are cleaned up, with an `Exited` event each. One
-    /// that cannot be read is named beside the others and does not hide them.
+    /// Lists all guests, ordered by instance.
+    ///
+    /// Guests left by an earlier daemon are adopted and send events from then on. Guests that
+    /// exited unnoticed are cleaned up, with an `Exited` event each. An unreadable guest goes into
+    /// [`Listing::unreadable`] and does not hide the others.
     ///
     /// # Errors
-    /// When not even which guests there are can be found out.
+    /// Fails only if the guests cannot be enumerated at all.
     fn list(&self) -> BoxFuture<'_, Result<Listing, HvError>>;
 
-    /// Changes from now on. A receiver that lags misses the oldest; it must then list.
+    /// Subscribes to changes. A receiver that lags loses the oldest events and must call `list`.
     fn events(&self) -> broadcast::Receiver<HvEvent>;
 
-    /// How an intent ended, asked of the world. A start that got no further than before the first
-    /// instruction is taken back and not started.
+    /// Determines the outcome of an intent from the actual state of the guest. A start whose guest
+    /// has not executed yet is rolled back and reported as not started.
     fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery>;
 
-    /// The start of this epoch has ended here, and somebody at the machine wants it made once more.
-    /// Called before [`Hypervisor::start`]. Only a hypervisor that reports repeated starts has to
-    /// know.
+    /// Announces that a local operator is restarting an epoch that has already ended on this node.
+    /// Called before [`Hypervisor::start`]. Only hypervisors that report repeated starts need it.
     ///
     /// # Errors
-    /// When that cannot be noted.
+    /// Fails if the restart cannot be recorded.
     fn start_again(
         &self,
         _instance: InstanceUuid,
@@ -233,10 +238,10 @@ pub trait Hypervisor: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Kills a guest at once.
+    /// Kills a guest immediately.
     ///
     /// # Errors
-    /// When it could not be killed.
+    /// As for [`Hypervisor::stop`].
     fn kill(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         self.stop(instance, Duration::ZERO.into())
     }

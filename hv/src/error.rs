@@ -1,4 +1,4 @@
-//! Why a hypervisor could not do what was asked.
+//! Errors of the hypervisors and of the QMP client.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,22 +9,22 @@ use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::params::{HypervisorKind, ParamError};
 use gantry_model::units::MiB;
 
-/// Why a hypervisor could not do what was asked.
+/// Why a hypervisor operation failed.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum HvError {
-    /// No such hypervisor here.
+    /// The hypervisor is not registered on this node.
     #[error("hypervisor {0} is not set up on this node")]
     NotRegistered(HypervisorKind),
-    /// Its program is missing.
+    /// A required program is not installed.
     #[error("{program} is not installed; install the package {package}")]
     ProgramMissing {
         /// Path of the program.
         program: PathBuf,
-        /// Debian's package with it.
+        /// The Debian package that provides the program.
         package: &'static str,
     },
-    /// Its program is there but does not work.
+    /// A required program is installed but does not work.
     #[error("{program} does not work")]
     ProgramBroken {
         /// Path of the program.
@@ -33,22 +33,21 @@ pub enum HvError {
         #[source]
         source: Box<CommandError>,
     },
-    /// Bad input, found before anything happened.
+    /// The input is invalid. Nothing was changed.
     #[error("{field} {value:?} is not valid: {reason}")]
     Invalid {
         /// Parameter or field.
         field: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What it must be, or what it does not go together with.
+        /// The accepted values, or the setting that the value conflicts with.
         reason: String,
     },
-    /// An optional ability that this hypervisor does not have.
+    /// The hypervisor lacks an optional capability.
     #[error("{kind} cannot {what}")]
     Unsupported {
-        /// Which hypervisor.
         kind: HypervisorKind,
-        /// What was asked.
+        /// The operation, as a verb phrase.
         what: &'static str,
     },
     /// The devices of this guest cannot change while it runs.
@@ -57,7 +56,7 @@ pub enum HvError {
         /// Such as `with disk_type=ide`.
         why: String,
     },
-    /// The guest was asked to release a device, and has not.
+    /// The guest did not release a device on request.
     #[error(
         "the guest did not release the device within {seconds} s. It may still do so; stop using \
          the device in the guest and try again, or shut the instance down"
@@ -66,10 +65,10 @@ pub enum HvError {
         /// How long it had.
         seconds: u64,
     },
-    /// The guest is not there.
+    /// No guest of this instance is running on this node.
     #[error("instance {instance} is not running here")]
     NotRunning { instance: InstanceUuid },
-    /// Another start of the guest runs: a guest never runs twice.
+    /// Another epoch of the instance is running, and a guest must never run twice.
     #[error("start of epoch {asked} refused: instance {instance} runs in epoch {running}")]
     OtherEpochRuns {
         instance: InstanceUuid,
@@ -78,48 +77,47 @@ pub enum HvError {
         /// The start that runs.
         running: RunEpoch,
     },
-    /// A newer start of the guest has been here.
+    /// A newer epoch of the instance has already run on this node.
     #[error("start of epoch {asked} refused: instance {instance} was here in epoch {seen}")]
     StaleEpoch {
         instance: InstanceUuid,
-        /// The start that was asked for.
         asked: RunEpoch,
-        /// The newest start seen.
+        /// The newest epoch seen on this node.
         seen: RunEpoch,
     },
-    /// Whoever wanted the guest stopped wants it no longer.
+    /// The stop was canceled before the guest exited.
     #[error("{}", still_runs(*asked))]
     StillRuns {
-        /// Whether it was asked to shut down.
+        /// Whether a shutdown request had already been sent.
         asked: bool,
     },
-    /// The guest would not come back from a reset.
+    /// A reset would make the guest exit.
     #[error(
         "a reset would end instance {instance}: it was started with reboot_behavior=exit; use \
          reboot type hard or full"
     )]
     EndsOnReset { instance: InstanceUuid },
-    /// A guest is there that waits for the memory of one that runs elsewhere.
+    /// The guest is the target of a migration and is still waiting for its memory.
     #[error("instance {instance} is being moved here and has not arrived")]
     Incoming { instance: InstanceUuid },
-    /// A guest is to move, and nobody waits for it.
+    /// No target node is waiting for the migrating guest.
     #[error("no node has accepted instance {instance} in epoch {epoch}")]
     NotAccepted {
         instance: InstanceUuid,
-        /// Under which epoch it was to run there.
+        /// The epoch that the guest would have on the target.
         epoch: RunEpoch,
     },
-    /// A guest runs with other devices than another node would give it.
+    /// The running guest has different devices than a migration target would give it.
     #[error(
         "the devices, processors or memory of instance {instance} have been changed since it was \
          started; reboot it with the type hard or full first, or fail it over"
     )]
     Changed { instance: InstanceUuid },
-    /// A guest that was accepted here cannot execute.
+    /// An incoming guest cannot execute.
     #[error("instance {instance} did not arrive: {why}")]
     NotArrived {
         instance: InstanceUuid,
-        /// What its hypervisor says.
+        /// The hypervisor's message.
         why: String,
     },
     /// The migration was canceled before the guest had left.
@@ -129,17 +127,17 @@ pub enum HvError {
     #[error("could not send instance {instance} to another node: {why}")]
     NotSent {
         instance: InstanceUuid,
-        /// What it says.
+        /// The hypervisor's message.
         why: String,
     },
-    /// A guest runs on another node, and waits for memory that this node cannot send.
+    /// After the switch to post-copy, this node cannot send the guest's remaining memory.
     #[error(
         "the guest waits for a part of its memory that is still on its old node ({why}); when both \
          nodes reach each other, run `gnt-instance migrate --cleanup`. If one has crashed, shut \
          the instance down and start it again"
     )]
     RestNotSent { why: String },
-    /// A guest that was being moved is not here any more, and did not say goodbye.
+    /// An outgoing guest has disappeared without a record of whether it migrated.
     #[error(
         "instance {instance} was being moved from here and is gone: it either runs on the other \
          node or went down with this one; migrate with --cleanup to find out"
@@ -152,19 +150,18 @@ pub enum HvError {
         /// What failed.
         source: Box<HvError>,
     },
-    /// QEMU was told to switch to post-copy, and has not said that it has or that it cannot.
+    /// QEMU neither confirmed nor refused the switch to post-copy.
     #[error("the guest may have switched to post-copy; run `gnt-instance migrate --cleanup`")]
     MayHaveSwitched { source: Box<HvError> },
-    /// A process of this guest is there whose start is not on record.
+    /// A process of this guest exists, but the record of its start is missing or unreadable.
     #[error(
         "process {pid} runs instance {instance}, but the record of its start cannot be read; shut \
          the guest down from inside or kill that process, then start the instance again"
     )]
     Unrecorded {
         instance: InstanceUuid,
-        /// The process.
         pid: u32,
-        /// Why it cannot be read; none if it is missing.
+        /// Why the record cannot be read; `None` if it is missing.
         #[source]
         source: Option<Box<HvError>>,
     },
@@ -178,13 +175,12 @@ pub enum HvError {
         /// The most that fit.
         max: usize,
     },
-    /// The program ended instead of running the guest.
+    /// The hypervisor program exited instead of running the guest.
     #[error("could not start instance {instance}; log ends: {log_tail:?}")]
     StartFailed {
         instance: InstanceUuid,
-        /// The last lines of its log.
+        /// The last lines of the program's log.
         log_tail: String,
-        /// What the program said.
         #[source]
         source: Option<Box<CommandError>>,
     },
@@ -197,38 +193,33 @@ pub enum HvError {
          instance probably still runs on another node"
     )]
     DiskLocked { instance: InstanceUuid },
-    /// Talking to the guest's process failed.
+    /// A QMP command failed.
     #[error("{command} failed on instance {instance}")]
     Qmp {
         instance: InstanceUuid,
-        /// What it was told.
         command: String,
-        /// How that failed.
         #[source]
         source: QmpError,
     },
-    /// The guest could not be bound to its processors.
+    /// The guest could not be pinned to its CPUs.
     #[error("could not bind instance {instance} to processors {cpus} (cpu_mask)")]
     Pinning {
         instance: InstanceUuid,
-        /// To which.
         cpus: String,
-        /// Why.
         #[source]
         source: Box<CommandError>,
     },
     /// An interface could not be connected.
     #[error("could not {attempt} the network interface {tap} of a guest")]
     Network {
-        /// A verb.
+        /// The operation, as a verb.
         attempt: &'static str,
         /// The interface on the node.
         tap: String,
-        /// Why.
         #[source]
         source: Box<CommandError>,
     },
-    /// The guest is still there although it was killed.
+    /// The guest's process still exists after it was killed.
     #[error("instance {instance} (process {pid}) is still there after it was killed")]
     CannotKill {
         instance: InstanceUuid,
@@ -251,19 +242,17 @@ pub enum HvError {
         "instance {instance} sees disk {disk} with {seen_bytes} bytes: it cannot shrink to {bytes}"
     )]
     WouldShrink {
-        /// Which guest.
         instance: InstanceUuid,
-        /// Which disk.
         disk: DiskUuid,
-        /// Its size to the guest.
+        /// The size that the guest currently sees.
         seen_bytes: u64,
-        /// The size that was asked for.
+        /// The requested size.
         bytes: u64,
     },
-    /// The disks of a running guest were not copied. It keeps the ones that it has.
+    /// A live copy failed. The guest keeps its current disks.
     #[error("{why}")]
     NotCopied { why: String },
-    /// The guest is paused, and the configuration may name the copies of its disks.
+    /// The guest is paused, and the configuration may already refer to the copies of its disks.
     #[error("a conversion of the disks was interrupted; shut the instance down and start it again")]
     Switching,
     /// The agent in a guest has not thawed its file systems.
@@ -275,13 +264,13 @@ pub enum HvError {
     /// The guest has no console.
     #[error("instance {instance} has no serial console: its parameter serial_console is off")]
     NoConsole { instance: InstanceUuid },
-    /// The guest lacks something that is only made at its start.
+    /// The guest lacks a device that can only be added at startup.
     #[error("the guest was started without {what}; reboot it with the type hard or full")]
     StartedWithout { what: &'static str },
-    /// The guest's agent did not do what it was asked.
+    /// A request to the guest agent failed.
     #[error("{why}")]
     Agent { why: String },
-    /// The guest did not follow its balloon.
+    /// The guest did not reach the balloon's target size.
     #[error(
         "the guest uses {has} instead of {wanted} after {seconds} s; it needs a balloon \
          driver, and cannot give up memory that it is using"
@@ -290,42 +279,38 @@ pub enum HvError {
     /// One of the hypervisor's programs has failed.
     #[error("could not {attempt}")]
     Tool {
-        /// A verb and its object.
+        /// The operation, as a verb with its object.
         attempt: &'static str,
         source: Box<CommandError>,
     },
-    /// The hypervisor or the guest has not done what was asked, although no program has failed.
+    /// The hypervisor or the guest misbehaved, although no program has failed.
     #[error("{why}")]
     Unexpected { why: String },
-    /// A file could not be used.
+    /// A file operation failed.
     #[error("could not {attempt} {path}")]
     Io {
-        /// A verb.
+        /// The operation, as a verb.
         attempt: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The table of processes could not be used.
+    /// The guest's process could not be inspected or signalled.
     #[error("could not {attempt} the process of instance {instance}")]
     Process {
-        /// A verb.
+        /// The operation, as a verb.
         attempt: &'static str,
         instance: InstanceUuid,
-        /// Why.
         #[source]
         source: ProcessError,
     },
-    /// The work was lost: the threads for it have shut down.
+    /// The blocking thread pool has shut down.
     #[error("could not read or write the record of a guest")]
     NoThread {
-        /// Why.
         #[source]
         source: gantry_host::BlockingLost,
     },
-    /// A fake hypervisor was told to fail.
+    /// A fault that was injected into a fake hypervisor.
     #[error("injected fault: {attempt} of instance {instance}")]
     Injected {
         /// What was attempted.
@@ -335,7 +320,7 @@ pub enum HvError {
 }
 
 impl HvError {
-    /// What kind of failure it is for others.
+    /// The fault code under which this error is reported.
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
@@ -386,53 +371,53 @@ impl HvError {
     }
 }
 
-/// Why QEMU did not do what it was told.
+/// Why a QMP operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QmpError {
-    /// Nobody listens.
+    /// The monitor socket does not accept connections.
     #[error("could not connect to {path}: {reason}")]
     Connect {
-        /// The socket.
+        /// Path of the monitor socket.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The answer did not come in time.
+    /// The reply did not arrive in time.
     #[error("no answer to {what} in {timeout:?}")]
     TimedOut {
-        /// What was awaited.
+        /// The command or event that was awaited.
         what: String,
-        /// For how long.
+        /// How long the client waited.
         timeout: Duration,
     },
-    /// QEMU refused.
+    /// QEMU replied with an error.
     #[error("qemu says {class}: {description}")]
     Refused {
-        /// Its class of error.
+        /// The QMP error class, such as `GenericError`.
         class: String,
-        /// Its words.
+        /// QEMU's error message.
         description: String,
     },
-    /// QEMU said something that is not the protocol.
+    /// QEMU sent something that is not valid QMP.
     #[error("not valid QMP: {reason}")]
     Garbage {
-        /// What is wrong with it.
+        /// What is wrong with the message.
         reason: String,
     },
-    /// The connection has ended.
+    /// The connection to the monitor has closed.
     #[error("connection to the monitor ended: {reason}")]
     Closed {
-        /// How.
+        /// Why the connection closed.
         reason: String,
     },
 }
 
-/// A value that is refused, and what is `accepted` instead.
+/// The error for an invalid value. `accepted` describes the valid values.
 pub(crate) fn invalid(field: &'static str, value: impl ToString, accepted: &str) -> HvError {
     HvError::Invalid { field, value: value.to_string(), reason: format!("it must be {accepted}") }
 }
 
-/// A parameter that was stored by a program with other rules.
+/// The error for a stored parameter that was written under different validation rules.
 pub(crate) fn invalid_parameter(error: ParamError) -> HvError {
     match error {
         ParamError::BadValue { name, value, expected } => invalid(name, value, &expected),
@@ -445,7 +430,7 @@ pub(crate) fn invalid_parameter(error: ParamError) -> HvError {
     }
 }
 
-/// Makes the error of a failed `attempt`, which is a verb, on a file.
+/// Maps an I/O error on `path`. `attempt` is the verb for the error message.
 pub(crate) fn io_error(
     attempt: &'static str,
     path: &Path,

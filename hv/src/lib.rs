@@ -1,15 +1,16 @@
-//! Hypervisors: the trait, kvm, Xen, containers, fake, the conformance suite.
+//! Hypervisors: the common trait, its backends and their conformance suite.
 //!
-//! It owns: what a hypervisor promises ([`Hypervisor`]), the one per kind on a node
-//! ([`HypervisorRegistry`]), what only some hypervisors can do ([`Capabilities`]), what a node has
-//! for guests ([`Resources`]), running guests under QEMU ([`kvm`]), Xen ([`xen`]) and the node's
-//! own kernel ([`container`]), guests that are only records
-//! ([`fake`]), serial consoles ([`ConsoleHub`]), the tests that every hypervisor passes
-//! (`conformance`, with the feature `testing`) and the guest that they use ([`test_guest`]). Called
-//! by the node's actors.
+//! The node's actors call this crate. It contains:
 //!
-//! Deliberately absent: storage (disks arrive attached, as [`Device`]), leases and fencing
-//! tokens (the node's actors check them before they call), actors, the configuration.
+//! - the [`Hypervisor`] trait, its optional [`Capabilities`], and the [`HypervisorRegistry`] with
+//!   one hypervisor of each kind;
+//! - backends for QEMU ([`kvm`]), Xen ([`xen`]) and containers ([`container`]), and a [`fake`] one;
+//! - a node's [`Resources`] for guests, and serial consoles ([`ConsoleHub`]);
+//! - the tests that every hypervisor must pass (`conformance`, with the feature `testing`), and the
+//!   guest that they boot ([`test_guest`]).
+//!
+//! Disks are already attached when they get here, as a [`Device`]. The node's actors check leases
+//! and fencing tokens before they call a hypervisor.
 
 #![warn(missing_docs)]
 

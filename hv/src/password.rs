@@ -1,14 +1,14 @@
-//! The password of a guest's display.
+//! Reads the password file of a guest's display.
 
 use std::path::Path;
 
 use crate::error::{HvError, invalid};
 
-/// Anything larger is another file, named by mistake.
+/// A larger file is not a password file and was probably named by mistake.
 const FILE_BYTES_MAX: u64 = 4_096;
 
-/// The first line of the file that the parameter `field` names, as in Ganeti; nothing if it names
-/// none. An empty line is refused, because it would let everybody in.
+/// Returns the first line of `file`, the value of the parameter `field`, as in Ganeti. Returns
+/// `None` if `file` is "". An empty first line is rejected, because it would let everybody in.
 pub(crate) fn read(field: &'static str, file: &str) -> Result<Option<String>, HvError> {
     if file.is_empty() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The hypervisors of a node.
+//! The registry of the hypervisors that are set up on a node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ pub struct HypervisorRegistry {
 }
 
 impl HypervisorRegistry {
-    /// None yet.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more; another of the same kind is replaced.
+    /// Adds a hypervisor, replacing any other of the same kind.
     #[must_use]
     pub fn with(mut self, hypervisor: Arc<dyn Hypervisor>) -> Self {
         self.first.get_or_insert(hypervisor.kind());
@@ -30,21 +30,21 @@ impl HypervisorRegistry {
         self
     }
 
-    /// The one of this kind.
+    /// Returns the hypervisor of this kind.
     ///
     /// # Errors
-    /// When there is none.
+    /// [`HvError::NotRegistered`] if there is none.
     pub fn get(&self, kind: HypervisorKind) -> Result<Arc<dyn Hypervisor>, HvError> {
         self.by_kind.get(&kind).cloned().ok_or(HvError::NotRegistered(kind))
     }
 
-    /// The one that was registered first. It reports the resources of the node.
+    /// Returns the hypervisor that was registered first. It reports the node's resources.
     #[must_use]
     pub fn first(&self) -> Option<&Arc<dyn Hypervisor>> {
         self.by_kind.get(&self.first?)
     }
 
-    /// All, by kind.
+    /// Iterates over all hypervisors, ordered by kind.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<dyn Hypervisor>> {
         self.by_kind.values()
     }

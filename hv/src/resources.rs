@@ -1,9 +1,9 @@
 //! The memory and processors of a node, as its hypervisor reports them.
 //!
-//! The kernel gives a guest its memory page by page, when the guest touches it, and calls it
-//! available until then. Here all that a guest may use is its own from the start. Every decision
-//! about memory begins with these numbers; the leader adds what instances without a guest were
-//! promised.
+//! The kernel allocates a guest's memory page by page, when the guest touches it, and reports the
+//! rest as available. This module counts all memory that a guest may use as taken from the start.
+//! Every decision about memory is based on these numbers; the leader adds the memory that is
+//! reserved for instances that are not running.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
 
-/// What a guest may use, and what it occupies.
+/// How much memory a guest may use, and how much it occupies now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuestMemory {
     instance: InstanceUuid,
@@ -21,26 +21,27 @@ pub struct GuestMemory {
 }
 
 impl GuestMemory {
-    /// `occupied` is what its process has, beyond the memory of the guest also QEMU's own.
+    /// `occupied` is the memory of the guest's process. It includes QEMU's own overhead, so it is
+    /// capped at the guest's memory size.
     #[must_use]
     pub fn new(guest: &GuestReport, occupied: MiB) -> Self {
         let occupied = occupied.min(guest.memory);
-        // One that has shut down touches no more.
+        // A guest that has shut down touches no more pages.
         let may_use = if guest.state == GuestState::Shutdown { occupied } else { guest.memory };
         Self { instance: guest.instance, may_use, occupied }
     }
 }
 
-/// What the kernel that runs the daemon knows.
+/// The node as seen by the kernel that runs the daemon.
 #[derive(Clone, Debug)]
 pub struct KernelView {
-    /// Its memory and processors.
+    /// The memory and processors that the kernel reports.
     pub machine: NodeResources,
     /// The guests of all hypervisors on the node.
     pub guests: Vec<GuestMemory>,
 }
 
-/// What a node has for guests.
+/// The memory and processors that a node offers to guests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     /// All physical memory.
@@ -109,7 +110,7 @@ mod tests {
         }
     }
 
-    /// Free, of the node, of the guests.
+    /// Returns the free memory, the node's own memory and the guests' memory, in MiB.
     fn divided(available: u64, guests: &[GuestMemory]) -> (u64, u64, u64) {
         let machine = NodeResources {
             memory_total_bytes: MiB(24_000).bytes(),

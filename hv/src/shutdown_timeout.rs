@@ -1,7 +1,7 @@
-//! How long a guest may take to shut down. That can become less while it is waited for.
+//! A deadline for a guest's shutdown that can be moved up while the shutdown is in progress.
 //!
-//! A hypervisor that stops a guest has the [`Patience`]. Whoever told it to has the [`Urge`], and
-//! shortens the wait with it when somebody wants the guest down sooner, or no longer wants it down.
+//! The hypervisor that stops a guest holds the [`Patience`]. The caller holds the [`Urge`] and uses
+//! it to shorten the wait, or to cancel it if the guest should no longer be stopped.
 
 use std::time::Duration;
 
@@ -15,22 +15,22 @@ enum Limit {
     GivenUp,
 }
 
-/// What is left of a [`Patience`].
+/// The current state of a [`Patience`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// The guest may take this long.
+    /// The guest has this much time left.
     Time(Duration),
-    /// It is to be killed.
+    /// The deadline has passed; the guest must be killed.
     Nothing,
-    /// It is to be left as it is.
+    /// The wait was canceled; the guest must be left as it is.
     GivenUp,
 }
 
-/// How long a guest may take to shut down before it is killed.
+/// The time by which a guest must have shut down. After that it is killed.
 #[derive(Clone, Debug)]
 pub struct Patience(watch::Receiver<Limit>);
 
-/// Shortens a [`Patience`].
+/// Shortens or cancels a [`Patience`].
 #[derive(Debug)]
 pub struct Urge(watch::Sender<Limit>);
 
@@ -41,7 +41,7 @@ impl Default for Urge {
 }
 
 impl Urge {
-    /// The guest may take this long from now, and never longer than before.
+    /// Moves the deadline to `timeout` from now, unless it is already earlier or was canceled.
     pub fn hurry(&self, timeout: Duration) {
         let until = Instant::now() + timeout;
         self.0.send_if_modified(|limit| {
@@ -57,12 +57,12 @@ impl Urge {
         });
     }
 
-    /// The guest is not waited for any longer, and not killed.
+    /// Cancels the wait without killing the guest.
     pub fn give_up(&self) {
         self.0.send_replace(Limit::GivenUp);
     }
 
-    /// What this shortens.
+    /// Returns a deadline that this handle controls.
     #[must_use]
     pub fn patience(&self) -> Patience {
         Patience(self.0.subscribe())
@@ -78,7 +78,7 @@ impl From<Duration> for Patience {
 }
 
 impl Patience {
-    /// What is left of it now.
+    /// Returns the current state of the deadline.
     pub fn left(&mut self) -> Left {
         match *self.0.borrow_and_update() {
             Limit::None => Left::Time(Duration::MAX),
@@ -90,13 +90,13 @@ impl Patience {
         }
     }
 
-    /// Waits until `done`, until `pause` has passed, or until [`Patience::left`] has changed.
+    /// Waits until `done` completes, `interval` has passed, or the deadline expires or changes.
     pub async fn wait(&mut self, pause: Duration, done: impl Future) {
         let Left::Time(left) = self.left() else { return };
         let limit = &mut self.0;
         let shortened = async {
             if limit.changed().await.is_err() {
-                // Nobody can shorten it any more.
+                // The handle was dropped, so the deadline cannot change any more.
                 std::future::pending::<()>().await;
             }
         };

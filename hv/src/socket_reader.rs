@@ -1,4 +1,4 @@
-//! Reading from the sockets of guests, which are silent most of the time.
+//! Reads from guest sockets, which are idle most of the time, without keeping a buffer.
 
 use std::io;
 use std::pin::Pin;
@@ -6,14 +6,14 @@ use std::task::{Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// Bytes read at once.
+/// The most bytes that one read returns.
 pub(crate) const READ_BYTES: usize = 4096;
 
-/// Passes the next bytes to `take`; false at the end of the stream. The buffer is not part of the
-/// future, so a waiting guest does not cost its memory. Cancel-safe.
+/// Passes the next bytes to `consume`. Returns false at the end of the stream. The buffer is not
+/// part of the future, so an idle guest costs no buffer memory. Cancel-safe.
 ///
 /// # Errors
-/// When the stream cannot be read.
+/// The I/O error of the underlying read.
 pub async fn read_quietly(
     from: &mut (impl AsyncRead + Unpin),
     mut take: impl FnMut(&[u8]),

@@ -1,4 +1,4 @@
-//! The cases for hypervisors that change the memory or devices of running guests.
+//! Conformance tests for ballooning and hotplug.
 
 use gantry_model::config::{Nic, NicOverrides, Volume};
 use gantry_model::errors::FaultCode;
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{Bench, running};
 use crate::contract::capabilities::{DeviceId, NewDevice};
 
-/// The report follows each change.
+/// The guest's report shows each new memory size, and sizes out of range are refused.
 pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let hv = bench.hypervisor();
@@ -27,7 +27,7 @@ pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Ben
     hv.kill(instance).await.expect("killed");
 }
 
-/// A repeated change has no further effect, and the other devices stay.
+/// Adding or removing a device twice has no further effect, and other devices are untouched.
 pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     let instance = running(bench).await.instance();
     let (mut other, mut attached) = bench.guest();

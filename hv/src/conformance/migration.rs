@@ -1,8 +1,8 @@
-//! The tests that every hypervisor passes that moves running guests.
+//! Conformance tests for live migration.
 //!
 //! A backend implements [`Pair`] and calls
-//! [`migration_conformance_tests!`](crate::migration_conformance_tests). Here the old node reaches
-//! the endpoint directly; the link between nodes has its own tests.
+//! [`migration_conformance_tests!`](crate::migration_conformance_tests). The source node connects
+//! to the endpoint directly here; the link between nodes has its own tests.
 
 use std::sync::Arc;
 
@@ -22,16 +22,16 @@ use crate::contract::{Device, Hypervisor};
 use crate::error::HvError;
 use crate::shutdown_timeout::{Patience, Urge};
 
-/// Two nodes that see the same disks.
+/// Test fixture with two nodes that share their disks.
 pub trait Pair: Send {
-    /// The hypervisors of the old and of the new node.
+    /// The hypervisors of the source node and the target node.
     fn hypervisors(&self) -> [Arc<dyn Hypervisor>; 2];
 
-    /// A guest that was never started, with its disks, ready to boot.
+    /// Returns a new guest and its disks, ready to boot.
     fn guest(&mut self) -> (GuestSpec, Vec<Device>);
 }
 
-/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+/// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! migration_conformance_tests {
     ($pair:expr $(, ignore = $reason:literal)?) => {
@@ -46,11 +46,11 @@ macro_rules! migration_conformance_tests {
     };
 }
 
-/// A guest that runs on the old node, and that the new one has accepted.
+/// A guest that runs on the source node and has been accepted by the target node.
 struct Accepted {
     old: Arc<dyn Hypervisor>,
     new: Arc<dyn Hypervisor>,
-    /// As it was accepted.
+    /// The spec on the target node, with the new epoch.
     spec: GuestSpec,
     disks: Vec<Device>,
     endpoint: Endpoint,
@@ -123,7 +123,7 @@ const RUNNING: Option<GuestState> = Some(GuestState::Running);
 const ARRIVING: Option<GuestState> = Some(GuestState::Arriving);
 const MOVED: Option<GuestState> = Some(GuestState::Moved);
 
-/// The guest executes on the old node, then nowhere for a moment, then on the new one.
+/// The guest executes on the source node, then briefly on neither, then on the target node.
 pub async fn a_guest_executes_in_one_place_at_any_time(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
@@ -140,7 +140,7 @@ pub async fn a_guest_executes_in_one_place_at_any_time(pair: &mut dyn Pair) {
     guest.end().await;
 }
 
-/// The old node has sent everything, and the new one cannot use it.
+/// The source can resume the guest if it has sent everything but the target cannot run it.
 pub async fn a_guest_that_does_not_arrive_continues_where_it_was(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     guest.migrate(Urge::default().patience()).await.expect("sent");
@@ -154,7 +154,7 @@ pub async fn a_guest_that_does_not_arrive_continues_where_it_was(pair: &mut dyn 
     guest.end().await;
 }
 
-/// Nothing has happened to the guest.
+/// Canceling a migration does not affect the guest.
 pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let urge = Urge::default();
@@ -165,7 +165,7 @@ pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Pa
     guest.end().await;
 }
 
-/// Whoever starts it would boot it beside the one on the other node.
+/// An incoming guest cannot be started, because it would boot while the source still runs it.
 pub async fn a_guest_that_waits_for_its_memory_is_not_started(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let error = guest.new.start(&guest.spec, &guest.disks).await.expect_err("refused");
@@ -177,7 +177,7 @@ pub async fn a_guest_that_waits_for_its_memory_is_not_started(pair: &mut dyn Pai
     guest.end().await;
 }
 
-/// The other node would make a guest with two processors.
+/// Migration is refused if the target would create a different machine, here with two vCPUs.
 pub async fn a_guest_that_was_changed_since_its_start_cannot_move(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let changed = GuestSpec { vcpus: 2, ..guest.spec.clone() };
@@ -186,7 +186,7 @@ pub async fn a_guest_that_was_changed_since_its_start_cannot_move(pair: &mut dyn
     guest.end().await;
 }
 
-/// The daemons die, and later ones find out what became of the migration.
+/// Recovery finds the outcome of a migration at each stage.
 pub async fn a_lost_migration_is_resolved(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let done = Recovery::Done(CallOutcome::default());

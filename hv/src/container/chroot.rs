@@ -1,4 +1,4 @@
-//! Processes that a script of the guest starts in its root directory (H196).
+//! The chroot hypervisor, whose guests are processes started by an init script in a chroot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::error::HvError;
 use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, until};
 use crate::nic::refuse_vlans;
 
-/// How long the guest's script may take.
+/// Timeout for the guest's init script.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
 
 const CHROOT: &str = "/usr/sbin/chroot";
@@ -57,11 +57,11 @@ impl Chroot {
         Err(start_failed(guest, &why).await)
     }
 
-    /// Runs the script, then asks the processes that it has left.
+    /// Runs the init script with `stop`, then sends SIGTERM to the remaining processes.
     async fn stop(&self, guest: &Guest) -> Result<(), HvError> {
         let pids = || on_cgroup("read", entrance(guest), |cgroup| cgroup.pids());
         let Some(pid) = pids().await?.first().copied() else { return Ok(()) };
-        // In the cgroup, so that it is killed with the guest if it hangs.
+        // Run the script in the guest's cgroup, so that it is killed with the guest if it hangs.
         let join = r#"echo $$ >"$0/cgroup.procs" && exec nsenter --mount --target "$@""#;
         let stop = Command::new(crate::managed::SHELL)
             .args(["-c", join])

@@ -1,5 +1,7 @@
-//! Containers of LXC (H195). `lxc-start` stays in the foreground of the enclosure, so its exit code
-//! says how the container has ended.
+//! The LXC hypervisor.
+//!
+//! `lxc-start` runs in the foreground inside the sandbox, so its exit code shows how the container
+//! ended.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -27,7 +29,7 @@ use crate::managed::{
 use crate::nic::{program, tag_uplinks, vlans_of};
 use crate::socket_reader::read_quietly;
 
-/// The first version that can be told the cgroups of a container and of its monitor.
+/// The first version in which the cgroups of a container and of its monitor are configurable.
 const VERSION_MIN: u32 = 4;
 
 /// Keeps containers from loading modules and kernels, and from opening the node's files by handle.
@@ -39,7 +41,7 @@ const POWERED_OFF: u8 = 128 + 2;
 /// Ctrl-a, which `lxc-console` passes on only if it is doubled.
 const ESCAPE: u8 = 1;
 
-/// Pause before `lxc-console` is tried again.
+/// Delay before `lxc-console` is restarted.
 const CONSOLE_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Lxc {
@@ -55,7 +57,7 @@ fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
     }
 }
 
-/// One of the programs of LXC. A container is named like its directory: after its UUID.
+/// Builds an LXC command for the guest. The container and its directory are named after the UUID.
 fn lxc(name: &str, guest: &Guest) -> Command {
     let all = guest.dir.parent().unwrap_or(&guest.dir);
     Command::new(Path::new("/usr/bin").join(name))
@@ -73,13 +75,13 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         format!("lxc.rootfs.path = dir:{dir}/root"),
         format!("lxc.cgroup.dir.monitor = {cgroup}/monitor"),
         format!("lxc.cgroup.dir.container = {cgroup}/guest"),
-        // The limit that counts is above; this is the one that its programs can see.
+        // The parent cgroup enforces the limit. This copy is visible inside the container.
         format!("lxc.cgroup2.memory.max = {}", spec.memory.bytes()),
         format!("lxc.console.logfile = {dir}/console"),
         "lxc.console.size = 1MB".to_owned(),
         "lxc.pty.max = 255".to_owned(),
         format!("lxc.tty.max = {}", params.num_ttys),
-        // Without sys_admin its init cannot mount these itself.
+        // Without CAP_SYS_ADMIN, the container's init cannot mount these itself.
         "lxc.mount.auto = proc:mixed sys:mixed cgroup:rw:force".to_owned(),
         "lxc.mount.entry = tmpfs run tmpfs mode=755,nosuid,nodev,optional 0 0".to_owned(),
         "lxc.mount.entry = tmpfs run/lock tmpfs nosuid,nodev,create=dir,optional 0 0".to_owned(),
@@ -95,7 +97,7 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
     if !params.cpu_mask.is_empty() {
         lines.push(format!("lxc.cgroup2.cpuset.cpus = {}", params.cpu_mask));
     }
-    // Without any line it would share the node's network.
+    // Without a network entry, the container would share the node's network.
     if spec.nics.is_empty() {
         lines.push("lxc.net.0.type = empty".to_owned());
     }
@@ -105,7 +107,7 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         let peer = own_name.as_deref().map_or(("link", link), |name| ("veth.pair", name));
         let values = [("type", "veth"), peer, ("hwaddr", &nic.mac), ("flags", "up")];
         lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
-        // LXC itself gives the node's end a high address and the MTU of the bridge.
+        // LXC itself gives the host end a high MAC address and the MTU of the bridge.
         let vlans = vlans_of(nic).unwrap_or_default();
         if own_name.is_none() && !vlans.is_empty() {
             let untagged = vlans.untagged.map_or("none".to_owned(), |id| id.to_string());
@@ -164,7 +166,7 @@ impl Lxc {
                 return Ok(Some(false));
             }
             let state = lxc("lxc-info", guest).args(["--state", "--no-humanize"]);
-            // It does not answer while a hook runs.
+            // `lxc-info` does not answer while a hook is running.
             let state = self.config.runner.run(state.timeout(time_max)).await;
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
         };
@@ -179,8 +181,8 @@ impl Lxc {
     }
 }
 
-/// Output comes from LXC's log, which also has what was printed while no daemon ran. `lxc-console`
-/// carries the input, and tells when there is more output.
+/// Feeds the console hub. Output comes from LXC's log, which also covers the time when no daemon
+/// was running. `lxc-console` carries the input and signals new output.
 async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
     let mut log = Log { path: guest.dir.join("console"), offset: 0 };
     loop {
@@ -198,7 +200,7 @@ async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
 }
 
 async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Result<()> {
-    // On a terminal it would discard the input that comes before it has set that up.
+    // Use a socket: on a terminal, `lxc-console` discards input that arrives during its setup.
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     let (mut output, mut input) = UnixStream::from_std(ours)?.into_split();
@@ -210,7 +212,7 @@ async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Re
     let reading = async {
         let mut pause = LOOK_PAUSE;
         loop {
-            // LXC writes to its log after it has told us, so the log is read again, ever later.
+            // LXC writes its log after signalling output, so reread it with exponential backoff.
             pause = match tokio::time::timeout(pause, read_quietly(&mut output, |_| {})).await {
                 Ok(Ok(true)) => LOOK_PAUSE / 10,
                 Ok(ended) => return ended.map(drop),
@@ -244,7 +246,7 @@ impl Log {
         let read = on_path("read", self.path.clone(), move |path| {
             let mut file = std::fs::File::open(path)?;
             let mut bytes = Vec::new();
-            // LXC empties it when it is full.
+            // LXC truncates the log when it is full.
             let offset = if file.metadata()?.len() < offset { 0 } else { offset };
             file.seek(SeekFrom::Start(offset))?;
             Ok((offset + file.read_to_end(&mut bytes)? as u64, bytes))
@@ -352,8 +354,8 @@ impl Driver for Lxc {
     }
 }
 
-/// The driver against a recording of the real LXC; see `gantry_replay`. Cgroups are not commands,
-/// so only the lab tests them.
+/// Tests the driver against a recording of the real LXC; see `gantry_replay`. Cgroup operations are
+/// not recorded, so only the lab tests cover them.
 #[cfg(test)]
 mod replay {
     use gantry_replay::Session;

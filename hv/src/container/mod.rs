@@ -1,8 +1,8 @@
 //! Guests that share the node's kernel: LXC and chroot. See `docs/containers.md`.
 //!
-//! All processes of a guest are in one cgroup, which says whether it runs, limits it and ends it.
-//! Its disk is mounted in a mount namespace of its own, so the kernel unmounts it with the last
-//! process, whatever has become of the daemon.
+//! All processes of a guest are in one cgroup, which is used to observe, limit and kill the guest.
+//! The disk is mounted in a private mount namespace, so the kernel unmounts it when the last
+//! process exits, even if the daemon is gone.
 
 mod chroot;
 mod lxc;
@@ -11,13 +11,13 @@ mod veth;
 
 use crate::managed::{Managed, ManagedConfig};
 
-/// The hypervisor lxc.
+/// Creates the `lxc` hypervisor.
 #[must_use]
 pub fn lxc(config: ManagedConfig) -> Managed {
     Managed::new(lxc::Lxc::new(config.clone()), config)
 }
 
-/// The hypervisor chroot.
+/// Creates the `chroot` hypervisor.
 #[must_use]
 pub fn chroot(config: ManagedConfig) -> Managed {
     Managed::new(chroot::Chroot::new(config.clone()), config)

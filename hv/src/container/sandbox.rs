@@ -1,4 +1,4 @@
-//! What LXC and chroot share: the cgroup of a guest and the mount of its disk.
+//! The sandbox that LXC and chroot guests share: a cgroup and the mount of the guest's disk.
 
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,16 +17,16 @@ use crate::managed::{Guest, ManagedConfig, SHELL, Seen, until};
 
 const CONTROLLERS: [&str; 3] = ["cpu", "cpuset", "memory"];
 
-/// Microseconds over which CPU time is limited; the kernel's default.
+/// Period of the CPU quota in microseconds; the kernel's default.
 const CPU_PERIOD: u64 = 100_000;
 
-/// How long killed processes and the writing back of their file system may take.
+/// Timeout for killed processes to exit, and for their file system to be written back.
 const END_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// In the directory of a guest: written when its disk is mounted, removed when that is free again.
+/// Marker file in the guest's directory. It exists from mounting the disk until the disk is free.
 const MOUNTED: &str = "mounted";
 
-/// The cgroup of a guest, below the root.
+/// The path of the guest's cgroup, relative to the cgroup root.
 pub(super) fn cgroup_name(guest: &Guest) -> String {
     format!("gantry/{}", guest.instance())
 }
@@ -35,12 +35,12 @@ pub(super) fn cgroup(guest: &Guest) -> Cgroup {
     Cgroup::new(cgroup_name(guest))
 }
 
-/// Where the program of [`launch`] runs. A cgroup with children cannot have processes itself.
+/// The leaf cgroup for the program of [`launch`]. A cgroup with children cannot hold processes.
 pub(super) fn entrance(guest: &Guest) -> Cgroup {
     Cgroup::new(format!("{}/main", cgroup_name(guest)))
 }
 
-/// Does blocking work on the cgroup of a guest.
+/// Runs `work` on the blocking pool. `attempt` is the verb for the error message.
 pub(super) async fn on_cgroup<T: Send + 'static>(
     attempt: &'static str,
     cgroup: Cgroup,
@@ -49,7 +49,7 @@ pub(super) async fn on_cgroup<T: Send + 'static>(
     on_path(attempt, cgroup.path().to_owned(), move |_| work(&cgroup)).await
 }
 
-/// Whether this node can run containers.
+/// Checks that this node can run containers.
 pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
     let known = Cgroup::controllers();
     let why = match CONTROLLERS.iter().all(|name| known.iter().any(|it| it == name)) {
@@ -63,7 +63,7 @@ pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
     Err(HvError::Unexpected { why: why.to_owned() })
 }
 
-/// Makes the cgroup with its limits.
+/// Clears the files of the previous run, and creates the cgroup with its limits.
 pub(super) async fn create(guest: &Guest, more: Vec<String>) -> Result<(), HvError> {
     on_path("prepare", guest.dir.clone(), |dir| {
         ["status", "log", "console"]
@@ -80,7 +80,7 @@ pub(super) async fn create(guest: &Guest, more: Vec<String>) -> Result<(), HvErr
         cgroup.set("memory.max", &memory)?;
         cgroup.set("cpu.max", &cpu)?;
         match cgroup.set("memory.swap.max", "0") {
-            // A kernel without swap.
+            // The kernel has no swap support.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             set => set,
         }
@@ -88,7 +88,7 @@ pub(super) async fn create(guest: &Guest, more: Vec<String>) -> Result<(), HvErr
     .await
 }
 
-/// Starts a program in the enclosure, and does not wait for it.
+/// Starts a program in the sandbox without waiting for it to exit.
 pub(super) async fn launch(
     config: &ManagedConfig,
     guest: &Guest,
@@ -96,7 +96,7 @@ pub(super) async fn launch(
 ) -> Result<(), HvError> {
     let disk = &guest.spec.disks[0];
     let path = &guest.disks[0];
-    // As the daemon's child a guest would inherit the system call filters of its unit.
+    // As a child of the daemon, the guest would inherit the system call filters of its unit.
     let command = if config.runner.has_path(Path::new("/run/systemd/system")) {
         Command::new("/usr/bin/systemd-run").args([
             "--quiet",
@@ -125,7 +125,8 @@ pub(super) fn status(guest: &Guest) -> Option<u8> {
     std::fs::read_to_string(guest.dir.join("status")).ok()?.trim().parse().ok()
 }
 
-/// `ended` says what an exit code of the program of [`launch`] means once no process is left.
+/// Returns the state of each guest. Once a guest has no processes left, `classify_exit` interprets
+/// the exit code of the program of [`launch`].
 pub(super) async fn observe(
     guests: &[Arc<Guest>],
     ended: fn(u8) -> Seen,
@@ -140,7 +141,7 @@ pub(super) async fn observe(
     on_cgroup("read", Cgroup::new("gantry"), move |_| guests.iter().map(see).collect()).await
 }
 
-/// The error of a start, with the end of what its programs have printed.
+/// The error for a failed start, including the end of the guest's log.
 pub(super) async fn start_failed(guest: &Guest, why: &str) -> HvError {
     let log = on_path("read", guest.dir.join("log"), |path| std::fs::read(path)).await;
     HvError::Unexpected {
@@ -169,13 +170,13 @@ pub(super) async fn destroy(guest: &Guest) -> Result<(), HvError> {
     on_path("remove", mark, durable::remove).await
 }
 
-/// The kernel unmounts in the background after the last process has ended.
+/// Whether the disk is still mounted. The kernel unmounts it asynchronously after the last exit.
 fn is_held(disk: &Path) -> bool {
     let opened = std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(disk);
     opened.is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy) || has_loop_device(disk)
 }
 
-/// A limit below what the guest uses would make the kernel kill its processes.
+/// Sets the memory limit. Refuses one below the current usage, which would trigger the OOM killer.
 pub(super) async fn set_memory(guest: &Guest, wanted: MiB) -> Result<(), HvError> {
     let set = on_cgroup("limit", cgroup(guest), move |cgroup| {
         let used = cgroup.occupied_bytes()?;

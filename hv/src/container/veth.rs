@@ -1,4 +1,4 @@
-//! Connects the interfaces of a container that LXC does not put on a Linux bridge itself.
+//! Connects the container NICs that LXC does not attach to a Linux bridge itself.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::error::HvError;
 use crate::managed::Guest;
 use crate::nic::{Wiring, refused};
 
-/// The node's end of an interface, unless that is bridged.
+/// The name of the NIC's veth device on the node. `None` for bridged NICs, which LXC names.
 pub(super) fn name(nic: &Nic) -> Option<String> {
     let digits = nic.uuid.0.simple().to_string();
     (nic.nicparams.mode != Some(NicMode::Bridged)).then(|| format!("veth{}", &digits[..11]))
@@ -35,8 +35,8 @@ impl Veths {
         Wiring { runner: &*self.runner, script: None }
     }
 
-    /// Connects the interfaces that are new. LXC replaces them when a container reboots, so a file
-    /// in the guest's directory records the kernel's index of each one that was connected.
+    /// Connects new interfaces. LXC recreates them when a container reboots, so a file in the
+    /// guest's directory records the ifindex of each connected interface.
     pub(super) async fn connect(&self, guest: &Guest) -> Result<(), HvError> {
         for (index, nic) in guest.spec.nics.iter().enumerate() {
             let Some(name) = name(nic) else { continue };
@@ -67,8 +67,8 @@ impl Veths {
     }
 }
 
-/// The kernel would do this some time after a container was killed, but the next start needs the
-/// name at once.
+/// Deletes a veth device. The kernel would do so some time after the container was killed, but the
+/// next start needs the name immediately.
 async fn delete(name: &str) -> io::Result<()> {
     let netlink = Netlink::open()?;
     let Some(link) = netlink.link(name).await? else { return Ok(()) };

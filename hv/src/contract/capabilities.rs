@@ -1,6 +1,6 @@
-//! What only some hypervisors can do. Each capability is a trait with its own conformance suite.
+//! Optional hypervisor capabilities, each a trait with its own conformance tests.
 //!
-//! A capability that a hypervisor lacks is refused with [`HvError::Unsupported`], never imitated.
+//! A missing capability is refused with [`HvError::Unsupported`] and never emulated.
 
 use std::net::IpAddr;
 
@@ -31,27 +31,27 @@ pub struct Capabilities<'a> {
     pub balloon: Option<&'a dyn Balloon>,
     /// Disks and network interfaces can be added to a running guest, and removed from it.
     pub hotplug: Option<&'a dyn Hotplug>,
-    /// A running guest sees when a disk has become larger.
+    /// A running guest can be notified that a disk has grown.
     pub disk_resize: Option<&'a dyn DiskResize>,
-    /// A running guest can move to another node.
+    /// A running guest can migrate to another node.
     pub live_migration: Option<&'a dyn LiveMigration>,
-    /// A running guest can be kept from writing for a moment.
+    /// A running guest can be quiesced, so that it briefly stops writing.
     pub hold: Option<&'a dyn Hold>,
     /// The disks of a running guest can be copied.
     pub live_copy: Option<&'a dyn LiveCopy>,
-    /// The disks of a running guest can be read as they were at one moment.
+    /// A point-in-time image of a running guest's disks can be exported.
     pub views: Option<&'a dyn Views>,
-    /// A guest can run before its disks have their content.
+    /// A guest can run while its disks are still being restored.
     pub overlays: Option<&'a dyn crate::Overlays>,
     /// A running guest can get more CPUs and memory than it was started with.
     pub enlarge: Option<&'a dyn Enlarge>,
     /// Displays can have one-time passwords.
     pub display: Option<&'a dyn GraphicalConsole>,
-    /// An agent inside a guest can be asked.
+    /// An agent inside a guest can be queried.
     pub agent: Option<&'a dyn GuestAgent>,
 }
 
-/// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if it is missing.
+/// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if a trait is missing.
 impl dyn Hypervisor {
     /// See [`SerialConsole::console`].
     pub async fn console(&self, instance: InstanceUuid) -> Result<Box<dyn ConsoleStream>, HvError> {
@@ -126,46 +126,46 @@ impl dyn Hypervisor {
     }
 }
 
-/// Both directions of a serial console. Reading begins with what is retained of the past and ends
-/// with the guest. Several may be open at once.
+/// A bidirectional serial console stream. Reading starts with the buffered output and ends when the
+/// guest exits. Several streams may be open at once.
 pub trait ConsoleStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ConsoleStream for T {}
 
 /// Connects to serial consoles.
 pub trait SerialConsole: Send + Sync {
-    /// The serial console of a running guest.
+    /// Opens the serial console of a running guest.
     ///
     /// # Errors
-    /// When the guest does not run or was started without a console.
+    /// [`HvError::NotRunning`], or [`HvError::NoConsole`] if the guest was started without one.
     fn console(
         &self,
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>>;
 
-    /// What the last guest of an instance printed before it ended, if the hypervisor has kept it.
+    /// The final console output of the instance's last run, if the hypervisor has kept it.
     fn last_output(&self, _instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async { Vec::new() })
     }
 }
 
-/// Presses the reset button of guests.
+/// Hard reset of guests.
 pub trait Reset: Send + Sync {
     /// Resets a guest without ending its process. `mark` is stored with the guest, so that
     /// [`Hypervisor::recover`] can tell whether this reset has happened.
     ///
     /// # Errors
-    /// When the guest does not run, or a reset would end it.
+    /// [`HvError::NotRunning`], or [`HvError::EndsOnReset`] if the guest would exit instead.
     fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>>;
 }
 
 /// Starts guests paused.
 pub trait Pause: Send + Sync {
-    /// Creates a guest and leaves it before its first instruction. [`Hypervisor::start`] of the
+    /// Creates a guest and pauses it before its first instruction. [`Hypervisor::start`] of the
     /// same epoch resumes it.
     ///
     /// # Errors
-    /// As [`Hypervisor::start`].
+    /// As for [`Hypervisor::start`].
     fn start_paused<'a>(
         &'a self,
         spec: &'a GuestSpec,
@@ -175,17 +175,17 @@ pub trait Pause: Send + Sync {
 
 /// Changes the memory of running guests.
 pub trait Balloon: Send + Sync {
-    /// Returns when the guest has `memory`; its report shows that from then on.
+    /// Resizes the guest's memory and waits until it has the new size, which its report then shows.
     ///
     /// # Errors
-    /// When the guest does not run or does not cooperate, or `memory` is zero or more than its
-    /// machine has.
+    /// [`HvError::NotRunning`], [`HvError::NotResized`] if the guest does not cooperate, or
+    /// [`HvError::Invalid`] if `memory` is zero or exceeds the size of the virtual machine.
     fn set_memory(&self, instance: InstanceUuid, memory: MiB)
     -> BoxFuture<'_, Result<(), HvError>>;
 }
 
-/// Adds CPUs and memory to running guests. Both methods take the new total, so a repetition is
-/// harmless. They fail if the guest does not run, has more already, or has no room for that many.
+/// Adds CPUs and memory to running guests. Both methods take the new total and are idempotent. They
+/// fail if the guest is not running, already has more, or cannot take that much.
 pub trait Enlarge: Send + Sync {
     /// Adds virtual CPUs. The guest has to bring them online.
     fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>>;
@@ -196,20 +196,20 @@ pub trait Enlarge: Send + Sync {
 
 /// Opens the displays of running guests.
 pub trait GraphicalConsole: Send + Sync {
-    /// Says where the display is. With `one_time_password` it makes a password for one connection;
-    /// an earlier one stops working, and viewers stay connected.
+    /// Returns the address of the display. With `one_time_password`, also creates a password for
+    /// one connection. The previous password stops working, but viewers stay connected.
     ///
     /// # Errors
-    /// When the guest does not run.
+    /// [`HvError::NotRunning`] if the guest is not running.
     fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>>;
 }
 
-/// Asks the agents in running guests, which may be absent or lie.
+/// Queries the agents in running guests. An agent may be absent, and its answers are untrusted.
 pub trait GuestAgent: Send + Sync {
     /// The guest's IP addresses, without loopback and link-local ones.
     ///
     /// # Errors
-    /// When the guest does not run, or no agent answers.
+    /// [`HvError::NotRunning`], or [`HvError::Agent`] if the agent does not answer.
     fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>>;
 }
 
@@ -225,14 +225,14 @@ pub enum NewDevice {
 /// A device of a running guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeviceId {
-    /// A disk.
+    /// A disk, by its UUID.
     Disk(DiskUuid),
-    /// A network interface.
+    /// A network interface, by its UUID.
     Nic(NicUuid),
 }
 
-/// Changes the devices of running guests. Repeating a change is harmless. All methods fail if the
-/// guest does not run.
+/// Changes the devices of running guests. All methods are idempotent, and fail if the guest is not
+/// running.
 pub trait Hotplug: Send + Sync {
     /// Adds a device.
     fn plug(&self, instance: InstanceUuid, device: NewDevice)
@@ -249,13 +249,14 @@ pub trait Hotplug: Send + Sync {
     fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>>;
 }
 
-/// Shows running guests the new size of a disk.
+/// Notifies running guests that a disk has grown.
 pub trait DiskResize: Send + Sync {
-    /// The running guest sees a disk of this size from now on, without a restart. `size_bytes` is
-    /// the size that the storage reports, which may be rounded up. Done again, it changes nothing.
+    /// Makes the new size visible to the guest without a restart. `size_bytes` is the size that the
+    /// storage reports, which may be rounded up. Idempotent.
     ///
     /// # Errors
-    /// When the guest does not run, was started without the disk, or already sees a larger one.
+    /// [`HvError::NotRunning`], [`HvError::NoSuchDisk`] if the guest was started without the disk,
+    /// or [`HvError::WouldShrink`] if the guest already sees a larger size.
     fn resize_disk<'a>(
         &'a self,
         disk: &'a Volume,

@@ -1,4 +1,4 @@
-//! What became of an intent: what the epoch of another start says, or that it cannot be found out.
+//! Helpers that derive the outcome of an interrupted intent from run epochs.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
@@ -6,17 +6,17 @@ use gantry_model::rpc::calls::{CallOutcome, Recovery};
 
 use crate::error::HvError;
 
-/// Directories of ended guests that are kept, so that a start older than what was here is noticed
-/// and an interrupted one can be resolved. Lower forgets sooner; higher costs a few KiB each.
+/// Number of ended guests whose directories are kept, to detect stale starts and to recover
+/// interrupted ones. Each costs a few KiB.
 pub(crate) const ENDED_KEPT: usize = 1024;
 
-/// The answer if asking what became of an intent has failed.
+/// The recovery result if the guest's state could not be queried.
 pub(crate) fn unknown(error: &HvError, attempted: &str) -> Recovery {
     Recovery::Unknown(Fault::from_error(error.code(), attempted, error).one_line())
 }
 
-/// What became of a start when no guest is there. `ended` is the epoch of the last one, and whether
-/// it may have executed.
+/// The outcome of a start if no guest exists. `ended` holds the epoch of the last guest, and
+/// whether that guest may have executed.
 pub(crate) fn without_guest(asked: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
     match ended {
         Some((epoch, _)) if epoch > asked => other_epoch(asked, epoch),
@@ -28,8 +28,8 @@ pub(crate) fn without_guest(asked: RunEpoch, ended: Option<(RunEpoch, bool)>) ->
     }
 }
 
-/// What became of a start when one of another epoch is there instead: an older one may still be
-/// replaced by it, a newer one means that its time is over.
+/// The outcome of a start if another epoch was found. If that epoch is older, the start can still
+/// happen; if it is newer, the start is stale.
 pub(crate) fn other_epoch(asked: RunEpoch, seen: RunEpoch) -> Recovery {
     if seen < asked {
         return Recovery::NotStarted;

@@ -1,8 +1,8 @@
-//! What a hypervisor promises that shows the disks of a running guest as they were at one moment.
+//! Image fleecing: point-in-time exports of a running guest's disks, for backups.
 //!
-//! It saves what the guest overwrites in a scratch file. If that fails or hangs, the view breaks,
-//! and the guest continues. It also records which parts change from each *mark* on, until the guest
-//! stops or leaves the node.
+//! Before the guest overwrites data, the hypervisor saves the old data in a scratch file. If that
+//! fails or hangs, the export breaks and the guest keeps running. The hypervisor also tracks the
+//! changes since each checkpoint, until the guest stops or leaves the node.
 
 use std::path::{Path, PathBuf};
 
@@ -11,46 +11,46 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 
 use crate::error::HvError;
 
-/// What is to be shown.
+/// Which disks to export, and which checkpoints to use.
 pub struct ViewRequest<'a> {
-    /// Whose marks these are. Of its older ones, only those in `since` remain.
+    /// The series that owns the checkpoints. Its older checkpoints are deleted unless in `since`.
     pub series: &'a str,
-    /// The name of this moment.
+    /// The name of the new checkpoint.
     pub mark: &'a str,
-    /// An empty file that the views may replace and remove.
+    /// An empty scratch file, which the hypervisor may replace and remove.
     pub scratch: &'a Path,
-    /// Disks that the guest uses, none of them the firmware's.
+    /// Disks that the guest uses, excluding the firmware's disk.
     pub disks: &'a [ViewedDisk],
 }
 
-/// One disk of a request.
+/// One disk to export.
 pub struct ViewedDisk {
-    /// Also the name of its NBD export.
+    /// The disk's UUID, which is also the name of its NBD export.
     pub disk: DiskUuid,
-    /// An earlier mark, and the length that the disk had then, if the changes since are enough.
+    /// For an incremental backup: the base checkpoint, and the disk's length in bytes at that time.
     pub since: Option<(String, u64)>,
 }
 
-/// Views that can be read.
+/// The NBD exports of the fleecing images.
 pub struct OpenViews {
     /// Where the NBD server listens.
     pub socket: PathBuf,
-    /// For each disk: the dirty bitmap with its changes, if they are known. Only those parts can be
-    /// read then.
+    /// For each disk, the dirty bitmap of its changes, if they are known. With a bitmap, only the
+    /// dirty parts can be read.
     pub bitmaps: Vec<Option<String>>,
-    /// If set, a read must not cross a multiple of it, and the allocation cannot be trusted.
+    /// If set, reads must not cross a multiple of this size, and allocation status is unreliable.
     pub piece_bytes: Option<u64>,
 }
 
-/// Shows disks that are in use.
+/// Exports point-in-time images of disks that are in use.
 pub trait Views: Send + Sync {
-    /// Opens views of a guest that is held, and has none. After a failure they must be closed.
+    /// Opens the exports. The guest must be quiesced and have none open. Call `close` on failure.
     fn open<'a>(
         &'a self,
         instance: InstanceUuid,
         request: &'a ViewRequest<'a>,
     ) -> BoxFuture<'a, Result<OpenViews, HvError>>;
 
-    /// Closes whatever there is of them; the marks stay. Succeeds if the guest does not run.
+    /// Closes any open exports and keeps the checkpoints. Succeeds if the guest is not running.
     fn close(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>>;
 }

@@ -1,11 +1,11 @@
-//! What a hypervisor promises that copies the disks of running guests.
+//! Live block copy, and quiescing of guests.
 //!
-//! 1. The copies begin, and become current. From then on they follow the guest's writes closely.
-//! 2. The guest is held, and the copies get the rest. Only now may the configuration name them:
-//!    whatever dies then, it does not matter which of the two the guest starts from.
-//! 3. The guest switches to the copies, or they are finished and stay as they are.
+//! 1. The copies start and catch up. From then on they mirror the guest's writes with a small lag.
+//! 2. The guest is quiesced, and the remaining writes are copied. Only now may the configuration
+//!    refer to the copies, because after a crash the guest can start from either set of disks.
+//! 3. The guest switches to the copies, or the copies are finished and no longer change.
 //!
-//! A copy that fails never affects the guest's own disks.
+//! A failed copy never affects the guest's own disks.
 
 use std::path::PathBuf;
 
@@ -20,13 +20,13 @@ use crate::error::HvError;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
-/// One disk that is to be copied.
+/// One disk to copy.
 pub struct DiskCopy<'a> {
-    /// The disk of the guest.
+    /// The guest's disk to copy from.
     pub from: DiskUuid,
-    /// Tells this copy from others: the id of the new disk, or any other.
+    /// Identifies the copy: the UUID of the new disk, or any other unique value.
     pub id: Uuid,
-    /// It must have exactly the size that the guest sees.
+    /// The destination, which must have exactly the size that the guest sees.
     pub target: CopyTarget<'a>,
 }
 
@@ -34,72 +34,72 @@ pub struct DiskCopy<'a> {
 pub enum CopyTarget<'a> {
     /// A disk that is attached to this node, and that the guest can switch to.
     Disk(&'a Volume, Device),
-    /// An empty file, which keeps its holes.
+    /// An empty file, which stays sparse.
     File(PathBuf),
-    /// The disk with the id of the copy, behind [`LiveCopy::export`] of another node.
+    /// The disk with the copy's id, exported by [`LiveCopy::export`] on another node.
     Remote(&'a dyn Passage),
 }
 
-/// Copies disks that are in use. Every method can be repeated.
+/// Copies disks that are in use. All methods are idempotent.
 pub trait LiveCopy: Send + Sync {
-    /// Begins these copies, and abandons any others.
+    /// Starts these copies, and abandons any others.
     fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a>;
 
-    /// `None` once all copies are current. Fails if one has failed, or if there are none.
+    /// Returns `None` once all copies have caught up. Fails if a copy has failed or none exists.
     fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>>;
 
-    /// How many bytes of a disk the guest sees. Only those are copied.
+    /// The size of a disk as the guest sees it, in bytes. Only this much is copied.
     fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64>;
 
-    /// Ends the copies of a guest that is held. If this succeeds, they are complete and flushed.
+    /// Finishes the copies of a quiesced guest. On success, they are complete and flushed.
     fn finish(&self, instance: InstanceUuid) -> Done<'_>;
 
-    /// Replaces the disks of a guest that is held with their copies, and closes the old ones.
+    /// Replaces the disks of a quiesced guest with their copies, and closes the old disks.
     fn switch<'a>(&'a self, instance: InstanceUuid, disks: &'a [(DiskUuid, Volume)]) -> Done<'a>;
 
-    /// Ends all copies, and closes them. Succeeds if the guest does not run.
+    /// Cancels and closes all copies. Succeeds if the guest is not running.
     ///
-    /// If the guest was held for a switch, the configuration may name its copies, and it must
-    /// not write to its old disks. They only end if they are among the `unwanted` ones.
+    /// If the guest was quiesced for a switch, the configuration may already refer to the copies,
+    /// so the guest must not write to its old disks. Such copies are canceled only if they are
+    /// listed in `unwanted`.
     fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a>;
 
-    /// Lets another node write to the disks of a guest that was accepted.
+    /// Exports the disks of an incoming guest, so that the source node can write to them.
     fn export(&self, instance: InstanceUuid) -> Done<'_, Endpoint>;
 
-    /// Ends that. Fails unless the memory of the guest has arrived, so that it can be resumed.
+    /// Ends the export. Fails unless the guest's memory has arrived, so that it can be resumed.
     fn end_export(&self, instance: InstanceUuid) -> Done<'_>;
 }
 
-/// What became of the file systems of a guest that is held.
+/// The result of freezing the file systems of a quiesced guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Freeze {
-    /// Nobody asked for it, or the guest has no channel for an agent.
+    /// No freeze was requested, or the guest has no agent channel.
     NotTried,
-    /// They are flushed and frozen.
+    /// The file systems are flushed and frozen.
     Frozen,
     /// The agent did not answer or refused, for this reason.
     Failed(String),
 }
 
-/// Why a guest is held.
+/// Why a guest is quiesced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldFor {
-    /// Its agent freezes the file systems first, if it has one.
+    /// For a snapshot. The guest agent, if there is one, freezes the file systems first.
     Snapshot,
-    /// Its disks are about to be compared with their copies. The hold fails unless those are
-    /// complete.
+    /// To compare the disks with their copies. Fails unless the copies are complete.
     Comparison,
-    /// It is about to switch to the copies of its disks. The hold fails unless they are complete.
+    /// To switch to the copies of the disks. Fails unless the copies are complete.
     Switch,
 }
 
-/// Keeps guests from writing for a moment.
+/// Briefly stops guests from writing.
 pub trait Hold: Send + Sync {
-    /// Pauses a guest, and returns when all its writes are on its disks. The hold outlasts the
-    /// daemon.
+    /// Pauses a guest and waits until all its writes have reached its disks. The guest stays
+    /// quiesced across daemon restarts.
     fn hold(&self, instance: InstanceUuid, reason: HeldFor) -> Done<'_, Freeze>;
 
-    /// Takes that back; a guest that was paused before stays so. Succeeds if it is not held, or
-    /// does not run.
+    /// Ends the quiescing. A guest that was paused before stays paused. Succeeds if the guest is
+    /// not quiesced or not running.
     fn release(&self, instance: InstanceUuid) -> Done<'_>;
 }

@@ -1,15 +1,15 @@
-//! What a hypervisor promises that moves running guests to other nodes.
+//! Live migration.
 //!
-//! 1. The new node accepts a guest of a higher epoch. It exists there and executes nothing. The
-//!    answer is the [`Endpoint`] that takes the memory.
-//! 2. The old node sends its guest through a [`Passage`] to that endpoint. At the end the guest is
-//!    stopped on the old node, and has not begun on the new one.
-//! 3. The new node resumes the guest. Only its answer counts: a hypervisor may report that it has
-//!    sent everything although the other one could not use it.
+//! 1. The target node accepts a guest with a higher epoch. The guest exists there but does not
+//!    execute. The result is the [`Endpoint`] that receives its memory.
+//! 2. The source node sends its guest through a [`Passage`] to that endpoint. Afterwards the guest
+//!    is stopped on the source and has not started on the target.
+//! 3. The target node resumes the guest. Only the target's result counts, because the source may
+//!    report success even though the target could not use the data.
 //!
-//! If the last step fails, nothing of the guest is left on the new node, and the old node resumes
-//! it. So it never runs twice, and never ends because of a migration. [`PostCopy`] gives up the
-//! second promise for a migration that always comes to an end.
+//! If the last step fails, the guest is removed from the target and resumed on the source. So a
+//! guest never runs twice, and a migration never kills it. [`PostCopy`] trades the second guarantee
+//! for a migration that always converges.
 
 use std::path::{Path, PathBuf};
 
@@ -25,30 +25,30 @@ use crate::contract::Device;
 use crate::error::HvError;
 use crate::shutdown_timeout::Patience;
 
-/// An intent of a migration whose result was not recorded.
+/// A migration intent whose result was not recorded.
 #[derive(Clone, Copy, Debug)]
 pub enum MigrationIntent<'a> {
-    /// On the new node.
+    /// Accepting a guest, on the target node.
     Accept(&'a InstanceAccept),
-    /// On the old one.
+    /// Sending a guest, on the source node.
     Migrate(&'a InstanceMigrate),
 }
 
-/// Where an accepted guest takes its memory, on the node that has accepted it.
+/// Where an incoming guest receives its memory on the target node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// A unix socket on which its hypervisor listens.
+    /// A Unix socket on which the hypervisor listens.
     Socket(PathBuf),
-    /// Nowhere: both hypervisors share a world, and nothing has to be sent.
+    /// No endpoint: both fake hypervisors share one world, so nothing has to be sent.
     SharedWorld,
 }
 
-/// The way to the endpoint, as the old node has it: directly, or through the link between nodes.
+/// The source node's route to the endpoint: direct, or through the link between nodes.
 pub trait Passage: Send + Sync {
-    /// Opens it. A hypervisor calls this once, and only if it has something to send.
+    /// Connects to the endpoint. A hypervisor calls this once, and only if it has data to send.
     ///
     /// # Errors
-    /// When the endpoint cannot be reached.
+    /// Fails if the endpoint cannot be reached.
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>>;
 }
 
@@ -68,125 +68,128 @@ impl Passage for Endpoint {
     }
 }
 
-/// How much of a guest has been sent.
+/// The progress of a migration or of a disk copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Bytes that were sent. More than `total_bytes` if the guest changes its memory meanwhile.
+    /// Bytes sent so far. Can exceed `total_bytes` if the guest keeps writing.
     pub sent_bytes: u64,
-    /// Size of its memory; 0 until that is known.
+    /// Size of the memory or disks in bytes; 0 until it is known.
     pub total_bytes: u64,
-    /// Whether it is time to [switch](PostCopy::switch). Only if the limits allow that.
+    /// Whether to [switch](PostCopy::switch) to post-copy now. Set only if the limits allow it.
     pub is_behind: bool,
 }
 
-/// A guest that is to leave this node.
+/// Parameters of an outgoing migration.
 #[derive(Debug)]
 pub struct Departure {
-    /// The instance concerned.
+    /// The instance to migrate.
     pub instance: InstanceUuid,
-    /// The epoch under which the new node has accepted it.
+    /// The epoch in which the target node has accepted the guest.
     pub epoch: RunEpoch,
-    /// Whether it executes while its memory is sent.
+    /// Whether the guest keeps executing while its memory is sent.
     pub live: bool,
-    /// Whether its disks are being copied. The migration fails unless the copies are complete.
+    /// Whether the disks are being copied too. The migration fails unless the copies are complete.
     pub with_disks: bool,
-    /// What the migration may cost.
+    /// Limits such as bandwidth and downtime.
     pub limits: MigrationLimits,
-    /// Given up, the guest stays here.
+    /// Canceling this aborts the migration, and the guest stays on this node.
     pub patience: Patience,
-    /// Told how far it is.
+    /// Receives progress updates.
     pub progress: watch::Sender<Progress>,
 }
 
-/// Moves running guests, seen from one of the two nodes.
+/// The source and target operations of a live migration.
 pub trait LiveMigration: Send + Sync {
-    /// The guest if it exists, and what another node needs to know to accept it. `configured` is
-    /// what the other node would make.
+    /// Checks that a guest can migrate, and returns what the target needs in order to accept it.
+    /// Returns `None` if the guest does not exist. `configured` is the spec the target would use.
     ///
     /// # Errors
-    /// When it was started with other devices than those that are configured now: a hypervisor may
-    /// not notice, and the guest would lose them or find others. When it cannot be found out.
+    /// [`HvError::Changed`] if the guest was started with other devices than are configured now.
+    /// The hypervisor might not notice, and the guest would lose devices or find different ones.
+    /// Also fails if the guest's state cannot be determined.
     fn movable<'a>(
         &'a self,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>>;
 
-    /// Makes a guest that waits for the memory of one on another node. Repeated, it changes nothing
-    /// and returns the same endpoint.
+    /// Creates an incoming guest that waits for its memory. A repeated call changes nothing and
+    /// returns the same endpoint.
     ///
     /// # Errors
-    /// When it is refused as a start would be, or fails; then nothing of it is left.
+    /// As for [`Hypervisor::start`](crate::Hypervisor::start). A failure leaves nothing behind.
     fn accept<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
     ) -> BoxFuture<'a, Result<Endpoint, HvError>>;
 
-    /// Sends the guest to the endpoint, and returns when it is stopped here and everything is sent.
-    /// Repeated after that, it changes nothing. There is no limit for the total time, only for the
-    /// time in which nothing is sent. If the future is dropped, the guest stays here.
+    /// Sends the guest to the endpoint, and returns when it is stopped here and fully sent. A later
+    /// call changes nothing. There is no overall timeout, only one for a stalled transfer. If the
+    /// future is dropped, the guest stays here.
     ///
     /// # Errors
-    /// When it is not sent. It still executes here, or does so after [`LiveMigration::resume`].
+    /// [`HvError::Stays`] if canceled, or another variant such as [`HvError::NotSent`]. The guest
+    /// is then still executing here, or does so after [`LiveMigration::resume`].
     fn migrate<'a>(
         &'a self,
         departure: Departure,
         passage: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// Lets the guest of this epoch execute here: one that has arrived, or one that was to leave
-    /// and must stay. Repeated, it changes nothing, also if the guest has ended since.
+    /// Resumes the guest of this epoch: an incoming guest that has arrived, or an outgoing guest
+    /// that must stay. A repeated call changes nothing, even if the guest has exited since.
     ///
     /// # Errors
-    /// When it cannot execute. Nothing is left of one that was to arrive; one that was to leave
-    /// keeps its memory.
+    /// Fails if the guest cannot execute. An incoming guest is then removed
+    /// ([`HvError::NotArrived`]); an outgoing guest keeps its memory.
     fn resume(&self, instance: InstanceUuid, epoch: RunEpoch)
     -> BoxFuture<'_, Result<(), HvError>>;
 
-    /// How an intent ended, according to the actual state of the guest.
+    /// Determines the outcome of an intent from the actual state of the guest.
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery>;
 
-    /// Post-copy, if the hypervisor has it.
+    /// Post-copy, if the hypervisor supports it.
     fn post_copy(&self) -> Option<&dyn PostCopy> {
         None
     }
 }
 
-/// Lets a guest begin on its new node and fetch the rest of its memory from the old one. The
-/// [`Passage`] must carry both directions, and outlast the calls.
+/// Post-copy migration: the guest starts on the target and fetches its remaining memory from the
+/// source. The [`Passage`] must be bidirectional and outlive the calls.
 ///
-/// From the switch until the rest is sent, the guest needs both hypervisors. It waits while they
-/// have no connection, and is lost if one of them ends.
+/// From the switch until all memory is sent, the guest needs both hypervisors. It blocks while they
+/// are disconnected, and is lost if either of them exits.
 pub trait PostCopy: Send + Sync {
-    /// On the old node, instead of waiting for [`LiveMigration::migrate`]: stops the guest for
-    /// good. The new node can then resume it. Repeated, it changes nothing.
+    /// On the source, instead of waiting for [`LiveMigration::migrate`]: stops the guest
+    /// permanently, so that the target can resume it. Idempotent.
     ///
     /// # Errors
-    /// When the migration has failed before. The guest can stay then.
+    /// Fails if the migration has already failed; the guest can then stay on the source.
+    /// [`HvError::MayHaveSwitched`] if the outcome is unknown.
     fn switch(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>>;
 
-    /// On the old node: returns when the new one has everything. Opens `passage` whenever the
-    /// connection is lost. Its patience is ignored, because there is no way back.
+    /// On the source: returns when the target has all the memory. Reopens `channel` whenever the
+    /// connection is lost. Cancellation is ignored, because there is no way back.
     ///
     /// # Errors
-    /// When nothing could be sent for minutes. A later call continues.
+    /// [`HvError::RestNotSent`] if nothing could be sent for minutes. A later call continues.
     fn send_rest<'a>(
         &'a self,
         departure: Departure,
         passage: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// On the new node: whether the guest still lacks memory. The old node may never hear that it
-    /// has everything, because that is the last message before the connection ends.
+    /// On the target: whether the guest still lacks memory. The source may never learn that the
+    /// transfer is complete, because that is the last message before the connection closes.
     ///
     /// # Errors
-    /// When the hypervisor does not say.
+    /// Fails if the hypervisor cannot be queried.
     fn lacks_memory(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<bool, HvError>>;
 
-    /// On the new node: replaces the connection of a guest that lacks memory.
+    /// On the target: replaces the connection of a guest that still lacks memory.
     ///
     /// # Errors
-    /// When no guest of this epoch waits for memory.
+    /// Fails if no guest of this epoch is waiting for memory.
     fn reconnect(
         &self,
         instance: InstanceUuid,

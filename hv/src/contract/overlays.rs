@@ -1,8 +1,8 @@
-//! What a hypervisor promises that runs a guest before its disks have their content.
+//! Overlays that let a guest run while its disks are still being restored.
 //!
 //! The guest reads from an NBD server and writes to a temporary overlay. Meanwhile the caller
-//! copies the server's content to the disk. If the server goes away, the guest's reads wait for the
-//! next one. The overlay ends with the guest.
+//! copies the server's content to the disk. If the server goes away, the guest's reads block until
+//! a new one is available. The overlay is lost when the guest exits.
 
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -15,15 +15,15 @@ use crate::error::HvError;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
-/// Every method can be repeated, and fails if the guest does not run.
+/// Manages overlays. All methods are idempotent, and fail if the guest is not running.
 pub trait Overlays: Send + Sync {
-    /// A new socket for the server of a disk.
+    /// Creates the socket on which the NBD server for a disk must listen.
     fn listen(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, UnixListener>;
 
-    /// Puts an overlay in the place of a disk of a guest that has not executed yet. The server must
-    /// answer. `scratch` is replaced and removed.
+    /// Replaces a disk with an overlay before the guest has executed. The NBD server must already
+    /// be serving. The file `scratch` is replaced and later removed.
     fn cover<'a>(&'a self, instance: InstanceUuid, disk: DiskUuid, scratch: &'a Path) -> Done<'a>;
 
-    /// Copies the overlay onto the disk, in the background. `None` once the guest uses the disk.
+    /// Merges the overlay into the disk in the background. `None` once the guest uses the disk.
     fn merge(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, Option<Progress>>;
 }

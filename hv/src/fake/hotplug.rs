@@ -1,4 +1,4 @@
-//! Changes the memory and devices of running fake guests, which always cooperate.
+//! Ballooning and device hotplug for fake guests, which always cooperate.
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;

@@ -1,4 +1,4 @@
-//! The fake hypervisor of one node: a view of the world.
+//! The fake hypervisor of one node, backed by the shared [`FakeWorld`].
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -24,10 +24,10 @@ use crate::fake::world::{FakeEffect, FakeEnd, FakeGuest, FakeWorld, Shutdown, Vi
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::{Left, Patience};
 
-/// How a fake guest "executes".
+/// The accelerator that fake guests report.
 const ACCELERATOR: &str = "fake";
 
-/// What it says of itself.
+/// The version that the fake hypervisor reports.
 pub(super) const VERSION: &str = "fake hypervisor: guests are records";
 
 /// The hypervisor of one node in a [`FakeWorld`].
@@ -37,15 +37,15 @@ pub struct FakeHypervisor {
     pub(super) watch: Arc<Watch>,
 }
 
-/// What the world has of a guest on this node.
+/// The world's records of one instance on this node.
 pub(super) struct Here {
     pub(super) guest: Option<FakeGuest>,
     pub(super) end: Option<FakeEnd>,
 }
 
 impl FakeHypervisor {
-    /// Of this node; the name is any that distinguishes it in the world. A later one of the same
-    /// node replaces it.
+    /// Creates the hypervisor of `node`, which may be any name that is unique in the world. It
+    /// takes over the events from an earlier hypervisor of the same node.
     #[must_use]
     pub fn new(world: &FakeWorld, node: &str) -> Self {
         let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
@@ -56,7 +56,8 @@ impl FakeHypervisor {
         Self { world: world.clone(), node, watch }
     }
 
-    /// Asks the world, and begins to watch what is found.
+    /// Reads the records of an instance. Starts watching its guest if there is one, and otherwise
+    /// reports an exit that has not been reported yet.
     pub(super) async fn look(&self, instance: InstanceUuid) -> Result<Here, HvError> {
         let node = self.node.clone();
         let watch = Arc::clone(&self.watch);
@@ -85,7 +86,7 @@ impl FakeHypervisor {
         here.ok_or(HvError::Injected { attempt: "reading the record", instance })
     }
 
-    /// One effect on the world, with everything that can be made to go wrong with it.
+    /// Applies one effect to the world, subject to fault injection.
     pub(super) async fn effect(
         &self,
         effect: FakeEffect,
@@ -129,7 +130,7 @@ impl FakeHypervisor {
             let begin = self
                 .effect(FakeEffect::Begin, instance, move |view, node| view.begin(node, instance));
             if let Err(error) = begin.await {
-                // As with a real one: a start that fails leaves nothing.
+                // As with a real hypervisor, a failed start leaves nothing behind.
                 self.kill_guest(instance).await?;
                 return Err(error);
             }
@@ -173,7 +174,7 @@ impl FakeHypervisor {
         .await?;
         while self.look(instance).await?.guest.is_some() {
             match patience.left() {
-                // Anything that happens is a reason to look again, also what was missed.
+                // Check again after any event, and also after missed events.
                 Left::Time(left) => patience.wait(left, events.recv()).await,
                 Left::Nothing => {
                     self.kill_guest(instance).await?;

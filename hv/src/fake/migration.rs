@@ -1,4 +1,4 @@
-//! Fake guests that move: both ends, and what the world does at the moment between.
+//! Live migration of fake guests: the source, the target and the handover between them.
 
 use std::io;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl FakeHypervisor {
                 Ok(match self.look(instance).await?.guest {
                     Some(guest) if guest.moved => done(),
                     Some(_) => Recovery::NotStarted,
-                    // It may have ended here before it could move, or after.
+                    // The guest may have exited either before or after the handover.
                     None => Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()),
                 })
             }
@@ -172,7 +172,8 @@ impl LiveMigration for FakeHypervisor {
 }
 
 impl View<'_, '_> {
-    /// Makes a guest that waits for its memory. The world lets it happen also where it must not.
+    /// Creates a guest that waits for an incoming migration. If a guest with the same or a newer
+    /// epoch exists, records a violation and proceeds.
     fn accept(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
         let instance = spec.instance;
         let epoch = spec.epoch;
@@ -188,7 +189,7 @@ impl View<'_, '_> {
         self.put_guest(node, FakeGuest { incoming: true, ..FakeGuest::new(spec) })
     }
 
-    /// Where a guest of this epoch waits for its memory.
+    /// Returns the node on which a guest of this epoch waits for an incoming migration.
     fn accepted(&self, instance: InstanceUuid, epoch: RunEpoch) -> io::Result<Option<String>> {
         for node in self.nodes_with(instance)? {
             let guest = self.guest(&node, instance)?;
@@ -199,7 +200,7 @@ impl View<'_, '_> {
         Ok(None)
     }
 
-    /// The guest stops here, and the other node has its memory.
+    /// Stops the guest on `node` and hands its memory to the target.
     fn transfer(&mut self, node: &str, instance: InstanceUuid, epoch: RunEpoch) -> io::Result<()> {
         let Some(target) = self.accepted(instance, epoch)? else { return Ok(()) };
         if let Some(left) = self.change(node, instance, |guest| guest.moved = true)? {
@@ -209,8 +210,8 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    /// Lets one execute that has arrived, or one that was to leave. The world lets it happen also
-    /// where it must not.
+    /// Resumes the guest on the target of a migration, or on the source of an aborted one. If it
+    /// already executes on another node, records a violation and proceeds.
     fn resume(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
         let Some(guest) = self.guest(node, instance)? else { return Ok(()) };
         let epoch = guest.spec.epoch;
@@ -228,7 +229,7 @@ impl View<'_, '_> {
             guest.began = true;
         })?;
         if guest.began {
-            // The same run goes on, unless a later one has begun elsewhere.
+            // The same run continues, which is a violation if a later one has begun elsewhere.
             self.check_newest(node, instance, epoch)?;
             self.tell(node, instance, epoch, GuestChange::Resumed);
         } else {

@@ -1,10 +1,10 @@
-//! Guests that are only records, in a world outside of every agent.
+//! A fake hypervisor whose guests are only records in a world that all nodes share.
 //!
-//! A shipped backend, chosen by configuration: simulations, tests and the demo run on it. Its world
-//! ([`FakeWorld`]) is shared by several nodes and survives the crash of any agent. It lets happen
-//! what a real machine would let happen (a guest on two nodes, an old epoch after a new one) and
-//! records it as a violation. Its guests behave like the [tiny guest](crate::test_guest), except that
-//! they do not tick. It reads no clock but tokio's and starts no task.
+//! This backend is shipped and selected by configuration: simulations, tests and the demo use it.
+//! The [`FakeWorld`] survives the crash of any node agent. It allows whatever real machines would
+//! allow (a guest on two nodes, an old epoch after a new one) and records it as a violation. Fake
+//! guests behave like the [tiny guest](crate::test_guest), except that they do not tick. The
+//! backend reads only tokio's clock and spawns no tasks.
 
 mod hotplug;
 mod hypervisor;

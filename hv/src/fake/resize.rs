@@ -1,4 +1,4 @@
-//! Telling a fake guest how large a disk has become.
+//! Online disk resize for fake guests.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;

@@ -1,5 +1,5 @@
-//! What happens to fake guests that no agent does: they die, their users end them, their machine
-//! loses its power, their records cannot be read. For tests, simulations and the demo.
+//! External events for fake guests in tests, simulations and the demo: crashes, shutdowns from
+//! inside, power cuts and unreadable records.
 
 use gantry_model::ids::InstanceUuid;
 
@@ -7,10 +7,10 @@ use super::world::{FakeWorld, Shutdown};
 use crate::HvError;
 
 impl FakeWorld {
-    /// The guest dies, wherever it is.
+    /// Crashes the guest on every node that has it.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn die(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.work(move |view| {
             for node in view.nodes_with(instance)? {
@@ -21,10 +21,10 @@ impl FakeWorld {
         .await
     }
 
-    /// The guest's user shuts it down from inside, wherever it is.
+    /// Shuts the guest down from inside, as its user would, on every node that has it.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn user_shutdown(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.work(move |view| {
             for node in view.nodes_with(instance)? {
@@ -35,10 +35,10 @@ impl FakeWorld {
         .await
     }
 
-    /// A node loses its power: all its guests die, nobody there is told.
+    /// Cuts the power of a node: all its guests die, and its hypervisor gets no events.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn power_cut(&self, node: &str) -> Result<(), HvError> {
         let node = node.to_owned();
         self.forget_watcher(&node);
@@ -51,10 +51,10 @@ impl FakeWorld {
         .await
     }
 
-    /// Makes the guests of an instance that exist now ignore their power button, or obey again.
+    /// Sets whether the existing guests of an instance ignore their power button.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn set_deaf(&self, instance: InstanceUuid, deaf: bool) -> Result<(), HvError> {
         self.work(move |view| {
             for node in view.nodes_with(instance)? {
@@ -65,11 +65,11 @@ impl FakeWorld {
         .await
     }
 
-    /// Makes the records of the guests of an instance that exist now unreadable, or readable again.
-    /// Whoever watches is not told.
+    /// Sets whether the records of the existing guests of an instance are unreadable. Sends no
+    /// event.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn set_unreadable(
         &self,
         instance: InstanceUuid,

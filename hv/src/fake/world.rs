@@ -1,4 +1,4 @@
-//! The world of the fake guests.
+//! The state of all fake guests, shared by the nodes of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,73 +19,72 @@ use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
 use crate::test_guest::TINY_GUEST_UP;
 
-/// The effects that a fake hypervisor has; each can be made to fail, to crash or to take time.
+/// The side effects of a fake hypervisor. Tests can make each one fail, crash or take time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FakeEffect {
-    /// A guest is made, before its first instruction.
+    /// Creates a guest, stopped before its first instruction.
     Create,
-    /// It begins to execute.
+    /// Lets the guest begin to execute.
     Begin,
-    /// Its power button is pressed.
+    /// Presses the guest's power button.
     PowerButton,
-    /// It is killed.
+    /// Kills the guest.
     Kill,
-    /// It is reset.
+    /// Resets the guest.
     Reset,
-    /// One is made that waits for the memory of another.
+    /// Creates a guest that waits for an incoming migration.
     Accept,
-    /// It stops here, and another node has its memory.
+    /// Stops the guest on the source and hands its memory to the target.
     Transfer,
-    /// It sees another size of a disk.
+    /// Tells the guest the new size of a disk.
     ResizeDisk,
-    /// Its memory or devices change while it runs.
+    /// Changes the memory or devices of a running guest.
     Change,
-    /// It executes after a migration.
+    /// Resumes the guest after a migration.
     Resume,
 }
 
 /// A guest that exists on a node of the world.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FakeRunning {
-    /// The node.
+    /// The name of the node that has the guest.
     pub node: String,
-    /// The guest.
+    /// The instance that the guest belongs to.
     pub instance: InstanceUuid,
-    /// Its start.
+    /// The epoch in which the guest was started.
     pub epoch: RunEpoch,
-    /// Whether it executes: one that has not begun does not, nor one that has moved.
+    /// False before the guest's first instruction, and after it has migrated away.
     pub executes: bool,
-    /// How large its disks are to it.
+    /// The disk sizes that the guest sees, in the order of `disks`.
     pub disk_sizes: Vec<MiB>,
-    /// Its disks.
+    /// The disks that are attached to the guest.
     pub disks: Vec<DiskUuid>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct FakeGuest {
     pub(super) spec: GuestSpec,
-    /// Past its first instruction.
+    /// The guest has executed its first instruction.
     pub(super) began: bool,
     /// Ignores its power button.
     pub(super) deaf: bool,
-    /// Its power button was pressed, or its end was ordered.
+    /// The power button was pressed, or the hypervisor is killing the guest.
     pub(super) asked: bool,
-    /// The last reset that had a mark.
+    /// The marker of the last reset that had one.
     pub(super) reset_mark: Option<Uuid>,
-    /// It is there, and nothing can be found out of it.
+    /// The guest exists, but every attempt to read its state fails.
     pub(super) unreadable: bool,
-    /// It waits for the memory of one on another node.
+    /// The guest is the target of a migration and has not been resumed yet.
     pub(super) incoming: bool,
-    /// The memory of that one is here.
+    /// The memory of the incoming migration has been received.
     pub(super) arrived: bool,
-    /// It is stopped, and another node has its memory.
+    /// The guest is stopped, and another node has received its memory.
     pub(super) moved: bool,
-    /// Its memory, if that was changed after its start.
+    /// The current memory size, if the balloon has changed it.
     pub(super) balloon: Option<MiB>,
 }
 
 impl FakeGuest {
-    /// One that was just made.
     pub(super) fn new(spec: &GuestSpec) -> Self {
         Self {
             spec: spec.clone(),
@@ -106,13 +105,13 @@ impl FakeGuest {
     }
 }
 
-/// The last guest of an instance that ended on a node.
+/// How the last guest of an instance exited on a node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct FakeEnd {
     pub(super) epoch: RunEpoch,
-    /// It had begun to execute.
+    /// The guest had begun to execute.
     pub(super) executed: bool,
-    /// Somebody who watched was told.
+    /// The exit has been reported to the node's hypervisor.
     pub(super) told: bool,
 }
 
@@ -123,7 +122,7 @@ struct Begun {
     node: String,
 }
 
-/// A hypervisor's ear; gone when its agent is.
+/// A hypervisor's subscription to guest events. It is dropped with the node agent.
 pub(super) struct Watch {
     pub(super) events: broadcast::Sender<HvEvent>,
     pub(super) attached: Mutex<BTreeSet<InstanceUuid>>,
@@ -143,7 +142,7 @@ impl Watch {
     }
 
     pub(super) fn push(&self, instance: InstanceUuid, epoch: RunEpoch, change: GuestChange) {
-        // Without a receiver there is nobody to tell.
+        // Sending fails only if nobody is subscribed.
         let _nobody = self.events.send(HvEvent { instance, epoch, change });
     }
 }
@@ -156,24 +155,24 @@ struct Inner {
     consoles: Mutex<BTreeMap<(String, InstanceUuid), Arc<ConsoleHub>>>,
 }
 
-/// Where fake guests live; clones are the same world.
+/// The state of the fake guests on all nodes. Clones share that state.
 #[derive(Clone)]
 pub struct FakeWorld {
     inner: Arc<Inner>,
 }
 
 impl FakeWorld {
-    /// A world in memory, for nodes of one process.
+    /// Creates a world in memory, for nodes that run in one process.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::over(RecordStore::in_memory(), Arc::new(Inline))
     }
 
-    /// A world in a directory, for daemons that share a machine. Blocks. What another process does
-    /// to a guest is seen when it is asked for, not pushed.
+    /// Opens a world in a directory, for daemons that share a machine. Blocks. Changes by another
+    /// process cause no events until the guest is queried.
     ///
     /// # Errors
-    /// When the directory cannot be made.
+    /// `Io` if the directory cannot be created.
     pub fn in_directory(path: &Path, blocking: Arc<dyn Blocking>) -> Result<Self, HvError> {
         let store = RecordStore::in_directory(path).map_err(|source| HvError::Io {
             attempt: "create",
@@ -194,16 +193,16 @@ impl FakeWorld {
         Self { inner: Arc::new(inner) }
     }
 
-    /// What goes wrong in it.
+    /// Returns the fault injector for the effects on this world.
     #[must_use]
     pub fn injector(&self) -> &Injector<FakeEffect> {
         &self.inner.injector
     }
 
-    /// Everything that must never happen and did, in order.
+    /// Returns the recorded safety violations, oldest first.
     ///
     /// # Errors
-    /// When the world cannot be read.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn violations(&self) -> Result<Vec<String>, HvError> {
         self.work(|view| {
             let names = view.records.names("violation.")?;
@@ -212,10 +211,10 @@ impl FakeWorld {
         .await
     }
 
-    /// All guests that exist, by instance and node.
+    /// Returns all existing guests, sorted by instance and node.
     ///
     /// # Errors
-    /// When the world cannot be read.
+    /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn running(&self) -> Result<Vec<FakeRunning>, HvError> {
         self.work(|view| {
             let names = view.records.names("guest.")?;
@@ -248,7 +247,7 @@ impl FakeWorld {
         watches.insert(node.to_owned(), Arc::downgrade(watch));
     }
 
-    /// The agent of a node is gone, with its ears.
+    /// Stops sending events to a node, because its agent is gone.
     pub(super) fn forget_watcher(&self, node: &str) {
         self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
     }
@@ -258,12 +257,12 @@ impl FakeWorld {
         watches.get(node)?.upgrade()
     }
 
-    /// The console of a guest. What was said before this process saw the guest is lost, as it is
-    /// with a real one.
+    /// Returns the console of a guest. As with a real guest, output from before this process saw
+    /// the guest is lost.
     pub(super) fn console(&self, node: &str, instance: InstanceUuid) -> Arc<ConsoleHub> {
         let mut consoles = self.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
         let hub = consoles.entry((node.to_owned(), instance)).or_insert_with(|| {
-            // Weak, or the world would hold itself.
+            // A strong reference would form a cycle.
             let world = Arc::downgrade(&self.inner);
             let node = node.to_owned();
             ConsoleHub::with_handler(Arc::new(move |keys: &[u8]| {
@@ -285,7 +284,7 @@ impl FakeWorld {
         }
     }
 
-    /// Works on the world while nobody else does.
+    /// Runs `work` with exclusive access to the world.
     pub(super) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut View<'_, '_>) -> io::Result<T> + Send + 'static,
@@ -304,7 +303,7 @@ impl FakeWorld {
     }
 }
 
-/// How a guest shut down, if it did not just die.
+/// Who shut a guest down, if it did not crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     ByGuest,
@@ -374,7 +373,7 @@ impl View<'_, '_> {
         self.get(&end_name(node, instance))
     }
 
-    /// The end has been told.
+    /// Records that the last exit has been reported.
     pub(super) fn mark_told(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
         let Some(end) = self.last_end(node, instance)? else { return Ok(()) };
         self.put(&end_name(node, instance), &FakeEnd { told: true, ..end })
@@ -386,7 +385,7 @@ impl View<'_, '_> {
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
-    /// Makes a guest. The world lets it happen also where it must not.
+    /// Creates a guest. If the instance already has one, records a violation and proceeds.
     pub(super) fn create(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
         let instance = spec.instance;
         for other in self.nodes_with(instance)? {
@@ -406,8 +405,8 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    /// A start that was made on this node may be made there once more without being a violation.
-    /// One that is newer, or was made elsewhere, stays what it is.
+    /// Allows this epoch to start once more on this node without a violation. Does nothing unless
+    /// the latest start had this epoch and this node.
     pub(super) fn forgive_start(
         &mut self,
         node: &str,
@@ -422,7 +421,7 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    /// Lets a guest begin.
+    /// Lets a guest execute its first instruction.
     pub(super) fn begin(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
         let Some(guest) = self.change(node, instance, |guest| guest.began = true)? else {
             return Ok(());
@@ -433,8 +432,8 @@ impl View<'_, '_> {
         self.boot(node, instance)
     }
 
-    /// Remembers where the newest run of an instance is. One that is not newer than all before is
-    /// a violation.
+    /// Records the latest start of an instance. A start whose epoch is not higher than all earlier
+    /// ones is a violation.
     pub(super) fn note_begun(
         &mut self,
         node: &str,
@@ -457,7 +456,7 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    /// A run that goes on after a later one has begun is a violation.
+    /// Records a violation if a start with a higher epoch has already executed.
     pub(super) fn check_newest(
         &mut self,
         node: &str,
@@ -506,7 +505,6 @@ impl View<'_, '_> {
         self.boot(node, instance)
     }
 
-    /// Presses the power button.
     pub(super) fn power_button(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
         match self.change(node, instance, |guest| guest.asked = true)? {
             Some(guest) if guest.began && !guest.deaf => {
@@ -532,7 +530,7 @@ impl View<'_, '_> {
         }
     }
 
-    /// The guest is gone.
+    /// Removes the guest, records its exit and sends the events. `shutdown` is `None` for a crash.
     pub(super) fn end(
         &mut self,
         node: &str,

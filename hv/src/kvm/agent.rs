@@ -1,5 +1,7 @@
-//! QEMU's guest agent. It runs inside the guest, so it may be absent, slow or hostile: every
-//! answer has a deadline and a size limit.
+//! Client for QEMU's guest agent.
+//!
+//! The agent runs inside the guest, so it may be absent, slow or hostile: every reply has a
+//! deadline and a size limit.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -20,31 +22,31 @@ use super::qmp::{QmpCommand, commands};
 use crate::contract::capabilities::GuestAgent;
 use crate::error::HvError;
 
-/// How long a question may take that nothing depends on. It keeps others from the agent meanwhile,
-/// so it must stay well below [`GREETING_TIME_MAX`].
+/// Timeout for a best-effort query. The query blocks other clients of the agent, so this must stay
+/// well below [`GREETING_TIME_MAX`].
 const QUESTION_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How far a guest's clock may be off after a pause. Less is left to its own time service, because
-/// a step disturbs programs.
+/// The clock drift that is tolerated after a pause. Smaller drift is left to the guest's own time
+/// service, because stepping the clock disturbs programs.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
 
-/// Most addresses that are passed on. A host of containers has hundreds that nobody reads.
+/// Limit on reported addresses. A container host has hundreds that nobody reads.
 const ADDRESSES_MAX: usize = 32;
 
-/// How long an agent may take to show that it is there. Higher delays every snapshot of a guest
-/// without one; lower misses that of a busy guest.
+/// Timeout for the handshake. A higher value delays every snapshot of a guest without an agent; a
+/// lower value misses the agent of a busy guest.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a command may take. A freeze flushes everything that the guest has in its cache.
+/// Timeout for a command. It is long because a freeze flushes the guest's whole cache.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Most that is read on one connection, with what earlier clients have left unread.
+/// Limit on the bytes read per connection, including replies that earlier clients left unread.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
-/// Most that a message repeats of the agent's words.
+/// Limit on how much of the agent's error text a message quotes.
 const SAID_CHARS_MAX: usize = 200;
 
-/// No JSON contains this byte. It resets the agent's parser, and precedes its greeting.
+/// This byte never occurs in JSON. It resets the agent's parser and precedes its handshake reply.
 const SEPARATOR: u8 = 0xff;
 
 commands! {
@@ -62,17 +64,17 @@ pub(super) struct GuestFsfreezeFreeze;
 #[derive(Serialize)]
 pub(super) struct GuestFsfreezeThaw;
 
-/// Answers in nanoseconds since 1970.
+/// Returns nanoseconds since the Unix epoch.
 #[derive(Serialize)]
 struct GuestGetTime;
 
-/// Each interface is decoded alone, so that a malformed one does not hide the others.
+/// Each interface is decoded separately, so that a malformed one does not hide the others.
 #[derive(Serialize)]
 struct GuestNetworkGetInterfaces;
 
 #[derive(Serialize)]
 struct GuestSetTime {
-    /// In nanoseconds since 1970.
+    /// Nanoseconds since the Unix epoch.
     time: u64,
 }
 
@@ -102,12 +104,12 @@ pub(super) enum AgentError {
     TimedOut(Duration),
     #[error("the guest agent refused: {0}")]
     Refused(String),
-    /// Without the parser's message, which would quote the guest.
+    /// Omits the parser's message, which would quote untrusted data from the guest.
     #[error("the guest agent's answer to {0} is malformed")]
     Malformed(&'static str),
 }
 
-/// A connection to an agent that has answered.
+/// A connection to a guest agent that has completed the handshake.
 pub(super) struct Agent(BufReader<Take<UnixStream>>);
 
 impl Agent {
@@ -149,7 +151,7 @@ impl Agent {
         self.0.get_mut().get_mut().write_all(format!("{message}\n").as_bytes()).await
     }
 
-    /// The next line; null if it is not JSON.
+    /// Reads the next line. Returns `Value::Null` if it is not JSON.
     async fn receive(&mut self) -> std::io::Result<Value> {
         let mut line = Vec::new();
         if self.0.read_until(b'\n', &mut line).await? == 0 {
@@ -185,7 +187,7 @@ pub(super) async fn correct_clock(socket: PathBuf) {
     }
 }
 
-/// The addresses in an answer to `guest-network-get-interfaces` that others can reach.
+/// Extracts the externally reachable addresses from a `guest-network-get-interfaces` reply.
 fn addresses_in(interfaces: &[Value]) -> Vec<IpAddr> {
     let all = interfaces.iter().filter_map(|value| GuestNetworkInterface::deserialize(value).ok());
     let all = all.flat_map(|interface| interface.ip_addresses);
@@ -236,7 +238,7 @@ mod tests {
 
     use super::*;
 
-    /// An agent whose last client has left an answer unread, and which then gives this one.
+    /// Sends a freeze to a fake agent that first emits a stale reply and then `answer`.
     async fn freeze_with(answer: Vec<u8>) -> Result<(), AgentError> {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("qga");

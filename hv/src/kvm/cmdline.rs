@@ -1,4 +1,4 @@
-//! QEMU's command line for a guest: pure, so that it can be read and tested as text.
+//! Builds QEMU's command line for a guest. This is pure code, so tests can compare it as text.
 
 use std::path::{Path, PathBuf};
 
@@ -20,18 +20,18 @@ pub(super) use crate::error::invalid;
 use crate::error::{HvError, invalid_parameter};
 use crate::kvm::run_dir::RunDir;
 
-/// How a guest executes.
+/// QEMU's accelerator (`-accel`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Accelerator {
-    /// By the processor.
+    /// Hardware virtualization.
     Kvm,
-    /// Emulated.
+    /// Software emulation.
     Tcg,
 }
 
 impl Accelerator {
-    /// QEMU's word.
+    /// Returns QEMU's name for the accelerator.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -41,37 +41,37 @@ impl Accelerator {
     }
 }
 
-/// An attached disk.
+/// The location from which QEMU opens a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskPath {
     /// A regular file.
     File(PathBuf),
     /// A block device.
     BlockDevice(PathBuf),
-    /// An image that QEMU reaches without the kernel.
+    /// An RBD image that QEMU accesses in user space.
     Rbd(gantry_host::RbdImage),
 }
 
 /// Everything that the command line depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct LaunchPlan<'a> {
-    /// The guest.
+    /// The specification of the guest to start.
     pub spec: &'a GuestSpec,
-    /// Its parameters, out of the spec.
+    /// The KVM parameters from `spec`.
     pub params: &'a KvmParams,
-    /// Its disks, as in the spec.
+    /// The location of each disk, in the order of `spec.disks`.
     pub disks: &'a [DiskPath],
-    /// How its interfaces are connected, as in the spec.
+    /// The netdev backend of each NIC, in the order of `spec.nics`.
     pub cables: &'a [Cable],
-    /// Where its display is.
+    /// Where the VNC or SPICE server listens.
     pub display: &'a Display,
-    /// Its run directory.
+    /// The guest's run directory.
     pub dir: &'a RunDir,
-    /// How it shall execute.
+    /// The accelerator to run the guest with.
     pub accelerator: Accelerator,
 }
 
-/// The parameters, if the guest is one of ours.
+/// Returns the KVM parameters, or `HvError::Invalid` if the guest uses another hypervisor.
 pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
     match &spec.hvparams {
         HvParams::Kvm(params) => Ok(params),
@@ -82,14 +82,14 @@ pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
     }
 }
 
-/// Whether a machine has the buses that our devices need: a PC with PCI. Nothing is QEMU's choice.
+/// Whether the machine type is a PC with PCI, which our devices need. Empty selects the default.
 fn is_pc(machine_version: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     matches!(machine_version, "" | "pc" | "q35")
         || (machine_version.starts_with("pc-") && machine_version.chars().all(plain))
 }
 
-/// Whether its chipset is ICH9, which has another disk controller and takes other slots.
+/// Whether the chipset is q35 (ICH9), which has a different disk controller and slot layout.
 pub(super) fn is_q35(params: &KvmParams) -> bool {
     machine_type(params).contains("q35")
 }
@@ -103,10 +103,10 @@ fn machine_type(params: &KvmParams) -> &str {
     }
 }
 
-/// Whether all values are ones that [`command`] knows what to do with; gives warnings.
+/// Checks that [`command`] supports all values of the spec, and returns warnings.
 ///
 /// # Errors
-/// Names the first field that is not, its value and what is accepted.
+/// `Invalid` for the first unsupported field, with its value and the accepted values.
 pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     let params = kvm_params(spec)?;
     let mut warnings = Vec::new();
@@ -137,13 +137,13 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     Ok(warnings)
 }
 
-/// The command that starts a guest stopped before its first instruction, and returns when its
-/// monitor can be talked to. Values must have passed [`check`].
+/// Builds the command that starts a guest, paused before its first instruction. The command exits
+/// when the QMP monitor is ready. The spec must have passed [`check`].
 #[must_use]
 pub fn command(plan: &LaunchPlan<'_>) -> Command {
     let LaunchPlan { spec, params, dir, .. } = plan;
     let rtc = if params.use_localtime { "base=localtime" } else { "base=utc" };
-    // The process ends with the guest; `-S` lets us decide when the guest begins.
+    // The process exits with the guest; `-S` lets us decide when the guest starts executing.
     let reboot = if params.reboot_behavior == RebootBehavior::Exit { "shutdown" } else { "reset" };
     let mut command = Command::new(&params.kvm_path)
         .args(["-name", spec.name.as_str()])
@@ -157,8 +157,8 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .args(["-action", &format!("reboot={reboot},shutdown=poweroff"), "-S", "-daemonize"])
         .arg("-pidfile")
         .arg(dir.pid())
-        // A daemon's last words go to the log only if something is logged: `strace` is a kind of
-        // message that a machine emulator never has, so nothing but last words is in there.
+        // A daemonized QEMU writes fatal errors to the log only if some logging is enabled. System
+        // emulation never emits `strace` messages, so the log contains nothing but those errors.
         .args(["-d", "strace", "-D"])
         .arg(dir.log())
         .args(["-chardev", &socket("monitor0", &dir.qmp())])
@@ -173,7 +173,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .args(["-device", "isa-serial,chardev=serial0"]);
     }
     if params.use_localtime {
-        // The C library then keeps the zone, which it could not read again in an empty directory.
+        // The C library then caches the time zone, which it could not reread in an empty chroot.
         command = command.env("TZ", ":/etc/localtime");
     }
     command = with_firmware(with_memory(command, plan), plan);
@@ -188,23 +188,23 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
     }
     command = cloud_init_seed::with_seed(command, plan);
-    // It draws from getrandom(2), so an isolated QEMU needs no device file.
+    // The RNG uses getrandom(2), so an isolated QEMU needs no device file.
     command = command.args(["-device", "virtio-rng-pci,id=gantry-rng"]);
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 
 pub(super) fn machine(params: &KvmParams) -> String {
-    // As a property of the machine: the option -no-acpi is gone from newer versions.
+    // This is a machine property because newer versions have removed `-no-acpi`.
     let acpi = if params.acpi { "acpi=on" } else { "acpi=off" };
     format!("type={},{acpi}", machine_type(params))
 }
 
-/// A listening socket.
+/// Returns the `-chardev` value for a listening Unix socket.
 fn socket(id: &str, path: &Path) -> String {
     format!("socket,id={id},path={},server=on,wait=off", escaped(&path.to_string_lossy()))
 }
 
-/// A value among others of an option: a comma in it ends it, unless doubled.
+/// Escapes a value in a comma-separated QEMU option by doubling its commas.
 pub(super) fn escaped(value: &str) -> String {
     value.replace(',', ",,")
 }
@@ -224,7 +224,7 @@ fn boot(mut command: Command, params: &KvmParams) -> Command {
     command.args(["-append", kernel_args.trim()])
 }
 
-/// The kind and the first three groups of the id (row H156).
+/// Returns QEMU's id for a device: its kind and the first three groups of its UUID, as in Ganeti.
 pub(super) fn device_id(kind: &str, uuid: &str) -> String {
     let groups: Vec<&str> = uuid.split('-').take(3).collect();
     format!("{kind}-{}", groups.join("-"))

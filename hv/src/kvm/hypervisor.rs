@@ -1,4 +1,4 @@
-//! The KVM hypervisor of a node: what it knows, and the doors to what it does.
+//! The KVM hypervisor of a node: its state, its queries and its implementation of [`Hypervisor`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -35,46 +35,46 @@ use crate::nic::Wiring;
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::Patience;
 
-/// How long QEMU may take to answer a question on its monitor. Lower and a guest on a machine that
-/// swaps is reported without its state; higher and one hung QEMU delays every list that long.
+/// Timeout for a QMP command. With a lower value, a guest on a swapping machine is reported without
+/// its state; with a higher value, one hung QEMU delays every query for that long.
 pub(super) const MONITOR_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long one guest may take to answer while all are listed. A monitor answers in a millisecond.
-/// Lower and the guests of a machine that swaps are listed without their state; higher and the
-/// start of a daemon, which lists its guests first, waits that long for one hung QEMU.
+/// Timeout for one guest while all guests are listed. A monitor normally answers in a millisecond.
+/// With a lower value, guests on a swapping machine are listed without their state. With a higher
+/// value, one hung QEMU delays the start of the daemon, which lists its guests first.
 const LISTED_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How many guests are asked at once for a list: enough to hide single slow ones, few enough not to
-/// open hundreds of files at once.
+/// How many guests are queried concurrently for a list: enough to hide a few slow ones, but not so
+/// many that hundreds of files are open at once.
 const ASKED_AT_ONCE: usize = 32;
 
-/// In the state directory of a node: the list of programs that may run guests.
+/// The file in the node's state directory that lists the programs allowed to run guests.
 const PROGRAMS_FILE: &str = "guest-programs";
 
-/// How a [`KvmHypervisor`] is made.
+/// The configuration of a [`KvmHypervisor`].
 #[derive(Clone)]
 pub struct KvmConfig {
-    /// The node's state directory; absolute. Guests are under `run/kvm` in it, and their sockets
-    /// make it at most 55 bytes long.
+    /// The absolute path of the node's state directory. Guests have their sockets under `run/kvm`
+    /// in it, which limits the path to 55 bytes.
     pub base: PathBuf,
     /// Which accelerator guests get.
     pub accelerator: AcceleratorChoice,
-    /// Where the processes of guests belong.
+    /// Whether guest processes get their own systemd scopes.
     pub scopes: GuestScopes,
-    /// The programs that may run guests; where there is no such list, the usual ones.
+    /// The programs that may run guests. If the list does not exist, the usual QEMU paths are used.
     pub programs: PathList,
-    /// Where the images and kernels of guests may be.
+    /// The directories that may contain the images and kernels of guests.
     pub images: ImagePaths,
-    /// What runs programs.
+    /// Runs external commands.
     pub runner: Arc<dyn CommandRunner>,
-    /// Where files are read and written.
+    /// Runs blocking file I/O.
     pub blocking: Arc<dyn Blocking>,
-    /// Connects interfaces, with Ganeti's environment; without one they are connected by us.
+    /// A script that connects NICs and gets Ganeti's environment. Without one, Gantry does that.
     pub network_script: Option<PathBuf>,
 }
 
 impl KvmConfig {
-    /// For a real node: programs are run, KVM is probed.
+    /// Returns the configuration for a real node, which runs real commands and probes KVM.
     pub fn new(base: impl Into<PathBuf>) -> Self {
         let base = base.into();
         Self {
@@ -92,30 +92,30 @@ impl KvmConfig {
 
 type Slot = Arc<AsyncMutex<Option<Attached>>>;
 
-/// A program, and when it was last changed.
+/// The path and modification time of a program.
 type ProgramFile = (PathBuf, Option<SystemTime>);
 
-/// Runs guests under QEMU. One per state directory at a time.
+/// Runs guests under QEMU. Only one may exist per state directory at a time.
 pub struct KvmHypervisor {
     pub(super) config: KvmConfig,
     pub(super) events: broadcast::Sender<HvEvent>,
     /// One lock per guest: starts, stops and adoptions of the same guest do not overlap.
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
-    /// Users that guests will run as whose starts are not through yet.
+    /// User ids reserved for guests that are still starting.
     pub(super) reserved_uids: Reserved,
-    /// By program, with the time of its file: an upgrade replaces QEMU while the daemon runs.
+    /// Probe results by program, with its mtime: an upgrade may replace QEMU while the daemon runs.
     probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
-    /// The version of the first program, with its path and the time of its file.
+    /// The cached version of the first allowed program.
     version: AsyncMutex<Option<(ProgramFile, String)>>,
-    /// Machines that QEMU has made already, as command lines.
+    /// The command lines of the machine checks that have succeeded.
     pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
-    /// Guests that ran when the first one without a directory was asked for. Later ones have a
-    /// directory, or are attached to.
+    /// The guests that had a process when the process table was scanned, which happens once.
+    /// Guests started later have a run directory or are attached.
     found_at_work: OnceCell<BTreeSet<InstanceUuid>>,
 }
 
 impl KvmHypervisor {
-    /// Nothing is touched yet; [`Hypervisor::list`] adopts what runs.
+    /// Creates the hypervisor without any I/O. [`Hypervisor::list`] adopts running guests.
     #[must_use]
     pub fn new(config: KvmConfig) -> Self {
         let (events, _) = broadcast::channel(EVENTS_KEPT);
@@ -132,7 +132,7 @@ impl KvmHypervisor {
         RunDir::new(&self.config.base, instance)
     }
 
-    /// What connects interfaces of guests.
+    /// Returns the helper that creates and connects tap interfaces.
     pub(super) fn taps(&self) -> Wiring<'_> {
         Wiring { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
     }
@@ -150,7 +150,7 @@ impl KvmHypervisor {
         });
     }
 
-    /// Works on a run directory, on a thread that may block.
+    /// Runs blocking `work` on a run directory in the blocking pool.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         dir: &RunDir,
@@ -160,18 +160,18 @@ impl KvmHypervisor {
     }
 
     pub(super) fn push(&self, event: HvEvent) {
-        // Without a receiver there is nobody to tell.
+        // Sending fails only if nobody is subscribed.
         let _nobody = self.events.send(event);
     }
 
-    /// The program that runs guests with these parameters.
+    /// Returns the program that `kvm_path` names, if it is allowed and installed.
     pub(super) fn program(&self, params: &KvmParams) -> Result<Program, HvError> {
         Program::named(&params.kvm_path, &self.config.programs)
     }
 
     pub(super) async fn probed(&self, program: &Program) -> Result<Probed, HvError> {
         let program = program.path();
-        // Held while probing, so that it is done once.
+        // The lock is held during the probe, so that it runs only once.
         let mut probed = self.probed.lock().await;
         let modified = program.metadata().and_then(|file| file.modified()).ok();
         if let Some((_, known)) = probed.get(program).filter(|(then, _)| *then == modified) {
@@ -185,8 +185,8 @@ impl KvmHypervisor {
         Ok(found)
     }
 
-    /// The guest in this slot, asked of the world: attached to if it lives, its end noted if it
-    /// died unseen.
+    /// Returns the running guest after checking its actual state. Attaches to a live process that
+    /// is not attached yet, and records the exit of a guest that died unnoticed.
     pub(super) async fn current<'slot>(
         &self,
         dir: &RunDir,
@@ -196,7 +196,7 @@ impl KvmHypervisor {
             if attached.is_alive()? {
                 return Ok(slot.as_ref());
             }
-            // Its own task notes the end and tells it; nobody else may before.
+            // The guest's task must be the one that records and reports the exit.
             if attached.wait_ended().await {
                 *slot = None;
                 return Ok(None);
@@ -230,8 +230,8 @@ impl KvmHypervisor {
         Ok(slot.as_ref())
     }
 
-    /// Whether there is a directory or a process of this guest. To read the command lines of all
-    /// processes takes milliseconds on a large machine, so it is done once.
+    /// Whether the guest has a run directory or had a process. Reading all command lines takes
+    /// milliseconds on a large machine, so the process table is scanned only once.
     async fn may_exist(&self, dir: &RunDir) -> Result<bool, HvError> {
         let has_dir =
             |dir: &RunDir| dir.path().try_exists().map_err(io_error("look for", dir.path()));
@@ -246,7 +246,7 @@ impl KvmHypervisor {
         self.found_at_work.get_or_try_init(|| self.on_disk(&any, RunDir::all_at_work)).await
     }
 
-    /// The report of a guest that is attached to; `None` if it ended meanwhile.
+    /// Returns the report of an attached guest, or `None` if it has exited meanwhile.
     pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
         let answer = attached.run_state().await;
         let is_silent = answer.is_err();
@@ -257,15 +257,15 @@ impl KvmHypervisor {
             Ok(state) => attached.state(&state).await,
             Err(_) if !attached.is_alive()? => return Ok(None),
             Err(error) => {
-                // It exists: never say that it does not because it would not talk.
+                // The guest exists, and an unresponsive monitor must not make it look down.
                 let instance = attached.instance();
                 tracing::warn!(%instance, %error, "a guest's monitor does not answer");
                 GuestState::Running
             }
         };
         let mut report = attached.report(state);
-        // The guest itself says how much it has given up, and may take back all that it was not
-        // asked for.
+        // Report the larger of the balloon target and the guest's actual size: the guest may not
+        // have reached the target, and may grow back to it at any time.
         let allowed = super::lifecycle::memory::allowed(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
@@ -286,8 +286,8 @@ impl KvmHypervisor {
         }
     }
 
-    /// One guest of a list: what is known of it without its monitor, if that hangs. Whoever asks
-    /// for it alone waits longer, and attaches to it.
+    /// Queries one guest for a list. If its monitor hangs, reports it from its record. A query for
+    /// this guest alone waits longer and attaches to it.
     async fn list_one(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
         match tokio::time::timeout(LISTED_TIME_MAX, self.query_one(instance)).await {
             Ok(answer) => answer,
@@ -295,7 +295,7 @@ impl KvmHypervisor {
                 tracing::warn!(%instance, "cannot query the state of a guest: its monitor hangs");
                 let on_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
                 match self.on_disk(&self.dir(instance), on_record).await? {
-                    // It exists: never say that it does not because it would not talk.
+                    // The guest exists, and an unresponsive monitor must not make it look down.
                     (Some(record), Some(process)) => {
                         Ok(Some(record.report(process.pid, GuestState::Running)))
                     }
@@ -325,7 +325,7 @@ impl KvmHypervisor {
         for (instance, answer) in answers {
             match answer {
                 Ok(found) => listing.guests.extend(found),
-                // Nothing can be read any more: this process ends.
+                // The blocking pool has shut down, so this process is exiting.
                 Err(error @ HvError::NoThread { .. }) => return Err(error),
                 Err(error) => drop(listing.unreadable.insert(instance, error)),
             }
@@ -337,7 +337,7 @@ impl KvmHypervisor {
         Ok(listing)
     }
 
-    /// Removes the directories of guests that ended longest ago, beyond those that are kept.
+    /// Removes the run directories of exited guests, except the most recent [`ENDED_KEPT`].
     async fn forget_oldest(&self, dirs: &[RunDir]) -> Result<(), HvError> {
         let mut ended = Vec::new();
         for dir in dirs {
@@ -353,7 +353,7 @@ impl KvmHypervisor {
             self.on_disk(dir, |dir| match dir.ended() {
                 Ok(Some(_)) => dir.remove(),
                 Ok(None) => Ok(()),
-                // Whatever it was, it is not forgotten before somebody has looked at it.
+                // Keep an unreadable record until somebody has inspected it.
                 Err(error) => {
                     let instance = dir.instance();
                     tracing::warn!(%instance, %error, "the exit record of a guest cannot be read");
@@ -370,7 +370,7 @@ impl KvmHypervisor {
         Program::first(&self.config.programs)
     }
 
-    /// Without the probe of KVM, which runs a guest and can take seconds.
+    /// Returns QEMU's version without probing KVM, which runs a guest and can take seconds.
     async fn first_version(&self) -> Result<String, HvError> {
         let program = self.first_program()?;
         let path = program.path();
@@ -448,13 +448,13 @@ enum Found {
     Died { event: HvEvent, record: Box<super::GuestRecord> },
 }
 
-/// What a run directory and the process table say of a guest. Notes the end of one that died.
+/// Inspects a guest's run directory and the process table. Records the exit of a guest that died.
 fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
     let process = dir.locate()?.pop();
     let instance = dir.instance();
     let record = match (dir.record(), &process) {
         (Ok(record), _) => record,
-        // Nothing runs: an unreadable record hurts nobody.
+        // No process runs, so an unreadable record does no harm.
         (Err(error), None) => {
             tracing::warn!(%instance, %error, "the record of a guest is unreadable");
             None
@@ -483,7 +483,7 @@ fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
             let change = GuestChange::Exited { detail, signal };
             let event = HvEvent { instance: dir.instance(), epoch, change };
 
-            // One that never executed was never announced.
+            // A guest that never executed had no start event, so it gets no exit event.
             Ok(ended.executed.then_some(Found::Died { event, record: Box::new(record) }))
         }
     }

@@ -1,9 +1,9 @@
-//! Guests that move to another node while they run.
+//! Live migration of KVM guests.
 //!
-//! The new node starts QEMU with a socket that takes the memory, and lets it wait. The old one
-//! gives its QEMU a connection to that socket. Neither QEMU decides where the guest executes: on
-//! the new node it is started stopped, and continues only when [`LiveMigration::resume`] says so.
-//! QEMU's own `completed` means only that everything was written to the connection.
+//! The target node starts a QEMU that waits for the memory on a socket. The source node passes its
+//! QEMU a connection to that socket. Neither QEMU decides where the guest executes: the target
+//! starts paused, and only [`LiveMigration::resume`] resumes it. QEMU's status `completed` means
+//! only that everything was written to the connection.
 
 pub(crate) mod blockers;
 pub(crate) mod post_copy;
@@ -39,26 +39,26 @@ use crate::kvm::migration::versions::fitting;
 use crate::kvm::run_dir::RunDir;
 use crate::shutdown_timeout::Left;
 
-/// How long a migration may take in which nothing is sent. Lower gives up where a network or a disk
-/// pauses for a while; higher keeps the locks of one that will never end.
+/// How long a migration may make no progress. A lower value gives up when a network or disk pauses
+/// briefly; a higher value holds the locks longer for a migration that will never end.
 const STALLED_MAX: Duration = Duration::from_secs(60);
 
-/// How often a migration is looked at. QEMU tells when its state changes, so this only limits how
-/// old the reported progress is, and how late a stalled one is noticed.
+/// The interval at which a migration is polled. QEMU sends an event for each status change, so this
+/// only bounds the age of the reported progress and the time to notice a stall.
 pub(super) const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
-/// The same while QEMU changes its state, which takes milliseconds and stops the guest.
+/// The poll interval while QEMU changes its state, which takes milliseconds with the guest paused.
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 
-/// How long QEMU may take to load what has arrived. Usually milliseconds; lower fails migrations to
-/// a busy node, higher leaves the guest stopped for longer if its memory was never sent.
+/// How long QEMU may take to load the received state, normally milliseconds. A lower value fails
+/// migrations to a busy node; a higher value keeps the guest paused longer if memory is missing.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How long QEMU may take to notice that something connects. The connection is there before anybody
-/// asks; lower fails migrations to a busy node, higher keeps a guest waiting that was never sent.
+/// How long QEMU may take to accept the connection, which is already open by then. A lower value
+/// fails migrations to a busy node; a higher value waits longer for a guest that was never sent.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The name of the connection in QEMU.
+/// The name under which the migration socket is passed to QEMU.
 pub(super) const CONNECTION: &str = "migration";
 
 impl MigrationInfo {
@@ -66,7 +66,7 @@ impl MigrationInfo {
         Progress { sent_bytes: self.ram.transferred, total_bytes: self.ram.total, is_behind: false }
     }
 
-    /// Of a migration that has ended without success.
+    /// Returns the error for a failed or canceled migration.
     pub(super) fn failure(&self, instance: InstanceUuid) -> HvError {
         let why = match self.error_desc.as_deref().unwrap_or_default() {
             "" => "QEMU gives no reason; the other node may have refused the guest",
@@ -144,7 +144,7 @@ impl KvmHypervisor {
         Ok(endpoint)
     }
 
-    /// Whether a guest was accepted and has not been resumed.
+    /// Whether the guest is the target of a migration and has not been resumed yet.
     pub(super) async fn is_arriving(&self, attached: &Attached) -> Result<bool, HvError> {
         let dir = self.dir(attached.instance());
         Ok(attached.record().incoming && !self.on_disk(&dir, |dir| Ok(dir.may_execute())).await?)
@@ -208,11 +208,11 @@ impl KvmHypervisor {
             refuse_lossy(attached)?;
         }
         if !departure.with_disks {
-            // A job that lost this node may have left some.
+            // A job that lost contact with this node may have left mirror jobs behind.
             self.abandon_copies(attached, &[]).await?;
         }
         let wanted = [
-            // QEMU then stops the guest, and waits before it gives up the disks.
+            // QEMU then pauses the guest, and waits before it releases the disks.
             (Capability::PauseBeforeSwitchover, departure.with_disks),
             (Capability::AutoConverge, departure.limits.throttles),
             (Capability::Xbzrle, departure.limits.sends_differences),
@@ -232,16 +232,16 @@ impl KvmHypervisor {
         attached.execute(Migrate { uri: &format!("fd:{CONNECTION}"), resume: false }).await
     }
 
-    /// Waits until the guest is stopped and everything was written.
+    /// Waits until the guest is paused and all its memory has been written to the connection.
     async fn until_sent(&self, departure: &mut Departure) -> Result<(), HvError> {
         let instance = departure.instance;
         let mut last = Progress::default();
         let mut moved_at = Instant::now();
         loop {
-            // A QEMU that does not answer makes no progress, so the same limits apply.
+            // An unresponsive QEMU counts as making no progress, so the same timeout applies.
             let looked = self.migration_of(instance).await?;
             if let Some((info, _)) = &looked {
-                // Also of one that is over before it was looked at the first time.
+                // Also report the progress of a migration that ended before the first poll.
                 if info.progress() != last {
                     last = info.progress();
                     moved_at = Instant::now();
@@ -277,20 +277,20 @@ impl KvmHypervisor {
         }
     }
 
-    /// False while the migration is under way; an error if it has failed.
+    /// Returns false while the migration is in progress, and an error if it has failed.
     async fn is_sent(&self, instance: InstanceUuid, info: &MigrationInfo) -> Result<bool, HvError> {
         match &info.status {
             MigrationStatus::Completed => {
                 Ok(self.run_state_of(instance).await? == RunState::Postmigrate)
             }
             MigrationStatus::Cancelled | MigrationStatus::Failed => Err(info.failure(instance)),
-            // Other versions have other names for what is under way.
+            // The names of the intermediate states differ between QEMU versions.
             _ => Ok(false),
         }
     }
 
-    /// Cancels a migration and fails with `why`. The other node never resumes the guest then, even
-    /// if all of its memory has arrived.
+    /// Cancels a migration and fails with `cause`. The target then never resumes the guest, even if
+    /// it has received all the memory.
     async fn break_off(&self, why: HvError, instance: InstanceUuid) -> Result<(), HvError> {
         if let Err(error) = self.end_migration(instance).await {
             // The caller closes the connection, which ends the migration when QEMU wakes up.
@@ -299,7 +299,7 @@ impl KvmHypervisor {
         Err(why)
     }
 
-    /// What QEMU says of the migration; nothing if it is too busy with it to answer.
+    /// Queries the migration. Returns `None` if QEMU is too busy to answer in time.
     pub(super) async fn migration_of(
         &self,
         instance: InstanceUuid,
@@ -320,8 +320,8 @@ impl KvmHypervisor {
         self.on_guest(instance, async |guest| Ok(guest.execute(QueryStatus).await?.status)).await
     }
 
-    /// A guest that has not left executes again. QEMU sees to that itself, unless it was told to
-    /// stop the guest before.
+    /// Resumes the guest on the source after a failed migration. QEMU does that itself, unless we
+    /// paused the guest beforehand.
     async fn continue_here(&self, instance: InstanceUuid) -> Result<(), HvError> {
         let begun = Instant::now();
         loop {
@@ -340,8 +340,8 @@ impl KvmHypervisor {
         }
     }
 
-    /// A failure is certain only if the guest has never executed here. Otherwise it may have
-    /// written to its disks, and the old node must not continue with the old memory.
+    /// A failure is definite only if the guest has never executed here. Otherwise it may have
+    /// written to its disks, and the source must not resume with its old memory.
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let error = match self.let_execute(instance, epoch).await {
             Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,
@@ -378,7 +378,7 @@ impl KvmHypervisor {
                 return Err(HvError::NotSent { instance, why });
             }
             drop(slot);
-            // Such a migration is the one that brings the guest's memory.
+            // A post-copy migration still delivers the guest's memory, so it must not be canceled.
             if !has_switched {
                 self.end_migration(instance).await?;
             }
@@ -398,7 +398,7 @@ impl KvmHypervisor {
         Err(not_arrived(instance, said.unwrap_or_default()))
     }
 
-    /// A guest that is not here any more is no failure if it was resumed and has ended since.
+    /// Handles the resume of a guest that is gone. Succeeds if it was resumed and has exited since.
     async fn has_executed(&self, dir: &RunDir, epoch: RunEpoch) -> Result<(), HvError> {
         match self.on_disk(dir, RunDir::ended).await? {
             Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
@@ -409,7 +409,7 @@ impl KvmHypervisor {
         }
     }
 
-    /// Nothing of this guest is sent any more.
+    /// Cancels any outgoing migration and waits until it has ended.
     async fn end_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.on_guest(instance, async |guest| guest.execute(MigrateCancel).await).await?;
         let begun = Instant::now();
@@ -440,7 +440,7 @@ impl KvmHypervisor {
                             && post_copy::state(guest).await?.is_post_copy());
                 return Ok(if is_done { done() } else { Recovery::NotStarted });
             }
-            // It may have ended here before it was sent, or after.
+            // The guest may have exited either before or after it was sent.
             (MigrationIntent::Migrate(_), None) => {
                 return Ok(Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()));
             }
@@ -457,7 +457,7 @@ impl KvmHypervisor {
     }
 }
 
-/// Pauses while QEMU ends a migration, and fails when that has taken too long since `begun`.
+/// Sleeps briefly while QEMU ends a migration. Fails if too much time has passed since `started`.
 pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
     if begun.elapsed() > STALLED_MAX {
         let why = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
@@ -467,7 +467,7 @@ pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(),
     Ok(())
 }
 
-/// Besides these, QEMU tells when a migration reaches another state.
+/// Sets these migration capabilities, and always enables events for status changes.
 async fn set_capabilities(
     attached: &Attached,
     wanted: &[(Capability, bool)],
@@ -478,7 +478,8 @@ async fn set_capabilities(
     attached.execute(MigrateSetCapabilities { capabilities }).await
 }
 
-/// The other node never gets the last part of the memory unless it has the disks.
+/// Finishes the disk copies and continues the migration. The target gets the last part of the
+/// memory only once it has the disks.
 async fn switch_over(attached: &Attached) -> Result<(), HvError> {
     super::block::mirror::finish(attached).await?;
     attached.execute(MigrateContinue { state: MigrationStatus::PreSwitchover }).await?;
@@ -489,7 +490,7 @@ async fn switch_over(attached: &Attached) -> Result<(), HvError> {
     Ok(())
 }
 
-/// Waits until QEMU has the memory of the guest.
+/// Waits until the target's QEMU has loaded the guest's memory.
 pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
     let instance = attached.instance();
     let changed = attached.migration();
@@ -508,7 +509,7 @@ pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
         if begun.elapsed() >= limit {
             return Err(HvError::NotArrived { instance, why: what.to_owned() });
         }
-        // Told too early, it looks again; told of the end, the guest begins at once.
+        // Wake up on a status change, so that the guest starts as soon as it is loaded.
         let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
     }
 }

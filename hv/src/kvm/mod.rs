@@ -1,14 +1,14 @@
-//! Guests under QEMU, accelerated by KVM where that truly works.
+//! The KVM hypervisor: runs guests under QEMU, accelerated by KVM where that works.
 //!
-//! Each guest is one QEMU process that daemonizes itself and outlives us. All that we must know of
-//! it after a restart is in its run directory ([`RunDir`]), written before the process is started;
-//! the process is recognised by identity, never by pid alone. While we live, one task per guest
-//! holds its monitor and console and turns what they say into events.
+//! Each guest is one QEMU process that daemonizes and outlives the daemon. Everything that a
+//! restarted daemon needs is written to the guest's [`RunDir`] before the process starts. The
+//! process is recognized by its full identity, never by its pid alone. While the daemon runs, tasks
+//! hold each guest's monitor and console, and translate QMP events into guest events.
 //!
-//! Interfaces are taps on the node, or networks of QEMU's own where the daemon may not make taps.
+//! NICs use tap interfaces, or QEMU's user-mode networking if the daemon cannot create taps.
 //!
-//! QEMU starts as root and then gives up everything (`run_as.rs`). What it needs later, such as a
-//! new disk, is opened by the daemon and passed through the monitor (`files.rs`).
+//! QEMU starts as root and then drops all privileges (`sandbox/run_as.rs`). The daemon opens files
+//! that QEMU needs later, such as a new disk, and passes them over QMP (`sandbox/fd_passing.rs`).
 
 mod agent;
 pub(crate) mod block;

@@ -1,8 +1,8 @@
-//! A client of QEMU's machine protocol: JSON objects, one per line.
+//! A client for the QEMU Machine Protocol (QMP), which sends one JSON object per line.
 //!
-//! One task owns the connection; requests are matched to answers by id, events go to a channel.
-//! Tolerant: unknown fields, events and versions pass. Strict: a line that is too long, or not
-//! JSON, ends the connection with an error that every waiting request gets.
+//! One task owns the connection. It matches replies to requests by id and sends events to a
+//! channel. Unknown fields, events and versions are tolerated. A line that is too long or not JSON
+//! closes the connection with an error, which every pending request receives.
 
 pub(crate) mod block;
 pub(crate) mod blockdev;
@@ -27,23 +27,22 @@ pub(crate) use self::command::{QmpCommand, commands, to_json};
 use self::machine::{QmpCapabilities, QueryStatus, RunState};
 use crate::error::QmpError;
 
-/// Longest line taken. The longest answer that we ask for has under 10 KiB (`query-qmp-schema`
-/// would have 200 KiB). Lower would cut such; higher lets a QEMU gone mad take that much of our
-/// memory.
+/// The maximum length of a line from QEMU. The longest reply that we request is under 10 KiB
+/// (`query-qmp-schema` would be 200 KiB). The limit bounds the memory that a faulty QEMU can use.
 pub const LINE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most requests that wait to be written. Each of our few callers waits for its answer.
+/// The capacity of the request queue. There are few callers, and each waits for its reply.
 const REQUESTS_MAX: usize = 16;
 
-/// Most events that wait to be taken; then reading pauses, so that QEMU waits, not our memory.
+/// The capacity of the event queue. When it is full, reading pauses and QEMU has to wait.
 const EVENTS_MAX: usize = 256;
 
-/// Something that happened in QEMU.
+/// An asynchronous QMP event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QmpEvent {
     /// The guest has inflated or deflated its balloon.
     BalloonChange,
-    /// A migration has reached another state.
+    /// The status of a migration has changed.
     Migration,
     /// The machine was reset, by the guest or by a command.
     Reset,
@@ -51,7 +50,7 @@ pub enum QmpEvent {
     Resume,
     /// The machine has powered off.
     Shutdown {
-        /// False if the node has caused it, for example with a signal.
+        /// False if the host caused the shutdown, for example with a signal.
         guest: bool,
     },
     /// A SPICE client has authenticated one of its channels.
@@ -85,25 +84,26 @@ type Answer = Result<Value, QmpError>;
 struct Request {
     command: &'static str,
     arguments: Option<Value>,
-    /// A file that QEMU gets with the command.
+    /// A file descriptor that is passed to QEMU with the command.
     file: Option<OwnedFd>,
     answer: oneshot::Sender<Answer>,
 }
 
-/// A connection to one QEMU; clones share it, and it ends with the last of them.
+/// A connection to one QEMU. Clones share it, and it closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct QmpClient {
-    /// Boxed, because even an empty channel has room for 32.
+    /// Boxed, because even an empty channel allocates 32 slots.
     requests: mpsc::Sender<Box<Request>>,
     ended: Arc<OnceLock<QmpError>>,
 }
 
 impl QmpClient {
-    /// Connects, takes the greeting and asks for command mode. Events are given to the receiver;
-    /// while it is full no answers come, and once it is dropped events are dropped too.
+    /// Connects, reads the greeting and enters command mode. Events go to the returned receiver.
+    /// While the receiver is full, no replies are read; once it is dropped, events are discarded.
     ///
     /// # Errors
-    /// When nobody listens, the time passes or the other side does not speak the protocol.
+    /// `Connect` if nobody listens, `TimedOut`, `Garbage` if the peer does not speak QMP, `Closed`
+    /// if it hangs up, or `Refused` if it rejects command mode.
     pub async fn connect(
         path: &Path,
         timeout: Duration,
@@ -137,10 +137,11 @@ impl QmpClient {
         Ok((client, event_receiver))
     }
 
-    /// Executes any command by its name, and returns its answer as JSON.
+    /// Executes any command by its name, and returns the reply as JSON.
     ///
     /// # Errors
-    /// When QEMU refuses, the time passes or the connection ends.
+    /// `Refused` if QEMU replies with an error, `TimedOut`, or `Closed` or `Garbage` if the
+    /// connection has ended.
     pub async fn execute_raw(
         &self,
         command: &'static str,
@@ -195,7 +196,7 @@ impl QmpClient {
     }
 }
 
-/// Lines of JSON over a socket.
+/// Sends and receives JSON lines on a socket.
 struct Wire {
     socket: UnixStream,
     lines: Lines,
@@ -206,7 +207,7 @@ impl Wire {
         Self { socket, lines: Lines::default() }
     }
 
-    /// The next line. Cancel-safe: what was read stays.
+    /// Reads the next line. This is cancel-safe, because partial input stays in the buffer.
     async fn next(&mut self) -> Answer {
         loop {
             if let Some(line) = self.lines.take()? {
@@ -223,7 +224,7 @@ impl Wire {
         let line = format!("{message}\n");
         let mut rest = line.as_bytes();
         if let Some(file) = file {
-            // The file travels with the first byte that is accepted.
+            // The descriptor is attached to the first byte that the socket accepts.
             let socket = self.socket.as_raw_fd();
             let send = || {
                 let files = [file.as_raw_fd()];
@@ -238,11 +239,11 @@ impl Wire {
     }
 }
 
-/// Makes lines out of bytes as they come.
+/// Splits a byte stream into JSON lines.
 #[derive(Default)]
 struct Lines {
     received: Vec<u8>,
-    /// No line ends before here.
+    /// The length of the prefix of `received` that is known to contain no newline.
     searched: usize,
 }
 
@@ -281,7 +282,7 @@ fn closed(error: std::io::Error) -> QmpError {
     QmpError::Closed { reason: error.to_string() }
 }
 
-/// The owner of a connection.
+/// The task that owns a connection.
 struct Task {
     wire: Wire,
     requests: mpsc::Receiver<Box<Request>>,
@@ -308,7 +309,7 @@ impl Task {
                 break error;
             }
         };
-        // Set before the requests are dropped: who waits for them reads it then.
+        // Set this before the requests are dropped, because their callers then read it.
         ended.get_or_init(|| reason.clone());
         for (_, answer) in std::mem::take(&mut self.pending) {
             let _given_up = answer.send(Err(reason.clone()));
@@ -322,7 +323,7 @@ impl Task {
         if let Some(arguments) = request.arguments {
             message["arguments"] = arguments;
         }
-        // Those who gave up would otherwise gather for ever when QEMU never answers.
+        // Abandoned requests would otherwise pile up if QEMU never answers.
         self.pending.retain(|_, answer| !answer.is_closed());
         self.pending.insert(id, request.answer);
         self.wire.send(&message, request.file).await
@@ -340,7 +341,7 @@ impl Task {
         } else if let Some(error) = line.get("error") {
             Err(refusal(error))
         } else {
-            // Neither event nor answer: something newer than we know.
+            // Neither an event nor a reply, so it must come from a newer QEMU.
             return Ok(());
         };
         match (id.and_then(|id| self.pending.remove(&id)), answer) {
@@ -348,9 +349,9 @@ impl Task {
                 let _given_up = waiting.send(answer);
                 Ok(())
             }
-            // QEMU answers without an id when it could not even parse what we sent.
+            // QEMU replies without an id if it could not parse the request.
             (None, Err(error)) if id.is_none() => Err(error),
-            // An answer to one who gave up waiting.
+            // The caller has stopped waiting for this reply.
             (None, _) => Ok(()),
         }
     }

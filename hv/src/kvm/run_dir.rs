@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! <base>/run/kvm/<instance uuid>/   mode 0700: its sockets control the guest
-//!   spec      the start: written before QEMU runs
-//!   process   QEMU's identity: written before the guest's first instruction
-//!   reset     the last reset: written before QEMU is told, and again when it has done it
-//!   ended     written when the guest is gone; it stays until the next start
-//!   console   its last output; written and kept like `ended`
+//!   spec      the record of the start; written before QEMU runs
+//!   process   QEMU's process identity; written before the guest's first instruction
+//!   reset     the last reset; written before it is sent, and again when QEMU confirms it
+//!   ended     the exit record; kept until the next start
+//!   console   the last console output; written and kept like `ended`
 //!   root      the empty root directory of an isolated QEMU
-//!   pid log qmp serial qga in nbd  QEMU's own
+//!   pid log qmp serial qga in nbd  QEMU's own files and sockets
 //! ```
 
 use std::io;
@@ -18,10 +18,10 @@ use gantry_model::ids::InstanceUuid;
 
 use crate::error::{HvError, io_error};
 
-/// Longest path of a unix socket: `sun_path` has 108 bytes, the last is zero (unix(7)).
+/// The longest path of a Unix socket: `sun_path` has 108 bytes, including the final NUL (unix(7)).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// The directory of one guest.
+/// The run directory of one guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunDir {
     instance: InstanceUuid,
@@ -29,13 +29,13 @@ pub struct RunDir {
 }
 
 impl RunDir {
-    /// Of this guest under `base`; nothing is made.
+    /// Returns the run directory of a guest under `base`, without creating it.
     #[must_use]
     pub fn new(base: &Path, instance: InstanceUuid) -> Self {
         Self { instance, path: root(base).join(instance.to_string()) }
     }
 
-    /// Of all guests that have one under `base`, by instance.
+    /// Lists the existing run directories under `base`, sorted by instance.
     pub(crate) fn all(base: &Path) -> Result<Vec<Self>, HvError> {
         let root = root(base);
         let entries = match std::fs::read_dir(&root) {
@@ -54,61 +54,61 @@ impl RunDir {
         Ok(dirs)
     }
 
-    /// Whose it is.
+    /// Returns the instance that the directory belongs to.
     #[must_use]
     pub fn instance(&self) -> InstanceUuid {
         self.instance
     }
 
-    /// The directory.
+    /// Returns the path of the directory itself.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Socket of the monitor.
+    /// Returns the path of the QMP socket.
     #[must_use]
     pub fn qmp(&self) -> PathBuf {
         self.path.join("qmp")
     }
 
-    /// Socket of the serial console.
+    /// Returns the path of the serial console's socket.
     #[must_use]
     pub fn serial(&self) -> PathBuf {
         self.path.join("serial")
     }
 
-    /// Socket of the agent in the guest.
+    /// Returns the path of the guest agent's socket.
     #[must_use]
     pub fn guest_agent(&self) -> PathBuf {
         self.path.join("qga")
     }
 
-    /// The socket of its VNC server, unless its parameters name another place.
+    /// Returns the path of the VNC socket, which is used if the parameters name no bind address.
     #[must_use]
     pub fn display(&self) -> PathBuf {
         self.path().join("vnc")
     }
 
-    /// Socket that takes the memory of a guest on another node.
+    /// Returns the path of the socket that receives an incoming migration.
     #[must_use]
     pub fn incoming(&self) -> PathBuf {
         self.path.join("in")
     }
 
-    /// QEMU's pid file.
+    /// Returns the path of QEMU's pid file.
     #[must_use]
     pub fn pid(&self) -> PathBuf {
         self.path.join("pid")
     }
 
-    /// QEMU's log.
+    /// Returns the path of QEMU's log.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.path.join("log")
     }
 
-    /// The last output of a guest that has ended.
+    /// The file with the last console output of a guest that has exited.
     pub(crate) fn console(&self) -> PathBuf {
         self.path.join("console")
     }
@@ -128,10 +128,10 @@ impl RunDir {
         self.path.join("tpm")
     }
 
-    /// Whether its sockets can have the paths that they would have.
+    /// Checks that the paths of the sockets fit into a socket address.
     ///
     /// # Errors
-    /// When one is longer than a socket address.
+    /// `SocketPathTooLong` if a path has more than 107 bytes.
     pub fn check_socket_paths(&self) -> Result<(), HvError> {
         for path in [self.qmp(), self.serial()] {
             let bytes = path.as_os_str().len();
@@ -142,7 +142,7 @@ impl RunDir {
         Ok(())
     }
 
-    /// The CD for cloud-init.
+    /// The image of the cloud-init seed CD.
     pub(crate) fn seed(&self) -> PathBuf {
         self.path.join("seed")
     }

@@ -1,4 +1,4 @@
-//! What a hypervisor's programs must be able to do.
+//! The interface between the managed life cycle and the command-line tools of one hypervisor.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::socket_reader::read_quietly;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Absent,
-    /// It was prepared, and its start has not got any further.
+    /// The guest was created, but has never been started.
     NeverRan,
     Running,
     Paused,
@@ -35,25 +35,25 @@ pub(crate) enum Seen {
     Crashed,
 }
 
-/// What not every driver can do.
+/// The optional features of a driver.
 #[derive(Clone, Copy)]
 pub(crate) struct Abilities<'a> {
     pub(crate) console: bool,
-    /// [`Driver::observe`] sees a guest that was created and has not run.
+    /// [`Driver::observe`] can see a guest that was created and has not run yet.
     pub(crate) pause: bool,
     pub(crate) mover: Option<&'a dyn Mover>,
 }
 
-/// Carries a console in both directions, and ends soon after the guest.
+/// A future that forwards console I/O in both directions, and ends soon after the guest exits.
 pub(crate) type Pump = BoxFuture<'static, ()>;
 
-/// Calls for one guest never overlap, except for `observe`.
+/// Controls guests with a hypervisor's tools. Calls for one guest never overlap, except `observe`.
 pub(crate) trait Driver: Send + Sync + 'static {
     fn kind(&self) -> HypervisorKind;
 
     fn abilities(&self) -> Abilities<'_>;
 
-    /// Name and version, or why guests cannot be started.
+    /// Returns the hypervisor's name and version, or the reason why it cannot start guests.
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>>;
 
     /// For [`gantry_model::rpc::report::GuestReport::accelerator`].
@@ -71,32 +71,32 @@ pub(crate) trait Driver: Send + Sync + 'static {
         0
     }
 
-    /// Where the usage of each guest is counted; `None` for one that has ended.
+    /// Returns the source of each guest's usage counters, or `None` for a guest that has exited.
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>>;
 
-    /// Beyond the rules of the parameters themselves, which have been checked. Gives warnings.
+    /// Runs driver-specific checks after the parameters' own rules have passed. Returns warnings.
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>>;
 
-    /// Makes a guest that does not execute yet.
+    /// Creates a guest without letting it execute.
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// Lets a guest execute that was created or is paused.
+    /// Starts a newly created guest, or resumes a paused one.
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// One answer per guest.
+    /// Returns the state of each guest, in the same order.
     fn observe<'a>(&'a self, guests: &'a [Arc<Guest>])
     -> BoxFuture<'a, Result<Vec<Seen>, HvError>>;
 
-    /// Asks a guest to shut down. The future may be dropped when time is up.
+    /// Asks a guest to shut down. The future may be dropped on timeout.
     fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// Removes whatever there is of a guest, also of half a one, and releases its disks.
+    /// Removes all traces of a guest, even a partly created one, and releases its disks.
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// Returns when the guest has this much; otherwise it keeps what it had.
+    /// Returns once the guest has this much memory. On failure, the guest keeps its old size.
     fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>>;
 
-    /// Connects to the console of a guest that was created; nothing if it has none.
+    /// Connects to the console of a created guest. Returns `None` if it has no console.
     fn attach<'a>(
         &'a self,
         _guest: &'a Arc<Guest>,
@@ -106,20 +106,20 @@ pub(crate) trait Driver: Send + Sync + 'static {
     }
 }
 
-/// Keeps a guest that was sent from changing. After it is dropped, [`Driver::run`] works.
+/// A guard that keeps a sent guest from changing. [`Driver::run`] works once it is dropped.
 pub(crate) type Sent = Box<dyn Send + Sync>;
 
-/// Moves running guests.
+/// The live migration support of a driver.
 pub(crate) trait Mover: Send + Sync {
-    /// Where the guest can go, and why not while it executes. Fails if it cannot become
-    /// `configured` on another node.
+    /// Returns the versions that the guest can migrate to, and the reason if it cannot migrate
+    /// live. Fails if the guest would not match `configured` on another node.
     fn fits<'a>(
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<(FittingVersions, Option<String>), HvError>>;
 
-    /// Returns when all is sent and the guest is paused, also if the daemon dies then.
+    /// Returns once everything is sent. The guest is then paused, even if the daemon dies.
     fn send<'a>(
         &'a self,
         guest: &'a Guest,
@@ -127,7 +127,7 @@ pub(crate) trait Mover: Send + Sync {
         to: UnixStream,
     ) -> BoxFuture<'a, Result<Sent, HvError>>;
 
-    /// Like [`Driver::create`], from what was sent.
+    /// Like [`Driver::create`], but from a migration stream.
     fn receive<'a>(
         &'a self,
         guest: &'a Guest,
@@ -143,7 +143,7 @@ pub(crate) async fn facts_of(driver: &dyn Driver) -> HvFacts {
     HvFacts { usable, version, accelerator: accelerator.to_owned(), notes: Vec::new() }
 }
 
-/// Joins a terminal and a hub until the other end of the terminal is closed.
+/// Forwards I/O between a terminal and a console hub until the terminal's other end is closed.
 pub(crate) async fn pump_terminal(Terminal { mut output, mut input }: Terminal, hub: &ConsoleHub) {
     let reading = async {
         while let Ok(true) = read_quietly(&mut output, |bytes| hub.push_output(bytes)).await {}

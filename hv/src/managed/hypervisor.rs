@@ -1,4 +1,4 @@
-//! The contract of a hypervisor, on top of a driver.
+//! Implements [`Hypervisor`] and its capabilities on top of a driver.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,12 +32,12 @@ use crate::error::{HvError, invalid};
 use crate::resources::{KernelView, Resources};
 use crate::shutdown_timeout::Patience;
 
-/// How long a guest may take to shut down for a soft reboot, which is clean in Ganeti's Xen and
-/// LXC (H134). With the new start it must fit into the five minutes of a call.
+/// How long a guest may take to shut down for a soft reboot, which is a clean one under Xen and
+/// LXC, as in Ganeti. Together with the restart, it must fit into a call's five minutes.
 const REBOOT_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Xen, LXC or chroot on one node: see [`crate::xen`] and [`crate::container`]. One of each kind
-/// per state directory at a time.
+/// The Xen, LXC or chroot hypervisor of a node; see [`crate::xen`] and [`crate::container`]. Only
+/// one of each kind may exist per state directory at a time.
 pub struct Managed {
     pub(super) core: Arc<Core>,
 }
@@ -71,7 +71,7 @@ impl Managed {
         Ok(Started { report: self.core.report(&guest, seen), notes: Vec::new() })
     }
 
-    /// The lock of a guest that executes.
+    /// Locks a guest, and fails unless it is running.
     pub(super) async fn running(&self, id: InstanceUuid) -> Result<(Locked, Arc<Guest>), HvError> {
         match self.core.lock(id).await? {
             (locked, Some((guest, Seen::Running))) if guest.phase == Phase::Executing => {
@@ -114,7 +114,7 @@ impl Managed {
                 (_, Some(_)) => Recovery::NotStarted,
                 (_, None) => done,
             },
-            // Taking the lock finishes a reset that has begun, or ends the guest.
+            // Taking the lock either finishes an interrupted reset or destroys the guest.
             GuestIntent::Reboot(reboot) => match self.core.lock(reboot.instance).await? {
                 (_, Some((guest, _))) if guest.reset == Some(reboot.mark) => done,
                 (_, Some(_)) => Recovery::NotStarted,
@@ -166,7 +166,7 @@ impl Managed {
     }
 }
 
-/// The phase of a guest, unless it is of another start.
+/// Returns the phase of a guest, or `OtherEpochRuns` if it was started in another epoch.
 pub(super) fn same_epoch(guest: &Guest, asked: RunEpoch) -> Result<Phase, HvError> {
     match guest.spec.epoch {
         running if running == asked => Ok(guest.phase),
@@ -267,7 +267,7 @@ impl SerialConsole for Managed {
         Box::pin(async move {
             let (mut locked, found) = self.core.lock(instance).await?;
             found.ok_or(HvError::NotRunning { instance })?;
-            // One that is arriving gets its terminal later.
+            // An incoming guest gets its terminal later.
             let hub = locked.live.hub.get_or_insert_default();
             Ok(Box::new(hub.open()) as Box<dyn ConsoleStream>)
         })

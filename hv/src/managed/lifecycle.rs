@@ -1,4 +1,4 @@
-//! Starting, watching and ending guests.
+//! Starts, watches and stops the guests of a managed hypervisor.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,19 +26,19 @@ use crate::contract::{Device, EVENTS_KEPT, GuestChange, HvEvent, StoppedBy};
 use crate::error::{HvError, invalid, invalid_parameter};
 use crate::shutdown_timeout::{Left, Patience};
 
-/// Pause between two looks at all guests: so late is the end or reboot of one noticed at most.
+/// The interval at which all guests are polled. It bounds the time to notice an exit or a reboot.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// A guest that boots does not notice the first request to shut down (H133).
+/// The interval between shutdown requests. A booting guest misses the first one.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
-/// How long the last output of a guest that has ended is waited for.
+/// How long to wait for the last console output of a guest that has exited.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// What only this daemon knows of a guest. Its lock keeps changes of the guest apart.
+/// The in-memory state of a guest. Its mutex serializes all changes to the guest.
 #[derive(Default)]
 pub(super) struct Live {
-    /// There once the guest has been adopted.
+    /// Set once the guest has been adopted.
     pub(super) hub: Option<Arc<ConsoleHub>>,
     pump: JoinSet<()>,
     was_asked: bool,
@@ -48,7 +48,7 @@ pub(super) struct Live {
 
 #[derive(Clone, Default)]
 struct Slot {
-    /// As it is on disk; nothing if that is not known.
+    /// A copy of the on-disk record, or `None` if that is missing or unreadable.
     guest: Option<Arc<Guest>>,
     live: Arc<AsyncMutex<Live>>,
 }
@@ -64,7 +64,7 @@ pub(super) struct Core {
     watcher: Mutex<JoinSet<()>>,
 }
 
-/// A guest that is there, and how.
+/// The record and state of a guest, or `None` if it does not exist.
 pub(super) type Found = Option<(Arc<Guest>, Seen)>;
 
 impl Core {
@@ -86,7 +86,8 @@ impl Core {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the records once. Afterwards a node without such guests pays nothing for a question.
+    /// Reads the records once and returns the boot id. Later queries then cost nothing on a node
+    /// without such guests.
     async fn load(&self) -> Result<&String, HvError> {
         let loading = || async {
             let forget = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
@@ -108,7 +109,7 @@ impl Core {
         self.boot_id.get_or_try_init(loading).await
     }
 
-    /// False where this hypervisor has never been used.
+    /// Returns false if this hypervisor has never been used on this node.
     pub(super) async fn has_had_guests(&self) -> bool {
         let is_watching = !self.watcher.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
         let looking = || on_path("look for", self.root(), std::path::Path::try_exists);
@@ -142,7 +143,8 @@ impl Core {
         Ok((locked, found))
     }
 
-    /// `seen` spares a look if it shows nothing new.
+    /// Reports a guest. `observed` is its state if the caller already knows it, which saves asking
+    /// the driver as long as the guest is simply running.
     pub(super) async fn query(
         self: &Arc<Self>,
         instance: InstanceUuid,
@@ -213,7 +215,7 @@ impl Core {
         self.driver.validate(spec).await
     }
 
-    /// The record of a guest that can be made here.
+    /// Validates a spec and builds the record for a new guest.
     pub(super) async fn plan(
         &self,
         spec: &GuestSpec,
@@ -241,7 +243,7 @@ impl Core {
         })
     }
 
-    /// Asks the guest until it has ended, and kills it when there is no more time.
+    /// Asks the guest repeatedly to shut down, and kills it when the timeout expires.
     pub(super) async fn stop(
         self: &Arc<Self>,
         instance: InstanceUuid,
@@ -275,7 +277,8 @@ impl Core {
         }
     }
 
-    /// A guest that cannot be asked now, perhaps because it still boots, keeps its time.
+    /// Asks a guest to shut down. A failure is only logged: the guest may still be booting, and it
+    /// keeps its full timeout.
     pub(super) async fn ask(&self, guest: &Guest, patience: &mut Patience) {
         let asking = async {
             if let Err(error) = self.driver.ask_to_stop(guest).await {
@@ -295,7 +298,7 @@ impl Core {
     }
 }
 
-/// Notices guests that have ended or rebooted. What cannot be found out is reported by `list`.
+/// Polls for guests that have exited or rebooted. Errors are left for `list` to report.
 async fn watch(core: Weak<Core>) {
     let mut settling = JoinSet::new();
     loop {
@@ -333,19 +336,19 @@ pub(super) fn ends_on_reboot(guest: &Guest) -> bool {
     guest.spec.hvparams.reboot_behavior() == RebootBehavior::Exit
 }
 
-/// The right to change a guest.
+/// The lock of a guest, which is needed to change it.
 pub(super) struct Locked {
     core: Arc<Core>,
     instance: InstanceUuid,
     pub(super) live: OwnedMutexGuard<Live>,
-    /// Certainly: a record that cannot be read keeps its slot, so that it stays in the lists.
+    /// The record is known to be missing. An unreadable one keeps its slot, so that it is listed.
     has_no_record: bool,
 }
 
 impl Drop for Locked {
     fn drop(&mut self) {
         let mut slots = self.core.slots();
-        // The slot has one reference and this lock the other, so nobody waits.
+        // With only the slot's reference and this guard's, nobody is waiting for the lock.
         let is_alone = Arc::strong_count(OwnedMutexGuard::mutex(&self.live)) == 2;
         if self.has_no_record && is_alone {
             slots.remove(&self.instance);
@@ -377,7 +380,7 @@ impl Locked {
 
     async fn settle(&mut self) -> Result<Found, HvError> {
         let core = Arc::clone(&self.core);
-        // From the disk: a write may have been finished after its future was dropped.
+        // Read from disk, because a write may have completed after its future was dropped.
         let guest = record::read_guest(core.dir(self.instance)).await?.map(Arc::new);
         self.remember(guest.clone());
         let Some(guest) = guest else {
@@ -391,7 +394,7 @@ impl Locked {
         }
         let seen = core.observe(&guest).await?;
         let guest = match (guest.phase, seen) {
-            // Somebody has unpaused it with the hypervisor's own tools.
+            // Somebody has unpaused the guest with the hypervisor's own tools.
             (Phase::Created, Seen::Running) => self.enter(&guest, Phase::Executing).await?,
             _ => guest,
         };
@@ -430,7 +433,8 @@ impl Locked {
         }
     }
 
-    /// A guest whose record is lost must not count as down: it would be started elsewhere.
+    /// Looks for a guest whose record is lost. It must not count as down, or it would be started
+    /// elsewhere.
     async fn check_witness(&self) -> Result<(), HvError> {
         let core = &self.core;
         let Some(guest) = record::read_witness(core.dir(self.instance)).await? else {
@@ -454,7 +458,7 @@ impl Locked {
         HvError::Unexpected { why }
     }
 
-    /// A guest runs without its console rather than not at all.
+    /// Connects the console. A failure is only logged, because the guest can run without one.
     pub(super) async fn attach(&mut self, guest: &Arc<Guest>) {
         let hub = self.live.hub.clone().unwrap_or_default();
         match self.core.driver.attach(guest, Arc::clone(&hub)).await {
@@ -478,7 +482,7 @@ impl Locked {
         Ok(())
     }
 
-    /// Destroys a guest and reports its end; `seen` is how it was found.
+    /// Destroys a guest, and records and reports its exit. `state` is its last observed state.
     pub(super) async fn end(
         &mut self,
         guest: &Guest,
@@ -499,7 +503,7 @@ impl Locked {
         Ok(None)
     }
 
-    /// Replaces a guest that is [`Phase::Restarting`] by a new one of the same epoch.
+    /// Recreates a guest in [`Phase::Restarting`], with the same epoch.
     pub(super) async fn restart(&mut self, guest: &Arc<Guest>) -> Result<Found, HvError> {
         self.destroy(guest).await?;
         let core = Arc::clone(&self.core);
@@ -519,14 +523,14 @@ impl Locked {
         Ok(Some((guest, Seen::Running)))
     }
 
-    /// Writes the first record of a guest, unless a newer one has been here.
+    /// Writes the first record of a guest, unless this node has already seen a newer epoch.
     pub(super) async fn begin(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
         let instance = self.instance;
         let asked = guest.spec.epoch;
         if let Some(ended) = record::read_end(&guest.dir).await?.filter(|it| it.epoch > asked) {
             return Err(HvError::StaleEpoch { instance, asked, seen: ended.epoch });
         }
-        // Cleaning up after a failed start would destroy it.
+        // Reject a guest that exists without a record: rolling back our start would destroy it.
         if self.core.observe(&Arc::new(guest.clone())).await? != Seen::Absent {
             return Err(self.unrecorded(&guest));
         }
@@ -535,7 +539,7 @@ impl Locked {
         Ok(guest)
     }
 
-    /// Creates a guest and lets it run, or leaves nothing of it.
+    /// Creates and starts a guest. On failure, nothing is left behind.
     pub(super) async fn start(&mut self, guest: Guest, paused: bool) -> Result<Found, HvError> {
         let guest = self.begin(guest).await?;
         let core = Arc::clone(&self.core);

@@ -1,5 +1,5 @@
-//! The two ends of a migration. The records decide where the guest executes; a [`Mover`] only
-//! carries its memory.
+//! Live migration of managed guests. The records decide where the guest executes; a [`Mover`] only
+//! transfers its memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,8 @@ use crate::shutdown_timeout::Left;
 /// Short, because the path of a socket has at most 107 bytes.
 const SOCKET: &str = "in";
 
-/// The connection is there before anybody asks; this only covers a busy node.
+/// How long to wait for the connection. It is already open by then, so this only covers a busy
+/// node.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long the devices of a guest may take to come up after its memory has arrived.
@@ -87,7 +88,7 @@ impl Arrival {
         Self { task, stage }
     }
 
-    /// Why the guest was not received, as the record of its end says it.
+    /// Returns the reason for the exit record if receiving the guest has failed.
     pub(super) fn failure(&self) -> Option<String> {
         match &*self.stage.borrow() {
             Stage::Over(Err(error)) => Some(ErrorChain(error).to_string()),

@@ -1,11 +1,11 @@
-//! The life cycle of guests whose hypervisor is a set of programs: Xen, LXC and chroot.
+//! The life cycle of guests whose hypervisor is a set of command-line tools: Xen, LXC and chroot.
 //!
-//! Such programs know nothing of epochs, crashes of the daemon or events. This module adds all that
-//! once; a [`Driver`] only creates, observes and destroys. Each guest has a record, which is
-//! written before the change that it announces. Taking a guest's lock reconciles the two.
+//! Such tools know nothing about epochs, daemon crashes or events. This module implements those
+//! once, and a [`Driver`] only creates, observes and destroys guests. Each guest has a record that
+//! is written ahead of each change. Taking a guest's lock reconciles the record with reality.
 //!
-//! A guest that reboots is created again by the daemon, not by a background process of its
-//! hypervisor: that process would bring it back after we have reported it gone.
+//! When a guest reboots, the daemon recreates it. A background process of the hypervisor must not
+//! do that, because it could bring the guest back after we have reported it as gone.
 
 mod driver;
 mod hypervisor;
@@ -26,23 +26,23 @@ pub(crate) use record::Guest;
 
 use crate::error::HvError;
 
-/// Pause between two looks at something that is waited for.
+/// The base interval for polling.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// The shell, which joins programs where they must outlive the daemon together.
+/// The shell, for pipelines that must outlive the daemon.
 pub(crate) const SHELL: &str = "/bin/sh";
 
-/// Where a [`Managed`] hypervisor works.
+/// The configuration of a [`Managed`] hypervisor.
 #[derive(Clone)]
 pub struct ManagedConfig {
     /// The node's state directory. Guests have their records below `run`.
     pub base: PathBuf,
-    /// What runs programs.
+    /// Runs external commands.
     pub runner: Arc<dyn CommandRunner>,
 }
 
 impl ManagedConfig {
-    /// For a real node.
+    /// Returns the configuration for a real node, which runs real commands.
     pub fn new(base: impl Into<PathBuf>) -> Self {
         Self { base: base.into(), runner: Arc::new(RealRunner) }
     }
@@ -67,7 +67,7 @@ impl ManagedConfig {
     }
 }
 
-/// Looks until `look` finds something; nothing once `time` is over.
+/// Polls `check` until it returns a value. Returns `None` after `timeout`.
 pub(crate) async fn until<T, F>(time: Duration, look: impl Fn() -> F) -> Result<Option<T>, HvError>
 where
     F: Future<Output = Result<Option<T>, HvError>>,
@@ -75,7 +75,7 @@ where
     let began = tokio::time::Instant::now();
     loop {
         match look().await? {
-            // Each look may be a program, so a long wait looks less often.
+            // Each check may run a program, so back off during a long wait.
             None if began.elapsed() < time => {
                 let pause = (began.elapsed() / 8).clamp(LOOK_PAUSE / 10, LOOK_PAUSE * 5);
                 tokio::time::sleep(pause).await;

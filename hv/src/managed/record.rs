@@ -1,4 +1,4 @@
-//! What is written down of a guest.
+//! The on-disk records of managed guests.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,49 +20,49 @@ const RECORD: &str = "record";
 const ENDED: &str = "ended";
 const LAST_OUTPUT: &str = "last-output";
 
-/// Has a copy of each record, below the path of its directory. Like the guests it lasts until the
-/// next boot, so they are known even if the state directory is lost.
+/// The directory with a witness copy of each record, under the record's full path. Like the guests,
+/// it lasts until the next boot, so they stay known even if the state directory is lost.
 const WITNESSES: &str = "/run/gantry-guests";
 
-/// Written when everything of a migrating guest has been received.
+/// The file that is written when an incoming migration has been received completely.
 pub(super) const ARRIVED: &str = "arrived";
 
-/// How far a guest has come.
+/// The phase of a guest's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// It may be half made.
+    /// The guest may be partly created.
     Creating,
-    /// It was left before its first instruction.
+    /// The guest is paused before its first instruction.
     Created,
-    /// It waits for its memory.
+    /// The guest waits for an incoming migration.
     Arriving,
-    /// It may have executed.
+    /// The guest may have executed.
     Executing,
-    /// It is to be destroyed and created again.
+    /// The guest is to be destroyed and recreated.
     Restarting,
-    /// Another node has its memory.
+    /// The guest's memory has been sent to another node.
     Moved,
 }
 
-/// A guest that exists, or may.
+/// The record of a guest that exists or may exist.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Guest {
     pub(crate) spec: GuestSpec,
-    /// Where the disks of `spec` are attached.
+    /// The paths of the disks, in the order of `spec.disks`.
     pub(crate) disks: Vec<PathBuf>,
-    /// The memory that it may use now.
+    /// The memory that the guest may currently use.
     pub(crate) memory: MiB,
-    /// For the files of its driver.
+    /// The guest's run directory, which also holds the driver's files.
     #[serde(skip)]
     pub(crate) dir: PathBuf,
     pub(super) phase: Phase,
-    /// No guest survives its machine, and none may be restarted by the next boot.
+    /// The host's boot id at the start. Guests do not survive a reboot and must not be restarted.
     pub(super) boot_id: String,
-    /// The mark of its latest reset.
+    /// The marker of the latest reset.
     pub(super) reset: Option<Uuid>,
 }
 
-/// The latest guest of an instance that has ended here.
+/// How the last guest of an instance exited on this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Ended {
     pub(super) epoch: RunEpoch,
@@ -71,7 +71,7 @@ pub(super) struct Ended {
 }
 
 impl Guest {
-    /// Only root can enter its directory.
+    /// Returns the path of the private display socket. Only root can enter its directory.
     pub(crate) fn display_socket(&self) -> PathBuf {
         self.dir.join("display")
     }
@@ -106,7 +106,7 @@ impl Guest {
         on_path("remove", witness_of(&self.dir), gantry_host::fs::durable::remove_dir).await
     }
 
-    /// Records that the guest has ended. The driver's logs are kept.
+    /// Records the guest's exit. The driver's logs are kept.
     pub(super) async fn save_end(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
         let epoch = self.spec.epoch;
         let executed = self.may_have_executed();
@@ -131,13 +131,13 @@ fn may_have_witnesses() -> bool {
     gantry_host::accounts::own_uid() == 0
 }
 
-/// The guest of this directory as it was at its start, until it has ended.
+/// Reads the witness of a guest: its record as of the start, which is kept until it exits.
 pub(super) async fn read_witness(dir: PathBuf) -> Result<Option<Guest>, HvError> {
     let guest = if may_have_witnesses() { read_guest(witness_of(&dir)).await? } else { None };
     Ok(guest.map(|guest| Guest { dir, ..guest }))
 }
 
-/// The instances of `root` that have a witness.
+/// Lists the instances under `root` that have a witness.
 pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
     if may_have_witnesses() {
         Ok(read_all(witness_of(root)).await?.into_keys().collect())
@@ -146,7 +146,7 @@ pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError>
     }
 }
 
-/// Removes the directories of the guests that ended longest ago, but for `n_kept`.
+/// Removes the directories of exited guests, except the `n_kept` most recent ones.
 pub(super) fn forget_oldest(root: &Path, n_kept: usize) -> io::Result<()> {
     let dirs = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     let ended_at = |dir: &Path| dir.join(ENDED).metadata().and_then(|it| it.modified()).ok();
@@ -182,7 +182,7 @@ pub(super) async fn last_output(dir: &Path) -> Vec<u8> {
     on_path("read", dir.join(LAST_OUTPUT), |path| std::fs::read(path)).await.unwrap_or_default()
 }
 
-/// The instances that have a record, each with its guest unless that cannot be read.
+/// Reads all records under `root`. An unreadable record maps to `None`.
 pub(super) async fn read_all(
     root: PathBuf,
 ) -> Result<BTreeMap<InstanceUuid, Option<Guest>>, HvError> {

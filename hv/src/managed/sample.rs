@@ -1,4 +1,4 @@
-//! The guest of the tests that replay a driver's tools.
+//! The sample guest for tests that replay recorded sessions of a driver's tools.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) fn config(session: &Arc<Session>) -> ManagedConfig {
     ManagedConfig { base: session.directory().to_owned(), runner: session.clone() }
 }
 
-/// It has 128 MiB, one disk, and one interface on the lab's bridge.
+/// Returns a guest with 128 MiB, one disk, and one NIC on the lab's bridge.
 pub(crate) fn guest(session: &Session, hvparams: HvParams) -> Arc<Guest> {
     let disk = Volume {
         uuid: DiskUuid(ID),

@@ -1,4 +1,4 @@
-//! Interfaces on a Linux bridge.
+//! Connects NICs to a Linux bridge.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use gantry_model::config::{Nic, Vlans};
 use super::{existing, link_of, refuse_vlans, refused, vlans_of};
 use crate::error::{HvError, invalid};
 
-/// The ports of a bridge that do not lead to a guest or a container.
+/// Returns the ports of a bridge that do not lead to a guest or a container.
 fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a Link> {
     let leads_to_guest = |port: &Link| match port.kind {
         LinkKind::Tap => true,
@@ -57,10 +57,10 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     Err(invalid("vlan", nic.nicparams.vlan.as_deref().unwrap_or_default(), &accepted))
 }
 
-/// The port goes up last, so that no frame passes in the wrong VLAN.
+/// Adds a port to the NIC's bridge. It is brought up last, so that no frame enters the wrong VLAN.
 pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
     let bridge = existing(netlink, link_of(nic)).await?;
-    // Before it joins: a bridge takes the lowest MTU of its ports.
+    // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
     netlink.set_mtu(port, bridge.mtu).await.map_err(refused("set the MTU of", &port.name))?;
     netlink.join(port, &bridge).await.map_err(refused("put on its bridge", &port.name))?;
     let vlans = vlans_of(nic)?;
@@ -72,7 +72,7 @@ pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result
 }
 
 async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<()> {
-    // In the bridge's default VLAN, the guest would reach the node's own network by that tag.
+    // Remove the bridge's default VLAN, whose tag would let the guest reach the node's own network.
     for id in netlink.bridge_vlans().await?.remove(&port.index).unwrap_or_default() {
         netlink.remove_vlan(port, id).await?;
     }
@@ -85,8 +85,8 @@ async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<
     }
 }
 
-/// Lets the VLANs of an interface leave the node. One that an uplink has already stays as it is,
-/// because it may be the untagged one there.
+/// Adds the VLANs of a NIC to the bridge's uplinks. A VLAN that an uplink already has is left
+/// unchanged, because it may be the untagged one there.
 pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
     let vlans = vlans_of(nic)?;
     if vlans.is_empty() {

@@ -1,4 +1,4 @@
-//! Connects the node's end of a guest's interface to its bridge, switch or route.
+//! Connects the host side of a guest's NIC to its bridge, Open vSwitch or routing table.
 
 mod bridged;
 mod routed;
@@ -15,25 +15,25 @@ pub(crate) use self::bridged::tag_uplinks;
 use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
 
-/// Places of iproute2.
+/// Where iproute2's `ip` may be installed.
 pub(crate) const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin/ip"];
 
-/// Places of Open vSwitch.
+/// Where `ovs-vsctl` may be installed.
 const OVS_PROGRAMS: [&str; 2] = ["/usr/bin/ovs-vsctl", "/bin/ovs-vsctl"];
 
-/// How long a network script or tool may take: they talk to the kernel, scripts perhaps to a
-/// controller. Lower fails starts behind a slow one; higher delays noticing one that hangs.
+/// Timeout of network tools, which talk to the kernel, and of scripts, which may talk to a
+/// controller. A lower value fails starts with a slow script; a higher one detects hangs later.
 pub(crate) const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Connects interfaces of guests.
+/// Sets up the host side of guest NICs.
 #[derive(Clone, Copy)]
 pub(crate) struct Wiring<'a> {
     pub(crate) runner: &'a dyn CommandRunner,
-    /// A script that connects, instead of us.
+    /// A script that connects the interfaces instead of the daemon.
     pub(crate) script: Option<&'a Path>,
 }
 
-/// The first of these programs that is installed.
+/// Returns the first of `candidates` that is installed. The error tells to install `package`.
 pub(crate) fn program(
     runner: &dyn CommandRunner,
     places: &[&str],
@@ -61,7 +61,7 @@ pub(crate) fn vlans_of(nic: &Nic) -> Result<Vlans, HvError> {
     text.parse().map_err(|_| invalid("vlan", text, "N, .N, :A:B or .N:A"))
 }
 
-/// For a guest whose interface cannot be put into a VLAN. `why` follows "because".
+/// Rejects a NIC with a VLAN if the guest cannot use one. `reason` follows the word "because".
 pub(crate) fn refuse_vlans(nic: &Nic, why: &str) -> Result<(), HvError> {
     match nic.nicparams.vlan.as_deref().unwrap_or_default() {
         "" => Ok(()),
@@ -69,8 +69,8 @@ pub(crate) fn refuse_vlans(nic: &Nic, why: &str) -> Result<(), HvError> {
     }
 }
 
-/// A bridge takes the lowest address of its ports, so this one is high. It is the same on every
-/// node, because a routed guest caches it as its gateway's address.
+/// The MAC address of a tap. A bridge takes the lowest address of its ports, so it starts with
+/// 0xfe. It is the same on every node, because a routed guest caches it as its gateway's address.
 fn tap_address(nic: &Nic) -> [u8; 6] {
     let [a, b, c, d, e, ..] = *nic.uuid.0.as_bytes();
     [0xfe, a, b, c, d, e]
@@ -83,7 +83,7 @@ async fn existing(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
 }
 
 impl Wiring<'_> {
-    /// A link that is not there is refused before anything is made; a script knows its own.
+    /// Checks the NIC's link before anything is created. With a script, nothing is checked.
     pub(crate) async fn check_link(
         &self,
         nic_idx: usize,
@@ -102,7 +102,7 @@ impl Wiring<'_> {
         }
     }
 
-    /// Connects `tap`, which is the node's end of this interface of the guest.
+    /// Connects `tap`, the host side of the guest's `nic`.
     pub(crate) async fn connect(
         &self,
         tap: &str,
@@ -117,7 +117,7 @@ impl Wiring<'_> {
         }
         let netlink = Netlink::open().map_err(refused("connect", tap))?;
         let port = existing(&netlink, tap).await?;
-        // Xen's own interfaces have such an address already.
+        // Xen's own interfaces already have a high MAC address.
         if port.kind == LinkKind::Tap {
             netlink
                 .set_address(&port, tap_address(nic))
@@ -133,7 +133,7 @@ impl Wiring<'_> {
         }
     }
 
-    /// Removes what [`Wiring::connect`] leaves beyond the life of an interface.
+    /// Removes the rules and ports from [`Wiring::connect`] that outlive the interface.
     pub(crate) async fn forget(&self, tap: &str, nic: &Nic) -> Result<(), HvError> {
         if nic.nicparams.mode == Some(NicMode::Routed) {
             return routed::forget(tap, nic).await;
@@ -175,7 +175,7 @@ impl Wiring<'_> {
         ran.map(|_| ()).map_err(failed("connect", tap))
     }
 
-    /// Runs `ip`; the outer error is that it is not there.
+    /// Runs `ip`. The outer error means that it is not installed, the inner one that it failed.
     pub(crate) async fn ip<'w>(
         &self,
         words: impl IntoIterator<Item = &'w str>,
@@ -187,7 +187,7 @@ impl Wiring<'_> {
     }
 }
 
-/// Keeps the node from routing what comes from this interface.
+/// Stops the node from forwarding packets that arrive on this interface.
 async fn isolate(tap: &str) -> Result<(), HvError> {
     let setting = |family, name| PathBuf::from(format!("/proc/sys/net/{family}/conf/{tap}/{name}"));
     on_path("write", setting("ipv4", "forwarding"), |path| std::fs::write(path, "0")).await?;
@@ -227,7 +227,7 @@ pub(crate) fn script_environment<'a>(
     env
 }
 
-/// For `ovs-vsctl add-port`.
+/// The VLAN arguments for `ovs-vsctl add-port`.
 fn ovs_vlan(vlans: &Vlans) -> Vec<String> {
     let mut words = Vec::from_iter(vlans.untagged.map(|id| format!("tag={id}")));
     if !vlans.tagged.is_empty() {

@@ -1,4 +1,4 @@
-//! Interfaces that the node routes to. As in Ganeti, their link is a routing table.
+//! Routed NICs. As in Ganeti, their `link` parameter names a routing table.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,8 @@ use super::{link_of, refused};
 use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
 
-/// The node answers for the guest's gateway and neighbours, without the usual random delay.
+/// Sysctls that make the node a proxy for the guest's gateway and neighbours, without the usual
+/// random delay.
 const IPV4_SETTINGS: [[&str; 3]; 3] = [
     ["ipv4/conf", "forwarding", "1"],
     ["ipv4/conf", "proxy_arp", "1"],
@@ -52,7 +53,7 @@ pub(super) async fn connect(
     let failed = refused("route to", tap);
     netlink.set_up(port).await.map_err(&failed)?;
     netlink.route_host(ip, port, table).await.map_err(&failed)?;
-    // It only talks to the metadata service.
+    // The communication NIC only talks to the metadata service.
     if nic.is_for_communication() {
         return Ok(());
     }

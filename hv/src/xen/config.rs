@@ -23,11 +23,11 @@ pub(super) struct Plan<'a> {
     pub(super) block_script: &'a Path,
     pub(super) vif_script: Option<&'a str>,
     pub(super) vnc_password: Option<&'a str>,
-    /// Where the display is unless it has an address.
+    /// The socket on which the display listens if it has no network address.
     pub(super) display_socket: &'a Path,
 }
 
-/// A parameter that holds text; empty if this kind of guest lacks it.
+/// Returns a text parameter, or "" if this guest type has no such parameter.
 pub(super) fn text<'a>(spec: &'a GuestSpec, name: &str) -> &'a str {
     match spec.hvparams.get(name) {
         Some(ParamRef::Text(text)) => text,
@@ -52,7 +52,7 @@ impl File {
         self.raw(key, &u8::from(is_on));
     }
 
-    /// Xen has its own default for an empty one.
+    /// Omits an empty value, so that Xen uses its own default.
     fn text(&mut self, key: &str, value: &str) {
         if !value.is_empty() {
             self.raw(key, &quoted(value));
@@ -150,7 +150,8 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
     }
 }
 
-/// `target` comes last, because it takes the rest of the text, commas included.
+/// The disk specifications. `target` comes last, because it takes the rest of the text, including
+/// commas.
 fn disks(plan: &Plan<'_>) -> Vec<String> {
     let (prefix, cdrom) = match &plan.spec.hvparams {
         HvParams::XenPvm(params) => (params.blockdev_prefix, ""),

@@ -1,4 +1,4 @@
-//! The life of a domain.
+//! The Xen driver, which creates, observes and destroys domains with `xl`.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -34,10 +34,10 @@ const XENSTORE: [&str; 2] = ["/usr/bin/xenstore", "/usr/local/bin/xenstore"];
 /// Connects interfaces instead of the daemon, with the environment of Ganeti's network scripts.
 const NETWORK_SCRIPT: &str = "/etc/gantry/xen-vif-bridge";
 
-/// The hotplug script to which Ganeti's own one hands over (X209).
+/// A custom hotplug script. Ganeti's own vif script delegates to this path.
 const CUSTOM_VIF_SCRIPT: &str = "/etc/xen/scripts/vif-custom";
 
-/// How the paths of Xen's own programs and firmware begin.
+/// Path prefixes of Xen's own programs and firmware.
 const OWN_FILES: [&str; 5] = [
     "/usr/lib/xen",
     "/usr/libexec/xen",
@@ -46,23 +46,23 @@ const OWN_FILES: [&str; 5] = [
     "/usr/bin/pygrub",
 ];
 
-/// In the state directory: other programs that parameters may name.
+/// A file in the state directory that lists further programs that parameters may name.
 const PROGRAMS_FILE: &str = "xen-programs";
 
-/// Scrubbing the memory of a large guest takes minutes; a call has five.
+/// Scrubbing the memory of a large guest takes minutes. The whole call times out after five.
 const BUILD_TIME_MAX: Duration = Duration::from_secs(240);
 
-/// How long a guest may take to follow its balloon, to get its terminal, or to leave a suspension.
+/// How long a guest may take to reach its balloon target, get its terminal or leave suspension.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// `xl list` rounds, and a guest's drivers hold some pages more or less.
+/// In MiB. `xl list` rounds, and a guest's drivers may hold a few pages more or less.
 const BALLOON_SLACK: u64 = 2;
 
 pub(super) struct Xen {
     kind: HypervisorKind,
     pub(super) config: ManagedConfig,
     is_dom0: bool,
-    /// For what only a reboot changes.
+    /// Cached `xl info`, for values that only a reboot changes.
     info: OnceCell<Info>,
 }
 
@@ -211,7 +211,7 @@ impl Xen {
             .await
         {
             Ok(_) => self.connect(guest).await,
-            // `xl` only says that QEMU has gone.
+            // `xl` only reports that QEMU has exited; the reason is in QEMU's log.
             Err(HvError::Tool { source, .. }) if self.kind == HypervisorKind::XenHvm => {
                 let log = format!("/var/log/xen/qemu-dm-{}.log", guest.spec.name);
                 let log = on_path("read", log.into(), |path| std::fs::read(path)).await;
@@ -230,7 +230,7 @@ impl Xen {
         if !self.is_dom0 {
             return Ok(());
         }
-        // An `xl` that has outlived its daemon would make the domain after we have looked.
+        // An `xl` left over from an earlier daemon could create the domain after the check below.
         let kill_makers = || async {
             let n_makers = on_path("end the users of", config_path(guest), |path| {
                 let makers =
@@ -244,7 +244,7 @@ impl Xen {
         until(FOLLOW_TIME_MAX, kill_makers).await?.ok_or(HvError::Unexpected { why })?;
         if let Some(domain) = self.find(guest).await? {
             let destroyed = self.xl("destroy a domain", &["destroy", &domain.id.to_string()]).await;
-            // It also fails when only a script or the device model was gone already.
+            // `xl destroy` also fails if just a script or the device model was already gone.
             if self.find(guest).await?.is_some() {
                 destroyed?;
                 return Err(HvError::Unexpected { why: "the domain survived `xl destroy`".into() });
@@ -314,7 +314,7 @@ impl Xen {
         let memory_of =
             |uuid| domains.iter().find(|it| it.uuid == uuid).map_or(0, |it| it.memory.0);
         let memory_guests = kernel.resources().memory_guests;
-        // A guest that is arriving or being built has only a part of its memory so far.
+        // A guest that is migrating in or being built has only part of its memory so far.
         let promised: u64 =
             memory_guests.iter().map(|(id, all)| all.0.saturating_sub(memory_of(id.0))).sum();
         let cpus = info.number("nr_cpus")?;
@@ -331,8 +331,8 @@ impl Xen {
     }
 }
 
-/// The node's ends of an interface. A route can lead to the last one only, so that is the one which
-/// the guest ends up with.
+/// The host-side interfaces of a NIC. A route can only lead to the last of them, so the interface
+/// that the guest finally uses comes last.
 fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
     let own = format!("vif{domain}.{index}");
     let emulated = format!("vif{domain}.{index}-emu");

@@ -1,10 +1,10 @@
-//! Domains that move to another node.
+//! Migration of Xen domains.
 //!
 //! `xl migrate` and `xl migrate-receive` would decide between them where the guest runs, and leave
-//! it suspended for ever if the connection breaks at the wrong moment. So they never talk to each
-//! other. The new node runs `xl restore`, paused and with its own configuration. On the old node
-//! the daemon plays the receiver and never confirms the image: `xl migrate` waits, and ends the
-//! suspension when the daemon hangs up or dies. By then the daemon has paused the domain.
+//! it suspended forever if the connection broke at the wrong moment. So they never talk to each
+//! other. The target node runs `xl restore`, paused and with its own configuration. On the source
+//! node the daemon acts as the receiver and never confirms the image: `xl migrate` waits, and ends
+//! the suspension when the daemon disconnects or dies. By then the daemon has paused the domain.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::error::{HvError, invalid};
 use crate::managed::{Guest, Mover, SHELL, Sent};
 use crate::shutdown_timeout::Left;
 
-/// What `xl migrate` expects before it sends.
+/// The banner that `xl migrate` expects from the receiver before it sends.
 const GREETING: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
 
 // In these scripts $0 is `xl`, and input and output are one socket, which `xl` cannot open by name.
@@ -37,14 +37,14 @@ const RECEIVE: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
 /// A guest has a minute to acknowledge its suspension, during which nothing is sent.
 const STALLED_MAX: Duration = Duration::from_secs(90);
 
-/// How long `xl` is waited for to say why it has stopped.
+/// How long to wait for `xl` to exit and log the reason after a failed transfer.
 const FAREWELL_MAX: Duration = Duration::from_secs(10);
 
 const LOG: &str = "migration.log";
 
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Parameters that a running guest would notice. Its kernel, for one, is only read at a start.
+/// Parameters that a running guest would notice. Others, such as the kernel, only matter at boot.
 const OF_THE_MACHINE: [&str; 11] = [
     "acpi",
     "blockdev_prefix",
@@ -102,7 +102,7 @@ enum SendError {
     Canceled,
 }
 
-/// Passes one image on.
+/// Copies one saved domain image and reports the total number of bytes sent after each chunk.
 async fn carry(
     from: &mut UnixStream,
     to: &mut UnixStream,
@@ -159,7 +159,7 @@ impl Xen {
         let carried = tokio::select! {
             biased;
             carried = carry(&mut ours, &mut to, tell) => carried,
-            // Its transport may keep the socket open.
+            // `xl`'s transport command may keep the socket open after `xl` has exited.
             Err(error) = xl.ended() => return Err(failed(error.to_string())),
             () = canceled => Err(SendError::Canceled),
         };
@@ -205,7 +205,7 @@ impl Mover for Xen {
             if !is_same_machine(&guest.spec, configured) {
                 return Err(HvError::Changed { instance: guest.instance() });
             }
-            // Xen supports the way to its next release, and not the way back.
+            // Xen supports migration to its next release, but not to an older one.
             let info = self.info().await?;
             let major = info.number("xen_major")?;
             let minor = info.number("xen_minor")?;

@@ -1,5 +1,6 @@
-//! The files from which hotplug scripts that were written for Ganeti read the facts of an
-//! interface (X209, H189). Xen starts those scripts, so the daemon cannot set their environment.
+//! NIC description files for hotplug scripts that were written for Ganeti.
+//!
+//! Xen starts these scripts, so the daemon cannot set their environment.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,14 +9,14 @@ use gantry_model::config::GuestSpec;
 
 use crate::nic::script_environment;
 
-/// Such scripts have this path built in.
+/// This path is hard-coded in Ganeti's scripts.
 const ROOT: &str = "/run/ganeti/xen-hypervisor/nic";
 
 pub(super) fn dir(spec: &GuestSpec) -> PathBuf {
     Path::new(ROOT).join(spec.name.as_str())
 }
 
-/// One file for each interface, named by its index.
+/// Writes one file per NIC, named after its index.
 pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
     spec.nics.iter().enumerate().try_for_each(|(index, nic)| {

@@ -1,4 +1,4 @@
-//! The driver against a recording of the real `xl`; see `gantry_replay`.
+//! Tests the driver against a recording of the real `xl`; see `gantry_replay`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ const LIBXL_HEADER: u64 = 16;
 /// The headers of the image and of the domain.
 const LIBXC_HEADERS: u64 = 24 + 16;
 
-/// Type and length.
+/// A record header consists of a type and a length.
 const RECORD_HEADER: usize = 8;
 const END: u32 = 0;
 const LIBXC_CONTEXT: u32 = 1;
@@ -27,7 +27,7 @@ enum Part {
     Over,
 }
 
-/// The stream is not what `xl` writes.
+/// The stream does not have the format that `xl` writes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotAnImage;
 
@@ -40,7 +40,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Takes the next bytes; true once the image is complete.
+    /// Consumes the next bytes. Returns true once the image is complete.
     pub(super) fn follow(&mut self, mut bytes: &[u8]) -> Result<bool, NotAnImage> {
         while !bytes.is_empty() && self.part != Part::Over {
             let n_skipped = self.skip.min(bytes.len() as u64);
@@ -80,7 +80,7 @@ impl Image {
 mod tests {
     use super::*;
 
-    /// Bodies are zeros, which look like the end to a reader that has lost its place.
+    /// Record bodies are zeros, which look like an end record to a parser that is out of step.
     fn image() -> Vec<u8> {
         let record = |kind: u32, length: u32, n_bytes: usize| {
             [&kind.to_le_bytes()[..], &length.to_le_bytes(), &vec![0; n_bytes]].concat()

@@ -1,4 +1,4 @@
-//! What `xl` prints.
+//! Parsers for the output of `xl list` and `xl info`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) struct Domain {
     pub(super) is_paused: bool,
 }
 
-/// All domains but those that are destroyed and wait for a backend to release their last pages.
+/// Parses `xl list -v`. Omits destroyed domains that only wait for a backend to release pages.
 pub(super) fn domains(listed: &str) -> Result<Vec<Domain>, HvError> {
     let read = |line| domain(line).ok_or_else(|| unexpected("xl list", line));
     let all: Vec<Domain> = listed.lines().skip(1).map(read).collect::<Result<_, _>>()?;
@@ -36,7 +36,7 @@ fn unexpected(program: &str, text: &str) -> HvError {
     HvError::Unexpected { why: format!("`{program}` has printed something unexpected: {text:?}") }
 }
 
-/// From the right, because a name may contain blanks.
+/// Parses one line from the right, because the domain's name may contain spaces.
 fn domain(line: &str) -> Option<Domain> {
     let [_, .., id, memory, _vcpus, state, time, uuid, reason, _label] =
         line.split_whitespace().collect::<Vec<_>>()[..]
@@ -62,7 +62,7 @@ fn domain(line: &str) -> Option<Domain> {
     Some(Domain { id, uuid: uuid.parse().ok()?, memory, cpu_us, seen, is_paused: paused == b'p' })
 }
 
-/// The answer of `xl info`.
+/// The parsed output of `xl info`.
 #[derive(Debug)]
 pub(super) struct Info(BTreeMap<String, String>);
 
@@ -77,7 +77,7 @@ impl Info {
         value.parse().map_err(|_| unexpected("xl info", &format!("{key}: {value}")))
     }
 
-    /// Whether Xen was built with this and the machine supports it: `pv`, `hvm`, `shadow`.
+    /// Whether Xen and the machine both support a capability: `pv`, `hvm` or `shadow`.
     pub(super) fn can(&self, what: &str) -> bool {
         self.0.get("virt_caps").is_some_and(|all| all.split(' ').any(|it| it == what))
     }

@@ -1,4 +1,4 @@
-//! The conformance suite over the fake hypervisor, its world in memory and in a directory.
+//! Runs the conformance suite on the fake hypervisor, with its world in memory and in a directory.
 
 use std::sync::Arc;
 
@@ -103,7 +103,7 @@ mod in_memory {
 mod in_a_directory {
     use super::*;
 
-    /// Each restart opens the world anew, as another process would.
+    /// Each restart reopens the world, as a new process would.
     fn bench() -> FakeBench {
         let dir = tempfile::tempdir().expect("tempdir");
         FakeBench::new(Box::new(move || {

@@ -1,4 +1,4 @@
-//! Fake guests that move from one node to another.
+//! Migration tests for the fake hypervisor.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ impl Pair for FakePair {
 
 gantry_hv::migration_conformance_tests!(FakePair::new);
 
-/// A guest that runs on the first node in epoch 1, and has been accepted on the second in epoch 2.
+/// Starts a guest on the first node in epoch 1 and has the second node accept it in epoch 2.
 async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     let world = FakeWorld::in_memory();
     let one = FakeHypervisor::new(&world, "node1");

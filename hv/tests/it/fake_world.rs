@@ -1,4 +1,4 @@
-//! What the world of the fake guests notices, and what can be made to go wrong in it.
+//! Tests of the violations that the fake world detects, and of its fault injection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,7 @@ fn die_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
     })));
 }
 
-/// The agent dies in the middle of a start; the next one asks what became of it.
+/// Crashes the agent in the middle of a start and returns what the next agent recovers.
 async fn recovered_after_death(effect: FakeEffect, point: CrashPoint) -> (Recovery, FakeWorld) {
     let world = FakeWorld::in_memory();
     die_at(&world, effect, point);

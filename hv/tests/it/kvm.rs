@@ -1,4 +1,4 @@
-//! What only real QEMU can do wrong. Says aloud when there is no QEMU.
+//! Tests of the KVM hypervisor for failures that only a real QEMU can produce.
 //!
 //! covers: H1 H6 H32 H130 H132 H136 H138 H150 H157 H167 H170
 
@@ -55,12 +55,12 @@ async fn two_guests_cannot_have_the_same_disk() {
     hv.kill(one.instance).await.expect("killed");
 }
 
-/// Lets this program alone run guests.
+/// Makes `path` the only program that may run guests.
 fn allow_program(bench: &KvmBench, path: &str) {
     std::fs::write(bench.base().join("guest-programs"), path).expect("writes");
 }
 
-/// A program that is this script of a shell.
+/// Writes an executable shell script and returns its path.
 fn program(bench: &KvmBench, name: &str, script: &str) -> String {
     let path = bench.base().join(name);
     std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("writes");
@@ -233,7 +233,7 @@ async fn a_qemu_that_dies_while_watched_is_told() {
     assert_eq!(hv.query(spec.instance).await.expect("asks"), None);
 }
 
-/// Every user can read the command line of QEMU and start something with the same arguments.
+/// Any user can read QEMU's command line and start a process with the same arguments.
 #[tokio::test]
 #[ignore = "needs QEMU"]
 #[expect(clippy::disallowed_methods, reason = "it runs beside the test until that is over")]
@@ -274,7 +274,7 @@ async fn a_qemu_that_hangs_is_still_there_and_can_be_killed() {
     assert_eq!(ProcessIdentity::of(pid).expect("proc"), None);
 }
 
-/// Its machine swaps, or waits for a disk: it is not killed because it could not be asked.
+/// The node may be swapping or waiting for a disk. A failed shutdown request must not kill QEMU.
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
@@ -286,14 +286,14 @@ async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
     let signal = |name: &str| Command::new("/bin/kill").args([name, &pid.to_string()]);
     RealRunner.run(signal("-STOP")).await.expect("stopped");
     let (stopped, ()) = tokio::join!(hv.stop(spec.instance, PATIENCE.into()), async {
-        // Has its turn when QEMU was asked in vain.
+        // The query runs once the shutdown request has gone unanswered.
         hv.query(spec.instance).await.expect("asks").expect("exists");
         RealRunner.run(signal("-CONT")).await.expect("goes on");
     });
     assert_eq!(stopped.expect("stops"), StoppedBy::Guest);
 }
 
-/// QEMU says so for a moment before it ends, and for ever with this option.
+/// QEMU is in this state for a moment before it exits, and forever with `-no-shutdown`.
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_that_is_off_while_its_qemu_is_there_has_shut_down() {
@@ -408,7 +408,7 @@ async fn kvm_counts_only_where_a_guest_executes_under_it() {
 #[ignore = "needs QEMU"]
 async fn a_program_without_kvm_is_noticed_by_the_probe() {
     let mut bench = KvmBench::new();
-    // A program that has a version, as QEMU has, but ends when it shall run a guest.
+    // This program prints a version like QEMU, but exits when it is asked to run a guest.
     let script = "[ \"$1\" = --version ] && echo 'QEMU emulator 0' && exit 0\n\
                   echo 'no kvm in here' >&2; exit 1";
     let program = program(&bench, "qemu", script);
@@ -432,7 +432,7 @@ async fn a_program_without_kvm_is_noticed_by_the_probe() {
     assert_eq!(hv.validate(&spec).await.expect("as told"), Vec::<String>::new());
 }
 
-/// The user of a process, as the kernel has it.
+/// The real user id of a process, from `/proc`.
 fn uid_of(pid: u32) -> u32 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it lives");
     let line = status.lines().find(|line| line.starts_with("Uid:")).expect("it has a user");
@@ -456,7 +456,7 @@ async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
     let hv = bench.hypervisor();
     let report = hv.list().await.expect("lists").guests.remove(0);
     assert_eq!(uid_of(report.pid.expect("a process")), nobody);
-    // It is ended as any other, and can be started again over what it left.
+    // The guest can be killed like any other, and restarted despite the files that it left.
     hv.kill(spec.instance).await.expect("killed");
     boot(&bench, &spec, &disks).await;
     hv.kill(spec.instance).await.expect("killed");
@@ -468,7 +468,7 @@ async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
 async fn guests_of_a_pool_run_as_users_of_their_own() {
     let mut bench = KvmBench::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
-    // What the first users of every machine are called differs; that they exist does not.
+    // Every machine has accounts with low uids, although their names differ.
     let pool = vec![(1, 20)];
     let hv = bench.hypervisor();
     let mut users = Vec::new();
@@ -483,7 +483,7 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
     }
     assert!(users.iter().all(|uid| (1..=20).contains(uid)), "{users:?}");
     assert_ne!(users[0], users[1]);
-    // A pool that is used up refuses, before anything happens.
+    // If the pool is exhausted, the start fails before anything happens.
     let (spec, disks) = bench.guest();
     let spec = GuestSpec { uid_pool: users.iter().map(|uid| (*uid, *uid)).collect(), ..spec };
     let spec = with(spec, |params| params.security_model = SecurityModel::Pool);

@@ -1,4 +1,4 @@
-//! A directory in which guests run under real QEMU.
+//! The test fixture for running guests under real QEMU.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-/// A state directory with its hypervisor; ends its guests when dropped.
+/// A state directory with its hypervisor. Dropping it kills the guests.
 pub(crate) struct KvmBench {
     dir: tempfile::TempDir,
     hypervisor: Option<Arc<dyn Hypervisor>>,
@@ -40,7 +40,7 @@ impl KvmBench {
         self.dir.path()
     }
 
-    /// How its hypervisors are made.
+    /// The configuration of this fixture's hypervisors.
     pub(crate) fn config(&self) -> KvmConfig {
         let accelerator = AcceleratorChoice::Fixed(Accelerator::Tcg);
         let images = gantry_host::ImagePaths::anywhere();

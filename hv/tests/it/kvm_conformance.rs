@@ -1,4 +1,4 @@
-//! The conformance suite over real QEMU, emulated.
+//! Runs the conformance suite on real QEMU, emulated with TCG.
 //!
 //! covers: H130 H131 H132 H133 H135 H145 H152 H154 H157 H159 H167
 

@@ -1,4 +1,4 @@
-//! A guest under real QEMU with other parameters, and up.
+//! Helpers that change the parameters of a QEMU guest and boot it.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use tokio::io::AsyncReadExt;
 
 use crate::kvm_bench::KvmBench;
 
-/// How long anything may take that a test waits for. Only a failure takes as long.
+/// The timeout for anything that a test waits for. Only a failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
-/// The same guest with the defaults, changed.
+/// Replaces the guest's parameters with the defaults, modified by `change`.
 pub(crate) fn with(spec: GuestSpec, change: impl FnOnce(&mut KvmParams)) -> GuestSpec {
     let mut params = KvmParams::default();
     change(&mut params);
     GuestSpec { hvparams: params.into(), ..spec }
 }
 
-/// Starts it and waits until it says that it is up.
+/// Starts the guest and waits until it reports on its console that it is up.
 pub(crate) async fn boot(bench: &KvmBench, spec: &GuestSpec, disks: &[Device]) {
     let hv = bench.hypervisor();
     hv.start(spec, disks).await.expect("starts");

@@ -1,4 +1,4 @@
-//! What the process of a guest can reach, under real QEMU. Needs root, and says aloud otherwise.
+//! Tests of the sandbox around a guest's QEMU process. They need root.
 //!
 //! QEMU's monitor stands in for an attacker who controls the process: it can be told to open any
 //! file, with QEMU's own rights.
@@ -32,7 +32,7 @@ async fn booted(bench: &mut KvmBench, change: impl FnOnce(&mut KvmParams)) -> (G
     (spec, report.pid.expect("a process"))
 }
 
-/// One line of `/proc/PID/status` for each thread.
+/// The values of a field of `/proc/PID/status` in all threads, without consecutive duplicates.
 fn status(pid: u32, field: &str) -> Vec<String> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("runs").flatten();
     let texts = threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
@@ -43,7 +43,7 @@ fn status(pid: u32, field: &str) -> Vec<String> {
     values
 }
 
-/// Which of the files QEMU can read. The daemon must be gone, because the monitor has one client.
+/// Returns the files that QEMU can read. Stop the daemon first: the monitor allows one client.
 async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) -> Vec<&'a Path> {
     let socket = RunDir::new(bench.base(), spec.instance).qmp();
     let (monitor, _) = QmpClient::connect(&socket, PATIENCE).await.expect("connects");

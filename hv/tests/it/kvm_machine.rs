@@ -1,5 +1,5 @@
-//! Memory, CPUs, firmware and passwords of running guests under real QEMU. Says aloud when there is
-//! none. What needs a driver in the guest is in `tests/lab/scripts/kvm`.
+//! Tests of memory, CPUs, firmware and display passwords under real QEMU. Tests that need a driver
+//! in the guest are in `tests/lab/scripts/kvm`.
 //!
 //! covers: H16 H18 H165
 
@@ -65,7 +65,7 @@ async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
     assert_eq!(hv.query(spec.instance).await.expect("asks").expect("runs").memory, MiB(16));
 }
 
-/// A guest with UEFI, and the file of its variables.
+/// Returns a guest with UEFI, its disks, and the path of its variable store.
 fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
     let (mut spec, mut disks) = bench.guest();
     let (mut other, mut more) = bench.guest();
@@ -129,7 +129,7 @@ async fn vnc_response(password: &str, challenge: &[u8], scratch: PathBuf) -> Vec
     RealRunner.run(command).await.expect("encrypts").stdout
 }
 
-/// The connection of a viewer, if the password lets it in.
+/// Connects to the guest's VNC display. Returns `None` if the password is rejected.
 async fn log_in(bench: &KvmBench, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
     let socket = bench.base().join(format!("{}.vnc", spec.name));
     let mut viewer = UnixStream::connect(socket).await.expect("listens");
@@ -166,7 +166,8 @@ async fn a_one_time_password_opens_the_display_once() {
     let new = ticket().await;
     assert!(log_in(&bench, &spec, &old).await.is_none());
     let _viewer = log_in(&bench, &spec, &new).await.expect("let in");
-    // The daemon hears of the viewer a moment later. The password would last a minute otherwise.
+    // The daemon learns of the viewer a moment later and revokes the password, which would
+    // otherwise be valid for a minute.
     let used_up = async { while log_in(&bench, &spec, &new).await.is_some() {} };
     tokio::time::timeout(std::time::Duration::from_secs(40), used_up).await.expect("used up");
     assert!(log_in(&bench, &spec, &ticket().await).await.is_some(), "a second viewer");

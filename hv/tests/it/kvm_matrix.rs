@@ -1,11 +1,12 @@
-//! Each value that a parameter of kvm accepts starts a guest under real QEMU, or the node refuses
-//! it before anything happens. So does each pair of values that share a bus, a slot, a socket or
-//! the boot order. These are 3,000 guests and take minutes, so a sample of them is started unless
-//! all are asked for:
+//! Checks that real QEMU starts with every KVM parameter value that the node accepts.
 //!
-//! `GANTRY_ALL_PAIRS=1 cargo nextest run --workspace -E 'binary(kvm_matrix)'`
+//! The same is checked for each pair of values that share a bus, a slot, a socket or the boot
+//! order. That is 3,000 guests and takes minutes, so only a sample is started by default. To start
+//! all of them:
 //!
-//! The guests stop before their first instruction. Says aloud when there is no QEMU.
+//! `GANTRY_ALL_PAIRS=1 cargo nextest run --workspace --run-ignored all kvm_matrix`
+//!
+//! The guests are started paused and execute no instruction.
 //!
 //! covers: H1 H2 H3 H6 H7 H9 H10 H11 H12 H13 H14 H27 H28 H29 H30 H31 H32 H33 H34 H35 H41 H43 H44
 //! covers: H45 H52 H53 H54 H55 H56 H57 H58 H59 H60 H61 H62 H63
@@ -29,10 +30,10 @@ use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{boot, with};
 use crate::kvm_media;
 
-/// Ports of displays; the first is 5900.
+/// The ports for VNC displays. Display 0 would be port 5900.
 const VNC_PORTS: std::ops::Range<u16> = 11_100..11_900;
 
-/// What shares buses, slots, sockets or the boot order.
+/// Parameters that share buses, slots, sockets or the boot order.
 const NEIGHBOURS: [&str; 20] = [
     "boot_order",
     "cdrom2_image_path",
@@ -56,17 +57,17 @@ const NEIGHBOURS: [&str; 20] = [
     "vnc_tls",
 ];
 
-/// Set to start all pairs.
+/// Set this environment variable to test all pairs.
 const ALL_PAIRS: &str = "GANTRY_ALL_PAIRS";
 
-/// One of so many pairs is started otherwise: a hundred guests, some ten seconds. A prime, so that
-/// no value of a parameter is left out for ever.
+/// By default every Nth pair is tested: about a hundred guests in ten seconds. N is prime, so that
+/// no parameter value is always skipped.
 const SAMPLE: usize = 31;
 
-/// What no file and no node without KVM can have: refused before a start.
+/// Values that the node rejects, because the disks are files and KVM is not used.
 const REFUSED: [&str; 3] = ["disk_type=scsi-block", "disk_type=scsi-generic", "kvm_flag=enabled"];
 
-/// Files of the node that parameters name.
+/// Paths of the files that parameters refer to.
 struct Media {
     cd: String,
     floppy: String,
@@ -101,7 +102,7 @@ impl Matrix {
         Self { bench, media, n_started: 0, refused: BTreeSet::new() }
     }
 
-    /// Values of a parameter: all where they can be counted, else some of each kind.
+    /// The values to try for a parameter: all of them if it is an enumeration, otherwise a sample.
     fn values(&self, spec: &ParamSpec) -> Vec<String> {
         let media = &self.media;
         let some: &[&str] = match (spec.kind, spec.name) {
@@ -154,7 +155,7 @@ impl Matrix {
         some.iter().map(|value| (*value).to_owned()).collect()
     }
 
-    /// These values, with what they cannot be without.
+    /// Builds parameters from `values` and adds the other settings that they require.
     fn params(&self, values: &[(&str, &str)]) -> KvmParams {
         let mut overrides = KvmOverrides::default();
         for (name, value) in values {
@@ -197,7 +198,7 @@ impl Matrix {
         p
     }
 
-    /// A guest with so many disks and interfaces.
+    /// Builds a guest with `n_disks` disks and `n_nics` NICs.
     fn guest(&mut self, params: KvmParams, n_disks: u32, n_nics: u32) -> (GuestSpec, Vec<Device>) {
         let (mut spec, mut sources) = self.bench.guest();
         let first = spec.disks[0].clone();
@@ -232,7 +233,7 @@ impl Matrix {
         (spec, sources)
     }
 
-    /// Starts a guest, unless the node refuses it. What the node accepts must start.
+    /// Starts a guest unless the node rejects it. Panics if an accepted guest does not start.
     async fn try_guest(&mut self, what: &str, guest: (GuestSpec, Vec<Device>)) {
         let hv = self.bench.hypervisor();
         let (spec, disks) = guest;
@@ -251,7 +252,7 @@ impl Matrix {
         self.n_started += 1;
     }
 
-    /// A guest with these values, two disks and four interfaces.
+    /// Tries a guest with these values, two disks and four NICs.
     async fn try_values(&mut self, values: &[(&str, &str)]) {
         let words: Vec<String> =
             values.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -348,7 +349,7 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
     matrix.say();
     let known = |what: &String| {
         REFUSED.iter().any(|refused| what.split(' ').any(|word| word == *refused))
-            // The firmware cannot boot from it.
+            // The firmware cannot boot from this NIC.
             || (what.contains("boot_order=network") && what.contains("nic_type=ne2k_isa"))
     };
     matrix.refused.retain(|what| !known(what));

@@ -1,14 +1,14 @@
-//! What guests boot from and are shown with, made in a directory.
+//! Creates boot media, password files and display certificates for tests.
 
 use std::path::{Path, PathBuf};
 
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-/// Bytes of a floppy disk.
+/// The size of a 1.44 MB floppy disk.
 const FLOPPY_BYTES: usize = 1_474_560;
 
-/// Bytes of a sector of a CD.
+/// The size of a CD sector in bytes.
 const SECTOR: usize = 2_048;
 
 fn write(place: &Path, name: &str, bytes: &[u8]) -> PathBuf {
@@ -46,19 +46,19 @@ pub(crate) fn cd(place: &Path) -> PathBuf {
     write(place, "cd.iso", &bytes)
 }
 
-/// A file that QEMU takes for a kernel which can have a RAM disk.
+/// A file that QEMU accepts as a Linux kernel with initrd support.
 pub(crate) fn kernel(place: &Path) -> PathBuf {
     let mut bytes = vec![0; 64 * 1024];
     bytes[0x1f1] = 4;
     bytes[0x1fe..0x200].copy_from_slice(&[0x55, 0xaa]);
     bytes[0x202..0x208].copy_from_slice(b"HdrS\x06\x02");
     bytes[0x211] = 1;
-    // How high the RAM disk may be.
+    // The highest address that the initrd may have.
     bytes[0x22c..0x230].copy_from_slice(&0x7fff_ffff_u32.to_le_bytes());
     write(place, "vmlinuz", &bytes)
 }
 
-/// A file with this text.
+/// Writes a text file.
 pub(crate) fn text(place: &Path, name: &str, text: &str) -> PathBuf {
     write(place, name, text.as_bytes())
 }

@@ -1,4 +1,4 @@
-//! Guests under real QEMU that move between two nodes. Says aloud when there is no QEMU.
+//! Migration tests with real QEMU.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn departure(spec: &GuestSpec, live: bool) -> Departure {
     }
 }
 
-/// Afterwards the guest runs on the second node, in the next epoch.
+/// Migrates the guest to the second node, where it then runs in the next epoch.
 async fn migrate(nodes: [&dyn Hypervisor; 2], spec: &GuestSpec, disks: &[Device]) {
     let [leaves, arrives] = nodes.map(|hv| hv.capabilities().live_migration);
     let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
@@ -118,7 +118,7 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
     console_says(&*new, &spec, "TICK").await;
 }
 
-// The source need not know: it may have written everything when the other finds the difference.
+// The source may not notice: it may have sent everything before the target finds the mismatch.
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
@@ -128,11 +128,11 @@ async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
     let [old, new] = pair.hypervisors();
     let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
     let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
-    // The state of its disk comes last.
+    // The target lacks the disk, whose state is sent last.
     let other = GuestSpec { epoch: spec.epoch.next(), disks: Vec::new(), ..spec.clone() };
     let endpoint = arrives.accept(&other, &[]).await.expect("accepted");
     if let Err(error) = leaves.migrate(departure(&spec, true), &endpoint).await {
-        // The other QEMU may have ended before the last of it was written.
+        // The target's QEMU may have exited before the source had sent everything.
         assert!(matches!(error, HvError::NotSent { .. }), "{error}");
     }
     let error = arrives.resume(spec.instance, other.epoch).await.expect_err("another machine");
@@ -177,7 +177,7 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
     for (live, cancels) in [(true, true), (false, true), (true, false), (false, false)] {
         let urge = Urge::default();
         let leaving = Departure { patience: urge.patience(), ..departure(&spec, live) };
-        // Whoever connects is heard and read no further, so the migration cannot end.
+        // The listener reads a single byte, so the migration cannot complete.
         let interrupt = async {
             let (mut connection, _) = listener.accept().await.expect("it connects");
             connection.read_u8().await.expect("it sends");

@@ -1,5 +1,4 @@
-//! Interfaces of guests on a bridge of the node, under real QEMU, in a network namespace of its
-//! own. Says aloud when there is no QEMU, or when namespaces are not allowed.
+//! Tests of guest NICs under real QEMU. Each test runs in its own network namespace.
 //!
 //! covers: C221 H48 H49 H65 H145 H153 H154
 
@@ -17,19 +16,19 @@ use uuid::Uuid;
 
 use crate::kvm_bench::KvmBench;
 
-/// Set in the process that is inside of the namespace.
+/// An environment variable that is set in the process inside the namespace.
 const INSIDE: &str = "GANTRY_TEST_NETNS";
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Runs this test again in a namespace of its own; true if this process is the one inside.
+/// Runs `test` again in a new network namespace. Returns true in the process that is inside.
 async fn inside(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
     may_make_taps().expect("this user can create taps");
     let own = std::env::current_exe().expect("has a path");
-    // What /sys says of networks belongs to the namespace in which it was mounted.
+    // sysfs shows the interfaces of the namespace in which it was mounted.
     let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --ignored \"$1\"";
     let command = Command::new("/usr/bin/unshare")
         .args(["--net", "--mount", "/bin/sh", "-c", script])

@@ -1,4 +1,4 @@
-//! Parameters of kvm under real QEMU. Says aloud when there is none.
+//! Tests of KVM parameters under real QEMU.
 //!
 //! covers: H9 H13 H14 H27 H28 H33 H35 H41 H43 H44 H53 H54 H56 H59 H60 H61 H62 H153 H154
 
@@ -12,10 +12,10 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{boot, with};
 
-/// What a case changes.
+/// Modifies the parameters for one test case.
 type Change = Box<dyn Fn(&mut KvmParams)>;
 
-/// The same of one that remembers nothing.
+/// A [`Change`] that captures nothing.
 type PlainChange = fn(&mut KvmParams);
 
 #[tokio::test]
@@ -25,7 +25,7 @@ async fn all_kinds_of_devices_boot() {
     let image = bench.base().join("medium.img");
     std::fs::write(&image, vec![0; 1_474_560]).expect("writes");
     let medium = image.to_string_lossy().into_owned();
-    // One that is written to is nobody else's.
+    // The floppy is writable, so it needs an image of its own.
     let floppy = bench.base().join("floppy.img");
     std::fs::copy(&image, &floppy).expect("copies");
     let floppy = floppy.to_string_lossy().into_owned();

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{PATIENCE, with};
 
-/// The time for one piece of memory until the guest has begun on its new node.
+/// The delay per chunk once the budget is spent, until the guest has started on the target.
 const THROTTLE: Duration = Duration::from_millis(50);
 
 /// A network that breaks when it has carried `budget` more bytes to the new node. QEMU exits if
@@ -89,7 +89,7 @@ fn departure(coming: &GuestSpec) -> Departure {
     }
 }
 
-/// The guest checks every page between two lines.
+/// Checks that the guest keeps printing `BUSY`. It verifies every page between two lines.
 async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
     let mut lines = BufReader::new(hv.console(spec.instance).await.expect("a console")).lines();
     for _ in 0..3 {

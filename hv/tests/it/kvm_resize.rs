@@ -1,4 +1,4 @@
-//! A guest under real QEMU sees a disk that has grown, without a restart.
+//! Tests that a guest under real QEMU sees a grown disk without a restart.
 //!
 //! covers: H162
 
@@ -14,10 +14,10 @@ use uuid::Uuid;
 
 use crate::kvm_bench::KvmBench;
 
-/// A guest that says how large its disk is (`hv/guest/sizes.S`).
+/// A guest that prints the size of its disk (`hv/guest/sizes.S`).
 const SIZES_IMAGE: &[u8] = include_bytes!("../../guest/sizes.img");
 
-/// How long the guest may take to say something. Only a failure takes as long.
+/// How long the guest may take to print something. Only a failing test reaches it.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 fn image_of(disks: &[Device]) -> &std::path::Path {
@@ -36,7 +36,7 @@ async fn says(console: &mut dyn ConsoleStream, wanted: &str) {
     waited.unwrap_or_else(|_| panic!("no {wanted:?} in {said:?}"));
 }
 
-/// A running guest that has said how large its disk is.
+/// Starts a guest and waits until it has printed the size of its disk.
 async fn started(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, Box<dyn ConsoleStream>) {
     let (spec, disks) = bench.guest();
     let image = std::fs::File::options().write(true).open(image_of(&disks)).expect("opens");
@@ -73,7 +73,7 @@ async fn a_running_guest_sees_the_new_size_also_after_a_restart_of_the_daemon() 
     bench.restart();
     let mut console = bench.hypervisor().console(spec.instance).await.expect("has a console");
     extend(&disks, MiB(4));
-    // It may have another place among the disks by now.
+    // The disk may have a different index by now.
     let moved = Volume { index: 5, ..spec.disks[0].clone() };
     resize(&*bench.hypervisor(), &moved, MiB(4)).await.expect("told");
     says(&mut *console, "SECTORS 8192\r").await;

@@ -1,4 +1,4 @@
-//! The conformance suite over real Xen, LXC and chroot. `tests/lab/scripts/xen` and
+//! Runs the conformance suite on real Xen, LXC and chroot. `tests/lab/scripts/xen` and
 //! `tests/lab/scripts/containers` run it, one test at a time, and name the guest's disk in
 //! `GANTRY_TEST_GUEST`.
 //!

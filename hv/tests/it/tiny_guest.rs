@@ -1,4 +1,4 @@
-//! The checked-in images of guests are what their sources say.
+//! Checks that the checked-in guest images match their sources.
 
 use gantry_host::{Command, CommandRunner, RealRunner};
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;

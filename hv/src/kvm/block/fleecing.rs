@@ -1,13 +1,14 @@
-//! Views of disks that are in use, with QEMU's filter `copy-before-write`; needs QEMU 7.1.
+//! Image fleecing: point-in-time images of disks in use, with QEMU's `copy-before-write` filter.
 //!
 //! ```text
-//! device ──▶ guard ──▶ disk
-//!              ▲  └──▶ scratch file
-//!   NBD ──▶ view
+//! device ──▶ filter ──▶ disk
+//!              ▲  └───▶ scratch file
+//!   NBD ──▶ fleecing image
 //! ```
 //!
-//! A backup job would be simpler, but fails the guest's writes when its target fails. A mark is a
-//! dirty bitmap. It keeps recording during later backups, so a failed one loses nothing.
+//! This needs QEMU 7.1. A backup job would be simpler, but it fails the guest's writes when its
+//! target fails. A checkpoint is a dirty bitmap. It keeps recording during later backups, so a
+//! failed backup loses nothing.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::DiskMode;
@@ -30,26 +31,26 @@ use crate::kvm::qmp::blockdev::{
 use crate::kvm::qmp::machine::{QomSet, QueryVersion};
 use crate::kvm::run_dir::RunDir;
 
-/// The bytes for one bit of a mark: 16 MiB of memory for each TiB. With more, small writes would
-/// make backups several times as large as the changes.
+/// Bytes per bit of a dirty bitmap, which costs 16 MiB of memory per TiB. With a higher value,
+/// small writes would make backups several times as large as the changes.
 const GRANULARITY: u32 = 8192;
 
-/// How long a write of the guest may wait for the scratch file before the view breaks. Linux
-/// resets a disk after 30 s.
+/// How long a guest write may wait for the scratch file before the fleecing image is invalidated.
+/// Linux resets a disk after 30 s.
 const SCRATCH_SECONDS: u32 = 20;
 
-/// What the filter copies at once.
+/// The unit in which the filter copies.
 const CLUSTER_BYTES: u64 = 64 << 10;
 
-/// QEMU 7 answers from the live disk if a request begins in a cluster that the guest has
-/// overwritten and reaches one that it has not (`findings/qemu-snapshot-access-live-data.sh`). We
-/// have not tested 8, and treat it like 7.
+/// QEMU 7 returns data from the live disk if a read begins in a cluster that the guest has
+/// overwritten and extends into an unchanged one (`findings/qemu-snapshot-access-live-data.sh`).
+/// QEMU 8 is untested and treated like 7.
 const FIRST_SOUND_VERSION: u64 = 9;
 
-/// The bitmap with the changes up to the moment of the view.
+/// The name of the bitmap with the changes up to the time of the fleecing image.
 const CHANGES: &str = "changes";
 
-/// Such a name has at most 31 characters.
+/// Returns the name of a disk's auxiliary block node. QEMU allows at most 31 characters.
 pub(crate) fn node(role: &str, disk: DiskUuid) -> String {
     format!("{role}-{:.25}", disk.0.simple().to_string())
 }
@@ -63,7 +64,7 @@ async fn remove_bitmap(guest: &Attached, node: &str, name: &str) -> Result<(), H
     guest.execute(BlockDirtyBitmapRemove { node, name }).await
 }
 
-/// Gives the device that uses one node another one. False if there is no such device.
+/// Switches the device that uses block node `from` to `to`. Returns false if no device uses `from`.
 pub(crate) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<bool, HvError> {
     let devices = guest.execute_slow(QueryBlock).await?;
     let Some(device) = devices.iter().find(|device| device.uses(from)) else { return Ok(false) };
@@ -75,7 +76,8 @@ pub(crate) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<b
     guest.execute_slow(change).await.map(|()| true)
 }
 
-/// Sets the new mark. Returns whether there is a bitmap of the changes.
+/// Creates the new checkpoint and removes older ones of the series, except `since`. Returns whether
+/// it could also create the bitmap of the changes after `since`.
 async fn mark(
     guest: &Attached,
     request: &ViewRequest<'_>,
@@ -100,7 +102,8 @@ async fn mark(
 }
 
 impl KvmHypervisor {
-    /// The file has no name afterwards, so it cannot outlast QEMU.
+    /// Creates a scratch file and opens it as block node `name`. The file is then unlinked, so it
+    /// cannot outlive QEMU.
     pub(crate) async fn add_scratch(
         &self,
         guest: &Attached,
@@ -148,7 +151,7 @@ impl KvmHypervisor {
             writable: false,
             bitmaps: Vec::new(),
         };
-        // The guest cannot change it, and no bitmap would show what others do.
+        // The guest cannot change a read-only disk, and no bitmap would show writes by others.
         if record.spec.disks.iter().any(|it| it.uuid == *disk && it.mode == DiskMode::Ro) {
             return guest.execute_slow(export).await.map(|()| false);
         }
@@ -178,14 +181,14 @@ impl KvmHypervisor {
         guest.execute_slow(export).await.map(|()| has_changes)
     }
 
-    /// Whatever views would hinder calls this first: the job of a backup may have been lost while
-    /// the node was cut off.
+    /// Closes all fleecing images. Operations that they would block call this first, because the
+    /// backup job may have been lost while the node was unreachable.
     pub(crate) async fn close_views(&self, guest: &Attached) -> Result<(), HvError> {
         let record = guest.record();
         if !record.work.is_viewed {
             return Ok(());
         }
-        // If it fails for another reason than that there is none, the views cannot be closed.
+        // If a running server fails to stop, closing the images below fails too.
         let _not_running = guest.execute_slow(NbdServerStop).await;
         for disk in record.spec.disks.iter().filter(|disk| disk.firmware.is_none()) {
             let own = node_of(&record, disk.uuid)?;

@@ -1,9 +1,9 @@
-//! Copies of disks that are in use: one of QEMU's mirror jobs for each disk.
+//! Live block copy, with one QEMU mirror job per disk.
 //!
-//! The jobs copy in the background. QEMU's other mode, in which the guest's writes wait for the
-//! copy, would always catch up, but with QEMU 7.2 guests did not survive it reliably. Jobs are
-//! never dismissed automatically: one that has failed must not look like one that has not begun.
-//! Another node is reached over NBD, through a socket that the daemon passes in.
+//! The jobs copy in the background. QEMU's write-blocking mode would always converge, but with QEMU
+//! 7.2 guests did not survive it reliably. Jobs are never dismissed automatically, so that a failed
+//! job does not look like one that was never started. A target on another node is reached over NBD,
+//! through a socket that the daemon passes to QEMU.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -38,22 +38,22 @@ use crate::kvm::qmp::machine::Stop;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
-/// How long a job may take to end, which includes a flush of its copy. The guest may be paused
-/// meanwhile, so higher keeps it down for a storage that hangs.
+/// How long a job may take to end, including the flush of its target. The guest may be paused
+/// meanwhile, so a higher value means more downtime if the storage hangs.
 const END_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// How often QEMU is asked whether it has. This adds to the pause of the guest.
+/// The interval at which jobs are polled. It adds to the time that the guest is paused.
 const LOOK_PAUSE: Duration = Duration::from_millis(3);
 
-/// The name of the socket that is passed to QEMU next.
+/// The name under which an NBD socket is passed to QEMU.
 const SOCKET: &str = "nbd";
 
-/// What QEMU calls a copy, and its job. Such a name has at most 31 characters.
+/// Returns the name of a copy's block node and job. QEMU allows at most 31 characters.
 fn copy_node(id: Uuid) -> String {
     format!("copy-{:.26}", id.simple().to_string())
 }
 
-/// What QEMU calls the image of a disk of the guest.
+/// Returns the name of the block node that currently backs a disk of the guest.
 pub(crate) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
     if record.work.replaced.contains_key(&disk) {
         return Ok(copy_node(disk.0));
@@ -67,19 +67,19 @@ pub(crate) fn failure(why: impl Into<String>) -> HvError {
     HvError::NotCopied { why: why.into() }
 }
 
-/// What QEMU says of a job, if it has it.
+/// Returns the state of a job, or `None` if QEMU has no such job.
 pub(crate) async fn job(guest: &Attached, name: &str) -> Result<Option<JobInfo>, HvError> {
     let all = guest.execute_slow(QueryJobs).await?;
     Ok(all.into_iter().find(|job| job.id == name))
 }
 
-/// Sends the command after which a job ends, waits, and dismisses the job. Returns its error.
+/// Sends `command`, waits for the job to conclude and dismisses it. Returns the job's error.
 pub(crate) async fn end_job(
     guest: &Attached,
     id: &str,
     command: impl QmpCommand<Answer = ()>,
 ) -> Result<Option<String>, HvError> {
-    // A job that has ended refuses. Its state says what became of it.
+    // A concluded job rejects the command. Its state below tells the outcome.
     let refusal = guest.execute_slow(command).await.err();
     let begun = Instant::now();
     while let Some(job) = job(guest, id).await? {
@@ -96,12 +96,13 @@ pub(crate) async fn end_job(
     Ok(Some("QEMU has no such copy".to_owned()))
 }
 
-/// Whether a device of the guest uses this image.
+/// Whether a device of the guest uses this block node.
 pub(crate) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
     let devices = guest.execute_slow(QueryBlock).await?;
     Ok(devices.iter().any(|device| device.uses(node)))
 }
 
+/// Returns the total progress of the mirror jobs, or `None` once all of them are ready.
 async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     let gone = || failure("the guest's disks are not being copied any more");
     let record = guest.record();
@@ -120,7 +121,7 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
 }
 
-/// Whether the jobs know of blocks that they have not begun to copy.
+/// Whether the jobs have dirty blocks that they have not begun to copy.
 async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
     let nodes = guest.block_nodes().await?;
     let bitmaps = nodes.iter().flat_map(|node| &node.dirty_bitmaps);
@@ -131,7 +132,7 @@ async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
     Ok(counts.iter().any(|count| *count > 0))
 }
 
-/// Waits until the copies of a paused guest have all its writes, and are flushed.
+/// Waits until the copies contain all writes of the paused guest and are flushed.
 pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
     let begun = Instant::now();
     let mut is_flushed = false;
@@ -142,7 +143,7 @@ pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
         } else if is_flushed {
             return Ok(());
         } else {
-            // It waits for the writes under way. One that fails marks its blocks again.
+            // `stop` drains the writes in flight. A failed write marks its blocks dirty again.
             guest.execute_slow(Stop).await?;
             is_flushed = true;
         }
@@ -150,12 +151,12 @@ pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
     Err(failure("the copies did not catch up with the paused guest"))
 }
 
-/// Ends the copies of a guest that does not execute. They stay in its record, so that nothing takes
-/// them for current once it has continued.
+/// Ends the mirror jobs of a paused guest. The copies stay in its record, so that nothing mistakes
+/// them for up to date once the guest has resumed.
 pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
     progress(guest).await?;
     for id in guest.record().work.copies.values() {
-        // QEMU would cancel a job that is not ready without an error.
+        // Canceling a job that is not ready would report no error.
         if job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready) {
             return Err(failure("a copy is not current"));
         }
@@ -168,7 +169,7 @@ pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
     Ok(())
 }
 
-/// The image of a copy, as `blockdev-add` takes it.
+/// Returns the `blockdev-add` options for the target of a copy.
 async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvError> {
     let record = guest.record();
     let params = kvm_params(&record.spec)?;
@@ -277,7 +278,7 @@ impl KvmHypervisor {
         let old = node_of(&guest.record(), from)?;
         let new = copy_node(to.uuid.0);
         let said = end_job(guest, &new, JobComplete { id: &new }).await?;
-        // An earlier attempt may have completed the job, so only the device tells.
+        // An earlier attempt may have completed the job, so only the device shows the outcome.
         if !is_in_use(guest, &new).await? {
             let said = said.unwrap_or_default();
             return Err(failure(format!("QEMU did not switch to disk {}: {said}", to.index)));
@@ -299,9 +300,9 @@ impl KvmHypervisor {
 
     /// Starts QEMU's NBD server, and returns the path of its socket.
     pub(crate) async fn serve_nbd(&self, guest: &Attached) -> Result<std::path::PathBuf, HvError> {
-        // There is none, unless an earlier attempt has started one.
+        // A server runs only if an earlier attempt started it.
         let _not_running = guest.execute(NbdServerStop).await;
-        // QEMU may run as a user that cannot make a socket there.
+        // The daemon binds the socket, because QEMU's user may not be allowed to.
         let listen = |dir: &crate::kvm::RunDir| {
             let path = dir.exports();
             let bound = gantry_host::fs::durable::remove(&path)
@@ -330,7 +331,7 @@ impl KvmHypervisor {
     }
 }
 
-/// Waits until the exports are gone: the guest's devices cannot take their disks before.
+/// Removes the NBD exports. The guest's devices cannot use their disks while these exist.
 async fn end_export(guest: &Attached) -> Result<(), HvError> {
     until_loaded(guest).await?;
     let stopped = guest.execute_slow(NbdServerStop).await;

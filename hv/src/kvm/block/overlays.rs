@@ -1,11 +1,11 @@
-//! A guest that runs before its disks are restored.
+//! Overlays that let a guest run while its disks are still being restored.
 //!
 //! ```text
-//! device ──▶ top (qcow2 in a scratch file) ──▶ lent (NBD)
+//! device ──▶ top (qcow2 in a scratch file) ──▶ backup (NBD export)
 //!             ╰─ at the end, a mirror job ──▶ disk
 //! ```
 //!
-//! The mirror copies only what the guest has written, and then takes the overlay out.
+//! The mirror job copies only what the guest has written, and then removes the overlay.
 
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -32,18 +32,18 @@ use crate::kvm::run_dir::RunDir;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
-/// How long reads wait for a daemon that has gone. The guest would get errors afterwards, so this
+/// How long reads wait for the daemon to come back. The guest gets I/O errors afterwards, so this
 /// is longer than any job waits for its node.
 const RECONNECT_SECONDS: u32 = 30 * 24 * 60 * 60;
 
-/// From the top down, in which order they can be closed.
+/// Returns the names of an overlay's block nodes from the top down, the order for closing them.
 fn layers(disk: DiskUuid) -> [String; 3] {
     ["top", "file", "lent"].map(|role| node(role, disk))
 }
 
 impl KvmHypervisor {
-    /// The socket as the daemon and as QEMU see it. QEMU connects again by this name, so it has to
-    /// be in its jail.
+    /// Returns the path of the NBD socket for the daemon and for QEMU. QEMU reconnects by path, so
+    /// the socket has to be inside its jail.
     fn socket(&self, guest: &Attached, disk: DiskUuid) -> Result<[PathBuf; 2], HvError> {
         let record = guest.record();
         let instance = guest.instance();
@@ -65,7 +65,7 @@ impl KvmHypervisor {
         if is_in_use(guest, &top).await? {
             return Ok(());
         }
-        // An earlier attempt may have left any of them.
+        // An earlier attempt may have left the job or any of the layers behind.
         end_job(guest, &file, JobCancel { id: &file }).await?;
         close_layers(guest, disk).await?;
         let missing = || HvError::NoSuchDisk { instance: guest.instance(), disk };

@@ -1,4 +1,4 @@
-//! Keeping a guest from writing for a moment. Its record says what has to be taken back.
+//! Quiescing a guest: freezing its file systems and pausing it. Its record notes what to undo.
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;
@@ -10,11 +10,11 @@ use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::machine::{Cont, QueryStatus, RunState, Stop};
 
-/// How often an agent is asked to thaw. It does not answer while a late freeze is still at work.
+/// Connection attempts for a thaw. The agent does not answer while a slow freeze is still running.
 const THAW_TRIES: usize = 24;
 
 impl KvmHypervisor {
-    /// Works on a guest, which nobody else touches meanwhile.
+    /// Runs `work` on a running guest while holding the guest's lock.
     pub(crate) async fn on_guest<T>(
         &self,
         instance: InstanceUuid,
@@ -64,7 +64,7 @@ impl KvmHypervisor {
             it.work.is_switching = reason == HeldFor::Switch && !it.work.copies.is_empty();
         })
         .await?;
-        // It also flushes the disks.
+        // `stop` also flushes the disks.
         guest.execute_slow(Stop).await?;
         match reason {
             HeldFor::Comparison | HeldFor::Switch => super::mirror::catch_up(guest).await,
@@ -72,7 +72,7 @@ impl KvmHypervisor {
         }
     }
 
-    /// Returns whether the file systems have to be thawed.
+    /// Resumes the guest if it was quiesced. Returns whether its file systems have to be thawed.
     async fn unpause(&self, guest: &Attached) -> Result<bool, HvError> {
         if guest.record().work.is_switching {
             return Err(HvError::Switching);
@@ -109,7 +109,7 @@ impl Hold for KvmHypervisor {
                 Err(error) => return Err(error),
             }
             let thawed = self.thaw(instance).await;
-            // Also after a failure: the operator is told, and later snapshots must not wait again.
+            // Even if the thaw failed: the operator is told, and later snapshots must not wait.
             let note =
                 async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = false).await;
             thawed.and(self.on_guest(instance, note).await)

@@ -1,4 +1,4 @@
-//! Telling a running guest how large a disk has become.
+//! Online disk resize for a running guest.
 
 use std::cmp::Ordering;
 
@@ -44,7 +44,7 @@ async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvErr
     })?;
     match bytes.cmp(&seen_bytes) {
         Ordering::Equal => Ok(()),
-        // QEMU would cut the image without a warning.
+        // QEMU would truncate the image without a warning.
         Ordering::Less => Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes }),
         Ordering::Greater => guest.execute(BlockResize { node_name: &node, size: bytes }).await,
     }

@@ -1,7 +1,7 @@
-//! The CD from which cloud-init configures a guest: its data source NoCloud.
+//! The seed CD for cloud-init's NoCloud data source.
 //!
-//! Each start makes it anew, and the same guest gets the same bytes on every node, so it needs no
-//! storage and does not hinder a migration. cloud-init reads YAML, which includes JSON.
+//! The image is rebuilt at each start and is identical on every node, so it needs no storage and
+//! does not block a migration. The files are JSON, which cloud-init reads as a subset of YAML.
 
 use std::io::{self, Cursor, Write};
 use std::net::IpAddr;
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 use super::{LaunchPlan, escaped};
 
-/// The same for all content, because a migration cannot change it. JSON may need six bytes for one.
+/// Fixed, because a migration cannot change the size. JSON may escape one byte as six.
 const SEED_BYTES: usize = 8 * CLOUD_INIT_BYTES_MAX;
 
-/// That of a CD.
+/// The sector size of a CD.
 const SECTOR_BYTES: u16 = 2048;
 
-/// The drive has its own controller: kernels for clouds lack the drivers of IDE, and a virtio disk
-/// would change the names of the others.
+/// Adds the seed drive on its own SCSI controller. Cloud kernels lack IDE drivers, and a virtio
+/// disk would change the names of the other disks.
 pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
     if plan.spec.cloud_init.is_none() {
         return command;
@@ -34,7 +34,7 @@ pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
         .args(["-device", "scsi-cd,bus=seed-bus.0,drive=seed"])
 }
 
-/// The address of an interface with its prefix, and its gateway. Only a network knows them.
+/// Returns a NIC's address in CIDR notation and its gateway. The NIC must belong to a network.
 fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
     let ip = nic.ip?;
     let network = spec.networks.get(&nic.network?)?;
@@ -43,8 +43,9 @@ fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
     Some((format!("{ip}/{prefix}"), network.get(&format!("NETWORK_GATEWAY{family}")).cloned()))
 }
 
-/// Version 1, which every renderer takes. Only the first interface falls back to DHCP, because the
-/// boot waits for its answer, and only the first gateway of each family is used.
+/// Builds the network configuration in version 1, which every renderer supports. Only the first NIC
+/// falls back to DHCP, because the boot waits for the reply. Only the first gateway of each address
+/// family is used.
 fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
     let mut has_route = [false; 2];
     let interface = |(index, nic): (usize, &Nic)| {
@@ -75,7 +76,8 @@ fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
     }
 }
 
-/// Our own settings are vendor data, which the user's data can override.
+/// Returns the name and content of each file. Gantry's own settings are vendor data, so that the
+/// user data can override them.
 fn files(spec: &GuestSpec, given: &CloudInit) -> [(&'static str, String); 4] {
     let meta = json!({
         "instance-id": spec.instance, "local-hostname": spec.name, "public-keys": given.ssh_keys,
@@ -92,7 +94,7 @@ fn files(spec: &GuestSpec, given: &CloudInit) -> [(&'static str, String); 4] {
     ]
 }
 
-/// The content of the CD.
+/// Builds the image of the seed CD.
 pub(crate) fn seed(spec: &GuestSpec, given: &CloudInit) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; SEED_BYTES];
     let options = FormatVolumeOptions::new().bytes_per_sector(SECTOR_BYTES);

@@ -3,28 +3,29 @@
 use gantry_model::config::GuestSpec;
 use gantry_model::params::KvmParams;
 
-/// The levels of the x86-64 psABI, each with what it adds to the one before. They suit AMD and
-/// Intel alike. AES, PCLMULQDQ and XSAVEOPT are not part of them, but every server of such a level
-/// has them. Linux assumes PCLMULQDQ if it finds AES, and does not boot emulated with XSAVE alone.
+/// The x86-64 psABI levels, each with the features that it adds. They work on both AMD and Intel.
+/// AES, PCLMULQDQ and XSAVEOPT are not part of the psABI, but every server of that level has them.
+/// Linux assumes PCLMULQDQ if it finds AES, and under emulation does not boot with XSAVE alone.
 const LEVELS: [(&str, &str); 3] = [
     ("x86-64-v2", "+aes,+cx16,+lahf-lm,+pclmulqdq,+pni,+popcnt,+sse4.1,+sse4.2,+ssse3"),
     ("x86-64-v3", "+abm,+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+movbe,+xsave,+xsaveopt"),
     ("x86-64-v4", "+avx512bw,+avx512cd,+avx512dq,+avx512f,+avx512vl"),
 ];
 
-/// The model that the parameters name, or else that of the guest's group. Empty is QEMU's own.
+/// Returns the `cpu_type` parameter, or else the common level of the guest's node group. Empty
+/// means QEMU's default.
 pub(crate) fn cpu_type<'a>(spec: &GuestSpec, params: &'a KvmParams) -> &'a str {
     let common = usize::from(spec.cpu_level).checked_sub(2).and_then(|at| LEVELS.get(at));
     common.filter(|_| params.cpu_type.is_empty()).map_or(&params.cpu_type, |(name, _)| name)
 }
 
-/// The value of `-cpu`. Without `enforce` QEMU leaves out what the node lacks, and a guest that
-/// migrates there crashes when it next uses it.
+/// Returns the value of `-cpu`. Without `enforce`, QEMU drops features that the node lacks, and a
+/// guest that migrates there crashes when it next uses one.
 pub(crate) fn model(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
     enforced_model(cpu_type(spec, params))
 }
 
-/// The value of `-cpu` for the guest that tests KVM on a node of this level.
+/// Returns the value of `-cpu` for the guest that probes KVM on a node of this level.
 ///
 /// Hardware virtualization passes at least the second level through. Some nested hosts offer a
 /// /dev/kvm that does not, and no guest with the default model could start on it.
@@ -34,7 +35,7 @@ pub(crate) fn probe_model(cpu_level: u8) -> String {
     model.unwrap_or_else(|| "qemu64".to_owned())
 }
 
-/// The CPU features that QEMU misses, from lines such as
+/// Parses the missing CPU features from lines of QEMU's stderr such as
 /// `host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]`.
 pub(crate) fn missing_features(stderr: &str) -> Vec<&str> {
     let features = stderr.lines().filter_map(|line| {
@@ -58,7 +59,7 @@ fn enforced_model(cpu_type: &str) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// How many CPUs the machine has room for.
+/// Returns the maximum number of vCPUs, including those that can be hot-plugged.
 pub(crate) fn most(spec: &GuestSpec, params: &KvmParams) -> u32 {
     spec.vcpus.max(params.max_vcpus)
 }

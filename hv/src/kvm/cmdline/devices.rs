@@ -13,44 +13,44 @@ use crate::error::HvError;
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard};
 use crate::kvm::qmp::to_json;
 
-/// Most disks of a guest (row H146).
+/// The maximum number of disks of a guest, as in Ganeti.
 pub(crate) const DISKS_MAX: usize = 16;
 
-/// The first PCI slot after those of disks. They begin at `kvm_pci_reservations` (row H155), and
-/// are fixed by index, so that they do not move when a device is added.
+/// The first PCI slot after the disk slots. Disk slots begin at `kvm_pci_reservations` and are
+/// fixed by index, so that disks do not move when a device is added.
 pub(crate) const DISK_SLOTS_END: usize = 28;
 
-/// The root bus of q35 has no hotplug, so disks and interfaces are behind this bridge.
+/// The root bus of q35 has no hotplug, so disks and NICs are behind this bridge.
 const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
 
-/// Where a disk or an interface with this slot is.
+/// Returns the `-device` properties that put a disk or NIC into this PCI slot.
 pub(crate) fn pci_place(params: &KvmParams, slot: usize) -> String {
     format!("{}addr={slot:#x}", if is_q35(params) { "bus=pci.1," } else { "" })
 }
 
-/// How many PCI slots there are for disks, and for interfaces that need more than their own.
+/// Returns the number of PCI slots for disks. NICs that overflow their own slots also use these.
 pub(crate) fn n_disk_slots(params: &KvmParams) -> usize {
     DISK_SLOTS_END.saturating_sub(params.kvm_pci_reservations as usize)
 }
 
-/// Most queues of a disk whose guest can get more CPUs. Each costs an interrupt and a descriptor.
+/// Limit on a disk's queues if vCPUs can be hot-plugged. Each costs an interrupt and a descriptor.
 const QUEUES_MAX: u32 = 16;
 
-/// Most drives on the two IDE channels of the default machine.
+/// The number of drives that fit on the two IDE channels of the default machine.
 const IDE_DRIVES_MAX: usize = 4;
 
-/// The last port of the disk controller of q35, which has one drive on each.
+/// The last port of q35's AHCI controller, which has one drive per port.
 const LAST_AHCI_PORT: usize = 5;
 
-/// Most disks on one of the older SCSI controllers: eight ids, of which it has one itself.
+/// The number of disks on a narrow SCSI bus: it has eight ids, and the controller uses one.
 const LSI_DISKS_MAX: usize = 7;
 
-/// USB devices that need nothing else (H60). Others want a drive, a character device or a directory
-/// of the node.
+/// USB devices that need no backend. Others need a drive, a character device or a directory on the
+/// node.
 const USB_DEVICES: [&str; 6] =
     ["usb-ccid", "usb-hub", "usb-kbd", "usb-mouse", "usb-tablet", "usb-wacom-tablet"];
 
-/// Sound devices that QEMU has, by Ganeti's old names (H59).
+/// QEMU's sound devices for each value of Ganeti's `soundhw` parameter.
 const SOUND_CARDS: [(&str, &[&str]); 6] = [
     ("ac97", &["AC97"]),
     ("adlib", &["adlib"]),
@@ -63,11 +63,11 @@ const SOUND_CARDS: [(&str, &[&str]); 6] = [
 /// How the disks of a guest are attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bus {
-    /// Each is a PCI device.
+    /// Each disk is a PCI device.
     Virtio,
-    /// On the machine's own controller.
+    /// On the machine's built-in controller.
     Ide,
-    /// On a SCSI controller, as this device.
+    /// On a SCSI controller, with this QEMU device type.
     Scsi(&'static str),
 }
 
@@ -82,7 +82,8 @@ fn bus(disk_type: DiskType) -> Bus {
     }
 }
 
-/// How CD drives are attached: one that is only virtual is not a CD to a guest, so it is IDE.
+/// Whether CD drives use SCSI rather than IDE. A guest does not see a virtio disk as a CD, so
+/// `paravirtual` means IDE here.
 fn cdrom_is_scsi(params: &KvmParams) -> bool {
     matches!(bus(params.cdrom_disk_type.unwrap_or(params.disk_type)), Bus::Scsi(_))
 }
@@ -92,17 +93,17 @@ fn cdroms(params: &KvmParams) -> impl Iterator<Item = (usize, &str)> {
     paths.into_iter().enumerate().filter(|(_, path)| !path.is_empty())
 }
 
-/// Whether a controller has only the eight ids of old SCSI buses.
+/// Whether the SCSI controller has a narrow bus, with only eight ids.
 fn is_narrow(params: &KvmParams) -> bool {
     matches!(params.scsi_controller_type, ScsiController::Dc390 | ScsiController::Lsi)
 }
 
-/// The id of a CD drive on the SCSI controller: beyond those of the disks.
+/// Returns the SCSI id of a CD drive, above the ids of the disks.
 fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
     if is_narrow(params) { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
 }
 
-/// Whether so many disks of this kind can be there.
+/// Checks the number and kind of the disks, and the USB and sound devices.
 pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError> {
     let n_cdroms = cdroms(params).count();
     let n_disks_max = match bus(params.disk_type) {
@@ -133,13 +134,13 @@ pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
     sound_cards(params).map(|_| ())
 }
 
-/// Adds all of them.
+/// Adds the disks, the CD and floppy drives, and the USB and sound devices.
 pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
     if is_q35(params) {
         command = command.args(["-device", Q35_BRIDGE]);
     }
-    // Also without disks, because some may be added.
+    // The controller is added even without disks, because disks may be hot-plugged.
     if matches!(bus(params.disk_type), Bus::Scsi(_))
         || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
     {
@@ -164,8 +165,8 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     with_sound(with_usb(command, params), params)
 }
 
-/// The default machine has a controller already; a second one would hide the drive from the guest.
-/// Which drive the firmware boots from is a matter of the controller.
+/// Adds the floppy drive. The default machine already has a controller, and a second one would hide
+/// the drive from the guest. The boot index is a property of the controller, not of the drive.
 fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
     if is_q35(params) {
         command = command.args(["-device", "isa-fdc,id=fdc0"]);
@@ -188,8 +189,8 @@ fn scsi_controller(params: &KvmParams) -> String {
     }
 }
 
-/// QEMU gives a virtio disk one queue for each CPU that the guest starts with. After a hotplug of
-/// CPUs the target of a migration would choose another number, and refuse the guest.
+/// Pins the number of queues if vCPUs can be hot-plugged. QEMU defaults to one queue per vCPU at
+/// start, so after a hotplug a migration target would choose another number and reject the guest.
 fn queues(params: &KvmParams, property: &str) -> String {
     match params.max_vcpus {
         0 => String::new(),
@@ -197,29 +198,29 @@ fn queues(params: &KvmParams, property: &str) -> String {
     }
 }
 
-/// The part of a device that makes the firmware boot from it.
+/// Returns the `bootindex` property if the firmware should boot from this device.
 pub(crate) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> &'static str {
     let boots = params.kernel_path.is_empty() && params.boot_order == order && first;
     if boots { ",bootindex=1" } else { "" }
 }
 
-/// The disks of a guest, each with its place on its bus.
+/// Returns the disks of a guest, each with its position on its bus.
 pub(crate) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
     let place = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
     spec.disks.iter().map(move |disk| (place(disk) as usize, disk))
 }
 
-/// The PCI slot of the disk at a place; `None` if it is on a controller.
+/// Returns the PCI slot of the disk at this position, or `None` if the disk is on a controller.
 pub(crate) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
     (bus(params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
 }
 
-/// What QEMU calls the image of the disk at a place.
+/// Returns the name of the block node for the disk at this position.
 pub(crate) fn disk_node(place: usize) -> String {
     format!("node-disk{place}")
 }
 
-/// A disk as `-device` takes it.
+/// Returns the `-device` value for a disk.
 pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
     let node = disk_node(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
@@ -230,7 +231,7 @@ pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
         Bus::Ide => format!("ide-hd,bus=ide.{},unit={}", disk_idx / 2, disk_idx % 2),
         Bus::Scsi(device) => format!("{device},bus=scsi.0,scsi-id={disk_idx}"),
         Bus::Virtio => {
-            // QEMU would ask Gluster to zero a range, which it confirms without doing it.
+            // Gluster acknowledges requests to zero a range without carrying them out.
             let is_gluster = disk.template() == DiskTemplate::Gluster;
             let zeroes = if is_gluster { ",write-zeroes=off" } else { "" };
             let slot = disk_slot(params, disk_idx).unwrap_or_default();
@@ -254,7 +255,7 @@ pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
     format!("{place},drive={node},id={id}{write_cache}{errors}{boot}")
 }
 
-/// Its image, as `-blockdev` and `blockdev-add` take it.
+/// Returns the options of a disk's image for `-blockdev` and `blockdev-add`.
 pub(crate) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Blockdev {
     let aio = (params.disk_aio != DiskAio::Threads).then(|| params.disk_aio.as_str());
     let driver = match at {
@@ -267,8 +268,8 @@ pub(crate) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
             BlockDriver::Rbd { pool, image: name, namespace, user, conf }
         }
     };
-    // Two nodes must not each have their own idea of what is on a shared disk (row H43). And a
-    // write to a full thin pool must fail at once: QEMU then pauses the guest and repeats it later.
+    // Shared disks bypass the page cache, so that two nodes never see different content. So do thin
+    // volumes: a write to a full pool must fail at once, so that QEMU pauses the guest and retries.
     let template = disk.template();
     let is_shared = template.is_everywhere() || template.is_mirrored();
     let direct =
@@ -289,7 +290,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
     let scsi = cdrom_is_scsi(params);
     for (nth, (cd_idx, path)) in cdroms(params).enumerate() {
         let file = escaped(path);
-        // From the far end of the buses, where disks come last.
+        // CD drives take the highest addresses, because disks fill the buses from the lowest.
         let place = if scsi {
             format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))
         } else if is_q35(params) {
@@ -306,7 +307,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
     command
 }
 
-/// QEMU's devices for what `usb_devices` names: old words, or devices as they are (H60).
+/// Translates `usb_devices` to QEMU devices. It accepts legacy names and QEMU's device names.
 fn usb_devices(params: &KvmParams) -> Result<Vec<String>, HvError> {
     let words = params.usb_devices.split([',', ' ']).filter(|word| !word.is_empty());
     words
@@ -335,7 +336,7 @@ fn host_device(word: &str) -> Option<String> {
 fn with_usb(mut command: Command, params: &KvmParams) -> Command {
     let mut devices = usb_devices(params).unwrap_or_default();
     match params.usb_mouse {
-        // A pointer that is where the viewer's is (H35).
+        // A tablet reports absolute positions, so the guest's pointer follows the viewer's.
         None if params.has_display() => devices.insert(0, "usb-tablet".to_owned()),
         None => {}
         Some(pointer) => devices.insert(0, format!("usb-{pointer}")),
@@ -364,7 +365,7 @@ fn with_sound(mut command: Command, params: &KvmParams) -> Command {
     if devices.is_empty() {
         return command;
     }
-    // Only a SPICE viewer can play it.
+    // Only a SPICE viewer can play sound.
     let driver = if params.spice_bind.is_empty() { "none" } else { "spice" };
     command = command.args(["-audiodev", &format!("{driver},id=audio0")]);
     for device in devices {

@@ -15,27 +15,27 @@ use crate::kvm::qmp::machine::DisplayProtocol;
 /// The port of VNC's display 0.
 const VNC_BASE_PORT: u16 = 5_900;
 
-/// Where the display of a guest is.
+/// Where the VNC or SPICE server of a guest listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Display {
-    /// There is none.
+    /// The guest has no display server.
     None,
     /// On this address and port.
     Tcp(IpAddr, u16),
-    /// On a socket.
+    /// On the Unix socket with this path.
     Socket(PathBuf),
 }
 
-/// What the parameters say of the display before an interface has become an address.
+/// The configured listen address of a display, before an interface name is resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted<'a> {
-    /// As it is.
+    /// Needs no resolution.
     Known(Display),
-    /// On the address of this interface.
+    /// On the address of this network interface, and this port.
     Interface(&'a str, u16),
 }
 
-/// The protocol, the parameter that says where it listens, and its value.
+/// Returns the protocol, and the name and value of the parameter with its bind address.
 pub(crate) fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str) {
     match params.spice_bind.as_str() {
         "" => (DisplayProtocol::Vnc, "vnc_bind_address", &params.vnc_bind_address),
@@ -43,7 +43,7 @@ pub(crate) fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str
     }
 }
 
-/// Where the display shall be.
+/// Parses the bind address of the display from the parameters.
 pub(crate) fn wanted<'a>(
     params: &'a KvmParams,
     guest: &str,
@@ -67,7 +67,7 @@ pub(crate) fn wanted<'a>(
     })
 }
 
-/// For the job's log, if a display on a port asks for neither a password nor a certificate.
+/// Returns a warning for the job log if a TCP display requires neither password nor certificate.
 pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<String> {
     let Display::Tcp(address, port) = display else { return None };
     let has_password = params.one_time_password
@@ -82,7 +82,7 @@ pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<Stri
     })
 }
 
-/// Adds the display.
+/// Adds the display server, the graphics card and the keymap.
 pub(crate) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
     command = if params.spice_bind.is_empty() {
@@ -104,11 +104,11 @@ fn with_vnc(mut command: Command, params: &KvmParams, display: &Display) -> Comm
         }
         Display::Socket(path) => format!("unix:{}", escaped(&path.to_string_lossy())),
     };
-    // Only the daemon reaches the private socket.
+    // Without a bind address the socket is private to the daemon and needs no authentication.
     if params.vnc_bind_address.is_empty() {
         return command.args(["-vnc", &vnc]);
     }
-    // QEMU then refuses everybody until a password is set.
+    // QEMU then rejects all clients until a password is set.
     if params.one_time_password || !params.vnc_password_file.is_empty() {
         vnc.push_str(",password=on");
     }

@@ -1,7 +1,7 @@
-//! UEFI: OVMF's code comes from the node, and its variables are on a disk of the instance.
+//! UEFI firmware: OVMF's code comes from the node, and its variables are on a disk of the instance.
 //!
-//! QEMU maps the start of that disk as the firmware's flash memory. So the boot order and the keys
-//! of secure boot are wherever the other disks are: after a failover, a move or a revert.
+//! QEMU maps the start of that disk as the firmware's flash memory. The boot order and the secure
+//! boot keys therefore follow the other disks through a failover, a move or a revert.
 
 use std::fs::File;
 use std::io;
@@ -19,23 +19,24 @@ use crate::error::{HvError, io_error};
 use crate::kvm::qmp::blockdev::Blockdev;
 use crate::kvm::qmp::to_json;
 
-/// The size of the variables of OVMF's 4 MiB builds. The firmware expects them at a fixed address.
+/// The size of the variable store in OVMF's 4 MiB builds, which expect it at a fixed address.
 pub(crate) const STORE_BYTES: u64 = 540_672;
 
-/// Where a firmware volume has its signature, and that signature.
+/// The offset and value of a firmware volume's signature.
 const SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
 
-/// The part of a new store that is written last, because it has the signature.
+/// The header of a new store is written last, because it contains the signature.
 const HEADER_BYTES: usize = 4096;
 
-/// The end of the id of UEFI's global variables, followed by the name of the platform key.
+/// The last bytes of UEFI's global variable GUID, followed by the name of the platform key.
 const PLATFORM_KEY: &[u8] = b"\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
 
 fn is_secure(params: &KvmParams) -> bool {
     params.firmware == Firmware::UefiSecure
 }
 
-/// The code, and the variables of a new store. For secure boot they have Microsoft's keys.
+/// Returns the paths of the firmware code and of the template for a new variable store. The
+/// template for secure boot contains Microsoft's keys.
 fn files(params: &KvmParams) -> [&'static str; 2] {
     if is_secure(params) {
         ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"]
@@ -49,7 +50,7 @@ pub(crate) fn is_store(params: &KvmParams, disk: &Volume) -> bool {
     disk.firmware.is_some_and(|kind| params.uses(kind))
 }
 
-/// The same by id.
+/// Like [`is_store`], for the disk with this UUID.
 pub(crate) fn is_store_of(spec: &GuestSpec, params: &KvmParams, id: DiskUuid) -> bool {
     spec.disks.iter().any(|disk| disk.uuid == id && is_store(params, disk))
 }
@@ -61,7 +62,7 @@ pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
     }
 }
 
-/// Adds the flash memories.
+/// Adds the flash devices for the firmware's code and variables.
 pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
     let mut disks = placed_disks(plan.spec).filter(|_| params.has_uefi());
@@ -83,7 +84,7 @@ pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
         .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
 }
 
-/// The disk of this kind, if it is fit to be overwritten.
+/// Returns the path of the firmware disk of this kind, after checking that it is safe to overwrite.
 pub(crate) fn path_of<'a>(
     kind: FirmwareDisk,
     spec: &GuestSpec,
@@ -101,7 +102,8 @@ pub(crate) fn path_of<'a>(
     Err(HvError::Invalid { field: "disk", value: kind.name().to_owned(), reason })
 }
 
-/// Gives a store that has no variables yet those of OVMF. Returns a warning. Blocks.
+/// Initializes an empty variable store from OVMF's template. Returns a warning if secure boot has
+/// no keys. Blocks.
 pub(crate) fn prepare_store(
     spec: &GuestSpec,
     params: &KvmParams,
@@ -125,10 +127,10 @@ pub(crate) fn prepare_store(
     }))
 }
 
-/// Returns what the store has afterwards.
+/// Writes `template` to the disk unless it already holds a store. Returns the resulting store.
 fn fill(path: &Path, template: Vec<u8>) -> io::Result<Vec<u8>> {
     let disk = File::options().read(true).write(true).open(path)?;
-    // Another node may have written to it since this one last read it.
+    // Drop cached pages, because another node may have written to the disk.
     nix::fcntl::posix_fadvise(&disk, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
     let mut store = vec![0; template.len()];
     disk.read_exact_at(&mut store, 0)?;

@@ -1,4 +1,4 @@
-//! Files and directories of the node that the parameters of a guest name.
+//! Checks the files and directories on the node that a guest's parameters refer to.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
@@ -11,13 +11,13 @@ use gantry_wire::ErrorChain;
 use crate::error::HvError;
 use crate::kvm::cmdline::invalid;
 
-/// Where QEMU has its layouts of keyboards, if it comes from a distribution.
+/// The directory with QEMU's keyboard layouts in distribution packages.
 const KEYMAPS: &str = "/usr/share/qemu/keymaps";
 
-/// What QEMU reads from the directory of a display's certificates.
+/// The files that QEMU reads from a display's certificate directory.
 const CERTIFICATES: [&str; 3] = ["ca-cert.pem", "server-cert.pem", "server-key.pem"];
 
-/// That they are there, and can be used for what they are named.
+/// Checks that the paths, CPUs and addresses in the parameters exist on this node and are usable.
 pub(crate) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<(), HvError> {
     let files = [
         ("kernel_path", &params.kernel_path),
@@ -29,11 +29,11 @@ pub(crate) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         ("spice_password_file", &params.spice_password_file),
     ];
     for (field, path) in files.into_iter().filter(|(_, path)| !path.is_empty() && !is_url(path)) {
-        // Where CDs come from may be a device, too.
+        // Not `is_file`, because a CD image may also be a device.
         if !Path::new(path).exists() || is_dir(path) {
             return Err(invalid(field, path, "a file on this node"));
         }
-        // Who may open a file of passwords is a matter of that file.
+        // Password files need not be in the allowed image paths; their permissions protect them.
         if !field.ends_with("_password_file") {
             let allowed = images.check(Path::new(path));
             allowed.map_err(|error| invalid(field, path, &ErrorChain(&error).to_string()))?;

@@ -1,7 +1,7 @@
-//! The memory of a guest: its size and where it comes from (rows H52, H141, H165).
+//! The memory options of QEMU's command line: size, backends, NUMA nodes and DIMMs.
 //!
-//! A machine has the memory that it was started with, and the modules that hotplug has added. The
-//! balloon takes a part of that back.
+//! A machine has its boot memory plus the DIMMs that were hot-plugged. The balloon reclaims a part
+//! of that total.
 
 use gantry_host::Command;
 use gantry_model::config::GuestSpec;
@@ -13,10 +13,10 @@ use crate::error::HvError;
 use crate::kvm::qmp::machine::{MemoryBackend, MemorySource, NumaPolicy, Properties, Property};
 use crate::kvm::qmp::to_json;
 
-/// How often a running guest can get memory. Each slot costs 1 GiB of address space.
+/// The number of DIMM slots for memory hotplug. Each slot costs 1 GiB of address space.
 pub(crate) const DIMMS_MAX: usize = 16;
 
-/// The memory without the modules.
+/// Returns the boot memory in MiB, which excludes the DIMMs.
 fn base(spec: &GuestSpec) -> u64 {
     spec.dimms.iter().fold(spec.memory.0, |left, dimm| left.saturating_sub(dimm.0))
 }
@@ -25,7 +25,7 @@ fn host_nodes(params: &KvmParams) -> Vec<u16> {
     params.host_nodes().unwrap_or_default()
 }
 
-/// Whether all memory is one block of ordinary pages.
+/// Whether all memory is a single block of normal pages.
 pub(crate) fn is_plain(spec: &GuestSpec, params: &KvmParams) -> bool {
     params.mem_path.is_empty() && params.numa_nodes.is_empty() && spec.dimms.is_empty()
 }
@@ -38,9 +38,11 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
     Ok(())
 }
 
-/// An emulated guest gets 8 KiB more than it is due. QEMU before 9.0 misses its writes during a
-/// migration if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`).
-/// Later versions get the same size, because both ends of a migration must agree on it.
+/// Returns the value of `-m`.
+///
+/// An emulated guest gets 8 KiB extra, because QEMU before 9.0 loses its writes during a migration
+/// if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`). Later
+/// versions get the same size, because both ends of a migration must agree on it.
 fn size(plan: &LaunchPlan<'_>) -> String {
     let LaunchPlan { spec, params, .. } = plan;
     // Huge pages cannot be divided.
@@ -63,7 +65,7 @@ fn size(plan: &LaunchPlan<'_>) -> String {
     }
 }
 
-/// A block of memory, as `-object` and `object-add` take it.
+/// Returns a memory backend for `-object` and `object-add`.
 fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> MemoryBackend {
     let source = if params.mem_path.is_empty() {
         MemorySource::Ram
@@ -74,7 +76,7 @@ fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> M
     MemoryBackend { id: id.to_owned(), size: size.bytes(), source, policy }
 }
 
-/// The memory and the device of a module. Modules go to the NUMA nodes in turn.
+/// Returns the backend and the device of a DIMM. DIMMs go to the NUMA nodes round-robin.
 pub(crate) fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBackend, Properties) {
     let nodes = host_nodes(params);
     let id = format!("dimm{index}");
@@ -97,13 +99,13 @@ pub(crate) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Comman
     command = command.args(["-m", &size(plan)]);
     let nodes = host_nodes(params);
     if nodes.is_empty() && !params.mem_path.is_empty() {
-        // Otherwise a node that runs out of huge pages would kill the guest when it touches one.
+        // Without preallocation, the guest would be killed if the node ran out of huge pages.
         command = command.args(["-mem-path", &params.mem_path, "-mem-prealloc"]);
     }
     let n_nodes = nodes.len() as u64;
     let n_cpus = u64::from(cpu::most(spec, params));
     for (index, host_node) in (0..).zip(nodes) {
-        // In whole huge pages; the last node has the rest.
+        // Each NUMA node gets whole huge pages, and the last one gets the remainder.
         let start = |index| {
             if index == n_nodes { base(spec) } else { base(spec) / n_nodes / 2 * 2 * index }
         };

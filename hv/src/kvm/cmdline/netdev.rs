@@ -9,38 +9,38 @@ use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_place};
 use super::{LaunchPlan, device_id, invalid};
 use crate::error::HvError;
 
-/// Slots of the first interfaces, beside 16 disks; the others take slots from the end of those of
-/// the disks.
+/// The PCI slots of the first NICs, which follow the 16 disk slots. Further NICs take disk slots,
+/// from the last one downwards.
 const SLOTS: [usize; 4] = [28, 29, 30, 31];
 
-/// Ports and interrupts of cards on the ISA bus, where each needs its own. The serial console has
-/// interrupt 4.
+/// The I/O port and IRQ of each ISA card; cards cannot share them. The serial console has IRQ 4.
 const ISA_CARDS: [(u32, u32); 5] = [(0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x380, 5)];
 
-/// How an interface of a guest is connected.
+/// The netdev backend that a NIC of a guest is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cable {
-    /// To nothing: the interface is of a program that knew no networks.
+    /// Not connected: the NIC comes from a version without networking.
     Nowhere,
-    /// Through QEMU itself: the guest reaches what the node's user reaches, nobody reaches the
-    /// guest.
+    /// QEMU's user-mode networking: the guest can open connections as a user of the node, but is
+    /// not reachable itself.
     User,
-    /// To a tap on the node.
+    /// A tap interface on the node.
     Tap {
-        /// Served by the kernel.
+        /// Whether the kernel moves the packets (vhost-net).
         vhost: bool,
     },
 }
 
-/// Name of the tap of an interface: of the longest that Linux takes, and the same for ever.
+/// Returns the name of a NIC's tap interface. It never changes, and has the maximum length that
+/// Linux allows.
 #[must_use]
 pub fn tap_name(nic: &Nic) -> String {
     let digits = nic.uuid.0.simple().to_string();
     format!("tap{}", &digits[..12])
 }
 
-/// QEMU's device for a kind of card (H31).
+/// Returns QEMU's device model for a NIC type.
 fn device(nic_type: NicType) -> &'static str {
     match nic_type {
         NicType::Paravirtual => "virtio-net-pci",
@@ -48,12 +48,12 @@ fn device(nic_type: NicType) -> &'static str {
     }
 }
 
-/// Queues that an interface has: only virtio has several (H49).
+/// Returns the number of queues per NIC. Only virtio supports more than one.
 pub(crate) fn n_queues(params: &KvmParams) -> u32 {
     if params.nic_type == NicType::Paravirtual { params.virtio_net_queues } else { 1 }
 }
 
-/// Whether the interfaces can be there.
+/// Checks that the NICs fit into the machine, have valid MAC addresses and suit the boot order.
 pub(crate) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<(), HvError> {
     if nics.len() > NICS_MAX {
         let accepted = format!("at most {NICS_MAX}");
@@ -96,7 +96,7 @@ fn is_mac(text: &str) -> bool {
     bytes.len() == 6 && bytes.iter().all(is_byte)
 }
 
-/// Where an interface is.
+/// Returns the `-device` properties with the bus address of a NIC.
 fn place(params: &KvmParams, nic_idx: usize) -> String {
     if params.nic_type == NicType::Ne2kIsa {
         let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
@@ -105,7 +105,7 @@ fn place(params: &KvmParams, nic_idx: usize) -> String {
     pci_place(params, nic_slot(nic_idx))
 }
 
-/// The PCI slot of the interface at a place.
+/// Returns the PCI slot of the NIC at this position.
 pub(crate) fn nic_slot(place: usize) -> usize {
     SLOTS
         .get(place)
@@ -113,7 +113,7 @@ pub(crate) fn nic_slot(place: usize) -> usize {
         .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(place - SLOTS.len()))
 }
 
-/// The interfaces of a guest, each with its place.
+/// Returns the NICs of a guest, each with its position.
 pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
     let placed = |(index, nic): (usize, &Nic)| {
         spec.places.get(&nic.uuid.0).map_or(index, |place| *place as usize)
@@ -121,7 +121,7 @@ pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic
     spec.nics.iter().enumerate().map(placed).zip(&spec.nics)
 }
 
-/// Adds all interfaces.
+/// Adds all NICs and their backends.
 pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let mut nics: Vec<_> = placed_nics(plan.spec).zip(plan.cables).collect();
     nics.sort_by_key(|((place, _), _)| *place);
@@ -133,13 +133,13 @@ pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
     command
 }
 
-/// An interface as `-device` takes it.
+/// Returns the `-device` value for a NIC.
 pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
     let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
     if queues > 1 && matches!(cable, Cable::Tap { .. }) {
-        // Two for each queue, one for the configuration, one for control.
+        // Two MSI-X vectors per queue, one for configuration changes and one for the control queue.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
     if params.nic_type == NicType::Paravirtual {
@@ -147,19 +147,19 @@ pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: u
         card.push_str(",ctrl_vlan=off");
     }
     let boot = boot_index(params, BootDevice::Network, nic_idx == 0);
-    // An isolated QEMU could not read the boot ROM of a card that is added later.
+    // An isolated QEMU could not read the boot ROM of a hot-plugged NIC.
     if boot.is_empty() && params.nic_type != NicType::Ne2kIsa {
         card.push_str(",romfile=");
     }
     format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)
 }
 
-/// What it is connected to, as `-netdev` takes it.
+/// Returns the `-netdev` value for the backend of a NIC.
 pub(crate) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
     let vhost = match cable {
-        // A hub with nothing else on it: a cable that leads nowhere.
+        // An otherwise empty hub acts like an unplugged cable.
         Cable::Nowhere => return format!("hubport,id=net-{id},hubid={place}"),
         Cable::User => return format!("user,id=net-{id}"),
         Cable::Tap { vhost } => vhost,

@@ -1,7 +1,8 @@
-//! Words of a text as a shell would take them: blanks separate, quotes and backslashes keep. No
-//! variables, no globs: nothing of it is ever given to a shell.
+//! Splits a text into words like a shell, with quotes and backslash escapes.
+//!
+//! Variables and globs are not expanded, and the text is never passed to a real shell.
 
-/// The words; nothing if a quote or a backslash is not ended.
+/// Splits `text` into words. Returns `None` for an unclosed quote or a trailing backslash.
 pub(crate) fn split(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -1,4 +1,4 @@
-//! The command line as text.
+//! Tests of the generated QEMU command line.
 //!
 //! covers: H146 H153 H155 H156 H170 H171
 
@@ -405,7 +405,7 @@ fn eight_interfaces_fit_beside_twelve_disks() {
     assert!(check_error(&spec).starts_with("number of interfaces"));
 }
 
-/// A file of the seed, as cloud-init would read it.
+/// Reads a file from the seed image, as cloud-init would.
 fn in_seed(spec: &GuestSpec, name: &str) -> String {
     let bytes =
         crate::kvm::cmdline::cloud_init_seed::seed(spec, spec.cloud_init.as_ref().expect("given"))

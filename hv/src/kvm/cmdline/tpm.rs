@@ -9,10 +9,10 @@ use super::{escaped, invalid};
 use crate::error::HvError;
 use crate::kvm::run_dir::RunDir;
 
-/// The emulator.
+/// The path of the TPM emulator.
 pub(crate) const SWTPM: &str = "/usr/bin/swtpm";
 
-/// The socket that QEMU connects to.
+/// Returns the path of swtpm's control socket, which QEMU connects to.
 fn control(dir: &RunDir) -> PathBuf {
     dir.tpm().join("c")
 }
@@ -29,7 +29,7 @@ pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
     }
 }
 
-/// Adds the device.
+/// Adds the TPM device, if the guest has one.
 pub(crate) fn with_tpm(command: Command, params: &KvmParams, dir: &RunDir) -> Command {
     if !params.tpm {
         return command;

@@ -1,4 +1,4 @@
-//! What the hypervisor forgets, and how it reads QEMU's words.
+//! Tests for listing guests, pruning their records and interpreting QEMU's run states.
 
 use std::path::Path;
 
@@ -45,7 +45,7 @@ fn record(n: u128) -> GuestRecord {
 
 #[tokio::test]
 async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
-    // In memory, where flushing some thousand small files costs nothing.
+    // Prefer tmpfs, where syncing a few thousand small files costs nothing.
     let shm = Path::new("/dev/shm");
     let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
     let base = tempfile::tempdir_in(place).expect("tempdir");
@@ -76,7 +76,7 @@ fn an_unknown_run_state_exists_and_may_execute() {
     assert_eq!(state_for("a state of the future"), GuestState::Running);
 }
 
-/// A guest of which the process table says that it runs.
+/// Creates the record of a guest, and a live process that stands in for its QEMU.
 #[expect(
     clippy::disallowed_methods,
     reason = "a process that stands for QEMU is not ours to watch"
@@ -123,7 +123,7 @@ async fn a_guest_that_cannot_be_read_is_named_and_hides_no_other() {
     }
 }
 
-/// A guest whose monitor takes connections and never says a word.
+/// The monitors accept connections but never answer.
 #[tokio::test(start_paused = true)]
 async fn one_hung_monitor_neither_fails_a_list_nor_delays_it_for_long() {
     let base = tempfile::tempdir().expect("tempdir");
@@ -182,7 +182,7 @@ async fn an_upgrade_of_qemu_is_noticed_without_a_restart() {
     let accelerator = AcceleratorChoice::Fixed(crate::kvm::Accelerator::Tcg);
     let hv = KvmHypervisor::new(KvmConfig { accelerator, ..KvmConfig::new(base.path()) });
     for version in ["10", "11"] {
-        // A shell writes it: a file that this process has open could not be executed.
+        // A shell writes the file, because it cannot be executed while this process has it open.
         let install = r#"printf '#!/bin/sh\necho %s' $1 >"$0"; chmod +x "$0"; touch -d @$1 "$0""#;
         let install = gantry_host::Command::new("/bin/sh").args(["-c", install]).arg(&qemu);
         RealRunner.run(install.arg(version)).await.expect("installed");

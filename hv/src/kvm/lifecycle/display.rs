@@ -22,15 +22,15 @@ use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::qmp::machine::{DisplayProtocol, ExpirePassword, SetPassword};
 
-/// How long a one-time password is valid. Lower is too short to start a viewer and type it; higher
-/// gives more time to guess it.
+/// How long a one-time password is valid. It must suffice to start a viewer and type the password,
+/// but a higher value gives more time to guess it.
 const TICKET_TIME: Duration = Duration::from_secs(60);
 
-/// The characters of such a password: 32, without those that look alike.
+/// The characters of one-time passwords, without those that look alike.
 const TICKET_LETTERS: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
 
-/// Ends a one-time password that a viewer has used. A SPICE viewer still needs it for a moment,
-/// because it opens one connection for each channel.
+/// Expires a one-time password that a viewer has used. A SPICE viewer gets a few more seconds,
+/// because it opens one connection per channel.
 pub(crate) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
     let time = if protocol == DisplayProtocol::Vnc { "now" } else { "+5" };
     let expire = ExpirePassword { protocol, time };
@@ -56,12 +56,12 @@ async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay
 }
 
 async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTicket, HvError> {
-    // VNC ignores everything after eight letters. The low bits of these bytes are all random.
+    // VNC uses only eight characters. The low five bits of these UUID bytes are all random.
     let random = Uuid::new_v4().into_bytes();
     let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
     let password: String = random[8..].iter().map(letter).collect();
 
-    // First, so that a crash cannot leave a password that is valid for ever.
+    // Expire first, so that a crash cannot leave a password that is valid forever.
     guest.execute(ExpirePassword { protocol, time: "now" }).await?;
     guest.execute(SetPassword { protocol, password: &password }).await?;
     let time = format!("+{}", TICKET_TIME.as_secs());
@@ -71,7 +71,7 @@ async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTi
 }
 
 impl KvmHypervisor {
-    /// Where the display of a guest will be.
+    /// Resolves where the display of a guest will listen.
     pub(crate) async fn place_of_display(
         &self,
         spec: &GuestSpec,
@@ -88,7 +88,7 @@ impl KvmHypervisor {
         }
     }
 
-    /// Through the monitor, because a command line is read by everybody on the node.
+    /// Sets the display's password over QMP, because any user of the node can read a command line.
     pub(crate) async fn set_password(
         &self,
         guest: &Attached,

@@ -1,8 +1,8 @@
-//! Disks and interfaces that come and go while a guest runs.
+//! Hotplug of disks and NICs.
 //!
-//! The guest's record names a device from before QEMU gets it until after QEMU has lost it, so
-//! nothing is left behind after a crash, and a repetition finishes the change. Devices never move
-//! on their bus: the record keeps their places, and the target of a migration is told them.
+//! A device is added to the guest's record before QEMU gets it, and removed only after QEMU has
+//! dropped it. So a crash leaks nothing, and a retry finishes the change. Devices never move on
+//! their bus: the record stores their positions, which are also sent to the target of a migration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,14 +29,14 @@ use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::block::BlockdevDel;
 use crate::kvm::qmp::machine::{DeviceAdd, DeviceDel, NetdevDel, Properties, Property, QomList};
 
-/// How long a guest may take to release a device. Linux needs well under a second, or as long as
-/// it takes to flush the disk. Higher keeps the job's locks for a guest that will never answer.
+/// How long a guest may take to release a device. Linux needs well under a second, plus the time to
+/// flush the disk. A higher value holds the job's locks longer for a guest that will never answer.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How often the guest is asked. One that is still booting does not see the first request.
+/// The interval between unplug requests. A guest that is still booting misses the first one.
 const ASK_AGAIN: Duration = Duration::from_secs(6);
 
-/// How often QEMU is asked whether the device is gone.
+/// The interval at which QEMU is polled for the removal of a device.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 fn uuid_of(device: DeviceId) -> Uuid {
@@ -46,7 +46,7 @@ fn uuid_of(device: DeviceId) -> Uuid {
     }
 }
 
-/// What QEMU calls it.
+/// Returns QEMU's id of a device.
 fn name_of(guest: &Attached, device: DeviceId) -> String {
     match device {
         DeviceId::Disk(id) => {
@@ -56,7 +56,7 @@ fn name_of(guest: &Attached, device: DeviceId) -> String {
     }
 }
 
-/// All devices of a guest with their places.
+/// Returns all disks and NICs of a guest with their positions.
 fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
     let disks = placed_disks(spec).map(|(place, disk)| (DeviceId::Disk(disk.uuid), place));
     disks.chain(placed_nics(spec).map(|(place, nic)| (DeviceId::Nic(nic.uuid), place)))
@@ -69,7 +69,7 @@ fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> 
     }
 }
 
-/// Refuses what QEMU cannot do, or what would leave a machine that no other node can build.
+/// Rejects a hotplug that QEMU cannot do, or whose result a migration target could not reproduce.
 fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
     let spec = &record.spec;
     let isolation = record.isolation;
@@ -92,13 +92,13 @@ fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError>
     Err(HvError::NoHotplug { why: why.to_owned() })
 }
 
-/// The guest with all places written down, so that they survive a change of the order.
+/// Returns the spec with explicit positions for all devices, so that reordering cannot move them.
 pub(crate) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
     let fixed = |(device, place)| (uuid_of(device), u32::try_from(place).unwrap_or(u32::MAX));
     GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
 }
 
-/// The lowest place for a new device that no other has, and whose PCI slot is free.
+/// Returns the lowest unused position for a new device whose PCI slot is also free.
 fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
     let is_disk = |device| matches!(device, DeviceId::Disk(_));
     let n_places = if is_disk(device) {
@@ -115,7 +115,7 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
     })
 }
 
-/// The guest with one more device, and the place of that.
+/// Returns the spec with the new device added, and the device's position.
 fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
     let spec = &record.spec;
     let id = id_of(new);
@@ -141,8 +141,8 @@ fn id_of(new: &NewDevice) -> DeviceId {
     }
 }
 
-/// An option of the command line as arguments of QMP, which insists on types. `first` names the
-/// value before the first comma. No value of ours contains a comma.
+/// Converts a command-line option to typed QMP arguments. `implied_key` is the key of the value
+/// before the first comma. None of our values contains a comma.
 fn arguments(first: &str, option: &str) -> Properties {
     let pair = |part: &str| {
         let (key, text) = part.split_once('=').unwrap_or((first, part));
@@ -158,14 +158,14 @@ fn arguments(first: &str, option: &str) -> Properties {
     option.split(',').map(pair).collect()
 }
 
-/// The names of the devices that QEMU has.
+/// Returns the ids of the devices that QEMU currently has.
 pub(crate) async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
     let listed = guest.execute(QomList { path: "/machine/peripheral" }).await?;
     Ok(listed.into_iter().map(|property| property.name).collect())
 }
 
 impl KvmHypervisor {
-    /// Changes the record of a guest, on disk first.
+    /// Updates the record of a guest, first on disk and then in memory.
     pub(crate) async fn remember(
         &self,
         guest: &Attached,
@@ -185,7 +185,7 @@ impl KvmHypervisor {
         let guest = self.current(&self.dir(instance), &mut slot).await?;
         let guest = guest.ok_or(HvError::NotRunning { instance })?;
         let id = id_of(&new);
-        // The firmware's disks are no devices, and the guest must never get them as such.
+        // Firmware disks are not devices, and must never be exposed to the guest as disks.
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
         if matches!(id, DeviceId::Disk(id) if is_store_of(spec, params, id))
@@ -194,7 +194,7 @@ impl KvmHypervisor {
             return Ok(());
         }
         crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
-        // An earlier attempt may have left the half that belongs to the node.
+        // An earlier attempt may have left the backend of the device behind.
         self.forget_device(guest, id).await?;
         let (spec, place) = with_device(&guest.record(), &new)?;
         self.remember(guest, |record| record.spec = spec).await?;
@@ -202,7 +202,7 @@ impl KvmHypervisor {
             NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, place).await,
             NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
         };
-        // QEMU may have added it although its answer came too late.
+        // QEMU may have added the device even though its reply timed out.
         if added.is_err()
             && present(guest).await.is_ok_and(|all| !all.contains(&name_of(guest, id)))
         {
@@ -223,7 +223,7 @@ impl KvmHypervisor {
         guest.execute(DeviceAdd(device)).await
     }
 
-    /// Removes what is left of a device that the guest does not have.
+    /// Removes the backend and the record of a device that the guest no longer has.
     async fn forget_device(&self, guest: &Attached, device: DeviceId) -> Result<(), HvError> {
         let mut spec = with_fixed_places(&guest.record().spec);
         if spec.places.remove(&uuid_of(device)).is_none() {
@@ -236,7 +236,7 @@ impl KvmHypervisor {
             }
             DeviceId::Nic(id) => {
                 let backend = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
-                // QEMU has no list of them, and refuses only one that it does not have.
+                // QEMU cannot list netdevs, and this fails only if the netdev does not exist.
                 let _missing = guest.execute(backend).await;
                 let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
                 self.taps().remove(&gone).await?;
@@ -273,13 +273,13 @@ impl KvmHypervisor {
             }
             if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
                 check_possible(&guest.record(), device)?;
-                // Some versions refuse while an earlier request is pending.
+                // Some QEMU versions reject this while an earlier request is pending.
                 if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
                 }
                 asked = Some(Instant::now());
             }
-            // Meanwhile others may ask about the guest.
+            // Let others query the guest while we wait.
             drop(slot);
             tokio::time::sleep(LOOK_PAUSE).await;
         }
@@ -301,7 +301,7 @@ impl KvmHypervisor {
     }
 }
 
-/// Closes an image, if it is open. QEMU keeps it busy for a moment after its device is gone.
+/// Deletes a block node if it exists. QEMU keeps it busy for a moment after its device is gone.
 pub(crate) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
     let begun = Instant::now();
     loop {

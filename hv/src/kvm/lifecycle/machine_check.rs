@@ -1,5 +1,7 @@
-//! Whether QEMU has a machine and processors, asked of QEMU itself: their names are free text, and
-//! differ between versions. A guest must not be stopped for a restart that cannot succeed.
+//! Checks a guest's machine type and CPU model by running QEMU with them.
+//!
+//! These names are free text and differ between QEMU versions. A guest must not be stopped for a
+//! restart that cannot succeed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,18 +15,18 @@ use crate::kvm::cmdline::cpu::{cpu_type, missing_features, model, smp};
 use crate::kvm::cmdline::{Accelerator, machine};
 use crate::kvm::hypervisor::KvmHypervisor;
 
-/// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
+/// Timeout for the check. It needs 50 ms; a lower value rejects valid guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Most machines that are remembered as good. A cluster has a handful; more would only cost memory.
+/// Limit on cached successful checks. A cluster has only a handful of different machines.
 const KNOWN_MAX: usize = 256;
 
-/// QEMU makes the machine, executes nothing, and reads from its monitor that it may go.
+/// QEMU creates the machine, executes nothing, and reads `quit` from its monitor.
 const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
 
 impl KvmHypervisor {
-    /// Lets QEMU make the machine with its processors and graphics card, unless QEMU chooses them
-    /// all or this has been tried before.
+    /// Lets QEMU create the machine with its CPUs and graphics card. Skips the check if they are
+    /// all defaults, or if the same check has succeeded before.
     pub(crate) async fn try_machine(
         &self,
         program: &Path,
@@ -32,7 +34,7 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         params: &KvmParams,
     ) -> Result<(), HvError> {
-        // Since Debian 13 these are in a package of their own.
+        // Since Debian 13, QXL and SPICE are in a separate package.
         let has_qxl = params.vga == Some(GraphicsCard::Qxl);
         let has_spice = !params.spice_bind.is_empty();
         let cpu = cpu_type(spec, params);
@@ -79,7 +81,8 @@ impl KvmHypervisor {
     }
 }
 
-/// In QEMU's words, which name the value. Nothing if no parameter can be at fault.
+/// Turns QEMU's stderr into an error for the offending parameter. Returns `None` if no parameter
+/// can be at fault.
 fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
     let features = missing_features(said);
     if !features.is_empty() {

@@ -1,7 +1,7 @@
-//! Changes the memory of a running guest with the balloon and with hotplug (rows H141, H165).
+//! Changes the memory of a running guest with the balloon and with hotplug.
 //!
-//! Both need the guest's cooperation, so a report has the larger of what was asked for and what the
-//! guest says.
+//! Both need the guest's cooperation, so reports show the larger of the requested size and the
+//! actual size.
 
 use std::time::Duration;
 
@@ -23,32 +23,32 @@ use crate::kvm::qmp::machine::{DeviceAdd, ObjectAdd, ObjectDel, QueryBalloon};
 /// Linux only uses added memory in whole blocks of this size, and often of 2 GiB on large guests.
 const DIMM_UNIT: MiB = MiB(128);
 
-/// How long a guest may take without following its balloon any further. Lower gives up on one that
-/// has to swap first; higher keeps the job's locks for one without a driver.
+/// How long the balloon may make no progress. A lower value gives up on a guest that has to swap
+/// first; a higher value holds the job's locks longer for a guest without a balloon driver.
 const STALLED_MAX: Duration = Duration::from_secs(15);
 
-/// The same for the whole change, because a guest could give up one page at a time.
+/// Timeout for the whole change, because a guest could give up one page at a time.
 const BALLOON_TIME_MAX: Duration = Duration::from_secs(100);
 
-/// How often QEMU is asked meanwhile.
+/// The interval at which the balloon is polled.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// The memory that the guest has not given to its balloon.
+/// Returns the guest's actual memory size, which excludes the balloon.
 pub(crate) async fn used(guest: &Attached) -> Result<MiB, HvError> {
     Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
 }
 
-/// The memory that the guest was told to use.
+/// Returns the memory size that the guest was told to use.
 pub(crate) fn allowed(spec: &GuestSpec) -> MiB {
     spec.balloon.unwrap_or(spec.memory).min(spec.memory)
 }
 
-/// Asks the guest to use this much.
+/// Sets the balloon's target without waiting for the guest to reach it.
 pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
     guest.execute(crate::kvm::qmp::machine::Balloon { value: memory.bytes() }).await
 }
 
-/// The guest with one more module.
+/// Returns the spec with one more DIMM, which brings the memory to `total`.
 fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
     let most = MiB(kvm_params(spec)?.max_memory.into());
     let more = total.0.saturating_sub(spec.memory.0);
@@ -70,8 +70,8 @@ fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
 }
 
 impl KvmHypervisor {
-    /// The record names a module before QEMU gets it. If a crash came in between, a repetition
-    /// adds it.
+    /// Hot-plugs a DIMM that brings the memory to `total`. The DIMM is recorded before QEMU gets
+    /// it, so that a retry adds it after a crash in between.
     pub(crate) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
         if guest.record().spec.memory != total {
             crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
@@ -82,7 +82,7 @@ impl KvmHypervisor {
         let record = guest.record();
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
         let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
-        // QEMU refuses if an earlier attempt has not left one.
+        // This fails unless an earlier attempt has left the backend behind.
         let _missing = guest.execute(ObjectDel { id: &backend.id }).await;
         let add = async {
             guest.execute_slow(ObjectAdd(backend)).await?;
@@ -94,7 +94,7 @@ impl KvmHypervisor {
 
     async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
-        // Another node would not have this block, and refuse the guest.
+        // A migration target would not have this backend, and would reject the guest.
         let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
         self.remember(guest, |record| {
             record.spec.dimms.truncate(index);
@@ -119,7 +119,7 @@ impl KvmHypervisor {
             let before = allowed(&guest.record().spec);
             self.allow(guest, wanted).await?;
             let has = used(guest).await?;
-            // An attempt that a crash has interrupted has changed the record already.
+            // If a crash interrupted an earlier attempt, the record already has the new target.
             Ok((if before == wanted { has } else { before }, has))
         };
         let (before, mut has) = self.on_guest(instance, ask).await?;
@@ -146,7 +146,7 @@ impl KvmHypervisor {
     }
 }
 
-/// The last module of the record, if QEMU does not have it.
+/// Returns the index and size of the last recorded DIMM, if QEMU does not have it.
 async fn missing_dimm(guest: &Attached) -> Result<Option<(usize, MiB)>, HvError> {
     let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
     let present = present(guest).await?;

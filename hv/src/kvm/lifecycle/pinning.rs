@@ -1,4 +1,4 @@
-//! Which processors of the node a guest runs on (H54), set before its first instruction.
+//! Pins a guest to CPUs of the node (`cpu_mask`) before its first instruction.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::machine::{CpuInfoFast, QueryCpusFast};
 
-/// Debian's place of taskset.
+/// The path of taskset on Debian.
 const TASKSET: &str = "/usr/bin/taskset";
 
-/// How long it may take: it makes one call to the kernel.
+/// Timeout for taskset, which makes a single system call.
 const TASKSET_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl KvmHypervisor {
-    /// Binds the threads of a guest to the processors that its mask names.
+    /// Pins the threads of a guest to the CPUs in its `cpu_mask`.
     pub(crate) async fn pin(&self, attached: &Attached, params: &KvmParams) -> Result<(), HvError> {
         match CpuMask::parse(&params.cpu_mask) {
             Ok(CpuMask::Guest(set)) => {
@@ -36,7 +36,7 @@ impl KvmHypervisor {
                 }
                 Ok(())
             }
-            // Checked before anything was started.
+            // The mask was validated before the start.
             Err(_) => Ok(()),
         }
     }
@@ -67,7 +67,7 @@ impl KvmHypervisor {
     }
 }
 
-/// The threads of the virtual CPUs, by index, as `query-cpus-fast` tells them.
+/// Returns the thread ids from a `query-cpus-fast` reply, ordered by vCPU index.
 fn cpu_threads(mut cpus: Vec<CpuInfoFast>) -> Vec<u32> {
     cpus.sort_by_key(|cpu| cpu.cpu_index);
     cpus.iter().map(|cpu| cpu.thread_id).collect()

@@ -1,7 +1,7 @@
-//! Whether KVM truly works here, found out by letting a guest execute.
+//! Probes whether KVM really works on this node by booting a tiny guest.
 //!
-//! That /dev/kvm can be opened says little: nested and emulated hosts offer one that never gets a
-//! guest to its first output. So the tiny guest is booted under it, once per program and daemon.
+//! Opening /dev/kvm proves little: on some nested and emulated hosts, a guest never gets to its
+//! first output. The probe runs once per QEMU binary and daemon.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,12 @@ use crate::kvm::cmdline::cpu::{missing_features, probe_model};
 use crate::kvm::cmdline::{Accelerator, invalid};
 use crate::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 
-/// How long the tiny guest may take under KVM. It needs 0.2 s where the processor executes it; a
-/// /dev/kvm that interprets instruction by instruction needs 3 s and more (seen on nested hosts),
-/// and is slower than TCG. Lower and a loaded host with a working KVM is taken for one without;
-/// higher and an interpreted one is taken for real.
+/// How long the tiny guest may take under KVM. It needs 0.2 s with hardware virtualization. Some
+/// nested hosts interpret each instruction, which takes 3 s or more and is slower than TCG. A lower
+/// value rejects a working KVM on a loaded host; a higher value accepts an interpreted one.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How often we look whether the tiny guest has spoken.
+/// The interval at which the tiny guest's output is polled.
 const PROBE_POLL: Duration = Duration::from_millis(20);
 
 /// How long `qemu --version` may take.
@@ -32,39 +31,39 @@ const VERSION_TIME_MAX: Duration = Duration::from_secs(20);
 /// SeaBIOS refuses to boot from a smaller disk.
 const PROBE_DISK_BYTES: u64 = 1024 * 1024;
 
-/// Debian's package with the program.
+/// The Debian package that contains QEMU.
 pub(crate) const QEMU_PACKAGE: &str = "qemu-system-x86";
 
 /// Which accelerator guests get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AcceleratorChoice {
-    /// KVM where a guest really executes under it, otherwise TCG, said aloud.
+    /// KVM if the probe guest runs under it, otherwise TCG with a note to the operator.
     #[default]
     Probe,
-    /// This one, unprobed.
+    /// This accelerator, without a probe.
     Fixed(Accelerator),
 }
 
-/// What was found out about a program.
+/// The result of probing a QEMU binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Probed {
-    /// Its name and version.
+    /// The first line of `--version`.
     pub(crate) version: String,
-    /// What it gives guests.
+    /// The accelerator that guests get.
     pub(crate) accelerator: Accelerator,
-    /// Why not KVM.
+    /// Why KVM is not used.
     pub(crate) note: Option<String>,
-    /// KVM took the trial guest, but was too slow. The node may only have been busy.
+    /// KVM accepted the probe guest but was too slow. The node may only have been busy.
     pub(crate) is_kvm_slow: bool,
 }
 
-/// Why a trial guest did not execute under KVM.
+/// Why the probe guest did not run under KVM.
 #[derive(Debug, thiserror::Error)]
 pub enum TrialError {
-    /// The device is missing or forbidden, or QEMU has refused.
+    /// /dev/kvm is missing or inaccessible, or QEMU failed to start.
     #[error("{0}")]
     Unavailable(String),
-    /// QEMU runs, but the guest has printed nothing in time.
+    /// QEMU runs, but the guest printed nothing in time.
     #[error("a trial guest did not execute within {PROBE_TIME_MAX:?}")]
     TooSlow,
 }
@@ -73,7 +72,7 @@ fn unavailable(reason: impl ToString) -> TrialError {
     TrialError::Unavailable(reason.to_string())
 }
 
-/// Finds out. `scratch` is a directory to work in; it is made and removed.
+/// Determines the version and the accelerator. The directory `scratch` is created and removed.
 pub(crate) async fn probe(
     runner: &dyn CommandRunner,
     program: &Path,
@@ -105,7 +104,7 @@ pub(crate) async fn probe(
     }
 }
 
-/// The first line of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
+/// Returns the first line of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
 pub(crate) async fn version(runner: &dyn CommandRunner, program: &Path) -> Result<String, HvError> {
     let missing = || HvError::ProgramMissing { program: program.to_owned(), package: QEMU_PACKAGE };
     let command = Command::new(program).arg("--version").timeout(VERSION_TIME_MAX);
@@ -120,11 +119,10 @@ pub(crate) async fn version(runner: &dyn CommandRunner, program: &Path) -> Resul
     Ok(output.text().lines().next().unwrap_or_default().trim().to_owned())
 }
 
-/// Lets a tiny guest execute under KVM. `scratch` is a directory to work in; it is made and
-/// removed.
+/// Boots the tiny guest under KVM. The directory `scratch` is created and removed.
 ///
 /// # Errors
-/// With what was seen in place of a guest that executes.
+/// `Unavailable` if KVM cannot be used, or `TooSlow` if the guest prints nothing in time.
 pub async fn try_kvm(
     runner: &dyn CommandRunner,
     program: &Path,
@@ -183,7 +181,7 @@ async fn boot_under_kvm(
     tokio::time::timeout(PROBE_TIME_MAX, says_up).await.unwrap_or(Err(TrialError::TooSlow))
 }
 
-/// The error for a QEMU whose log says that KVM lacks CPU features.
+/// Returns an error if QEMU's log says that KVM lacks CPU features.
 fn hidden_features(log: &Path) -> Option<TrialError> {
     let stderr = std::fs::read_to_string(log).ok()?;
     let missing = missing_features(&stderr).join(", ");
@@ -191,7 +189,7 @@ fn hidden_features(log: &Path) -> Option<TrialError> {
         .then(|| unavailable(format!("it hides {missing} of this processor from guests")))
 }
 
-/// Ends the trial guest of a daemon that died during its trial: nobody else ever would.
+/// Kills the probe guest of a daemon that died during its probe. Nothing else would stop it.
 fn end_former_trial(output: &str) {
     let ended = find_by_arguments(&["-serial", output])
         .and_then(|found| found.iter().try_for_each(|trial| trial.kill().map(drop)));
@@ -200,7 +198,7 @@ fn end_former_trial(output: &str) {
     }
 }
 
-/// A trial guest; ends with the trial, however that ends.
+/// The process of a probe guest, which is killed on drop.
 struct Trial(ProcessIdentity);
 
 impl Drop for Trial {
@@ -218,18 +216,18 @@ fn make_disk(scratch: &Path, disk: &Path) -> Result<(), HvError> {
     file.set_len(PROBE_DISK_BYTES).map_err(io_error("extend", disk))
 }
 
-/// Programs that a node lets run guests where its administrator has written no list: those of
-/// Debian and Fedora, with the default of `kvm_path`.
+/// The programs that may run guests if the administrator has not written a list: the QEMU paths of
+/// Debian and Fedora, including the default of `kvm_path`.
 const USUAL_PROGRAMS: [&str; 3] =
     ["/usr/bin/qemu-system-x86_64", "/usr/bin/kvm", "/usr/libexec/qemu-kvm"];
 
-/// A program that the node's administrator lets run guests, and that is there. Parameters of guests
-/// name one; nothing of theirs is executed that is not such a program.
+/// An installed program that the node's administrator allows to run guests. A guest's `kvm_path` is
+/// only ever executed through this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program(PathBuf);
 
 impl Program {
-    /// The one that a guest's `kvm_path` names.
+    /// Checks the program that a guest's `kvm_path` names.
     pub(crate) fn named(path: &str, allowed: &PathList) -> Result<Self, HvError> {
         let program = PathBuf::from(path);
         let listed = programs_in(allowed)?;
@@ -245,7 +243,7 @@ impl Program {
         Ok(Self(program))
     }
 
-    /// The first one in the list that is there.
+    /// Returns the first allowed program that is installed.
     pub(crate) fn first(allowed: &PathList) -> Result<Self, HvError> {
         let mut listed = programs_in(allowed)?.into_iter();
         match listed.find(|program| may_execute(program)) {
@@ -284,7 +282,7 @@ mod trial_tests {
         assert!(orphan.0.wait_gone(Duration::from_secs(60)).await.expect("/proc"));
     }
 
-    /// Acts like QEMU on a nested KVM that offers guests nothing beyond the first level.
+    /// Probes a fake QEMU that acts like a nested KVM with only the baseline x86-64 features.
     async fn boot_on_baseline_kvm(cpu_level: u8) -> Result<(), TrialError> {
         let scratch = tempfile::tempdir().expect("tempdir");
         let script = format!(
@@ -298,7 +296,7 @@ echo '{TINY_GUEST_UP}' > "${{last#file:}}"
 kill -STOP $$
 "#
         );
-        // Written by another process: a file that this one has open for writing cannot be executed.
+        // A shell writes the file, because it cannot be executed while this process has it open.
         let program = scratch.path().join("qemu");
         let write = r#"printf %s "$1" > "$0" && chmod +x "$0""#;
         let install = Command::new("/bin/sh").args(["-c", write]).arg(&program).arg(script);

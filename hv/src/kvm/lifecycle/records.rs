@@ -1,8 +1,8 @@
-//! What is kept on disk of a running guest, so that a later daemon finds it.
+//! The on-disk records of a guest, which let a restarted daemon find it.
 //!
-//! The files are in its [`RunDir`]. `spec` alone means: whatever runs here has not executed
-//! anything and may be taken back. These functions block; [`crate::kvm::hypervisor`] calls them on
-//! the blocking pool.
+//! The files are in the guest's [`RunDir`]. If `spec` exists without `process`, the guest has not
+//! executed yet and its start may be rolled back. These functions block;
+//! [`crate::kvm::hypervisor`] calls them on the blocking pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File};
@@ -25,57 +25,57 @@ use crate::kvm::cmdline::{Accelerator, kvm_params};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::Isolation;
 
-/// Most that an error repeats of QEMU's log.
+/// Limit on how much of QEMU's log an error quotes.
 const LOG_TAIL_BYTES: u64 = 2048;
 
-/// The variable in the environment of QEMU that has [`GuestRecord::mark`].
+/// The variable in QEMU's environment that holds [`GuestRecord::mark`].
 pub(crate) const MARK: &str = "GANTRY_GUEST";
 
-/// A start of a guest, as it must be known after a crash.
+/// The durable record of one start of a guest, for recovery after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestRecord {
-    /// What was to be started.
+    /// The guest's spec, including later hotplug changes.
     pub spec: GuestSpec,
-    /// How it executes.
+    /// The accelerator that the guest runs with.
     pub accelerator: Accelerator,
-    /// What was said at its start.
+    /// The notes for the operator that the start produced.
     pub notes: Vec<String>,
-    /// Whether it was to stay before its first instruction.
+    /// Whether the guest was to stay paused before its first instruction.
     pub paused: bool,
-    /// Whether it takes the memory of a guest on another node instead of booting.
+    /// Whether the guest receives an incoming migration instead of booting.
     pub incoming: bool,
-    /// Known to QEMU's process and to nobody else: any user can start one with the same arguments.
+    /// A secret that identifies QEMU's process. Its arguments cannot, as any user can copy them.
     pub mark: Uuid,
-    /// What QEMU has given up.
+    /// The privileges that QEMU has dropped.
     pub isolation: Isolation,
-    /// What has happened to its disks since the start.
+    /// The state of operations on the guest's disks.
     pub work: DiskWork,
 }
 
-/// Work on the disks of a running guest. Each part is recorded before QEMU is told.
+/// The state of operations on a running guest's disks. Each is recorded before QEMU is told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskWork {
     /// The disks that are being copied, with the ids of their copies.
     pub(crate) copies: BTreeMap<DiskUuid, Uuid>,
-    /// The disks that have replaced others, with the disk that their device is still named after.
+    /// Maps each replacement disk to the original disk, after which its device is still named.
     pub(crate) replaced: BTreeMap<DiskUuid, DiskUuid>,
-    /// Whether the configuration may name the copies already.
+    /// Whether the cluster configuration may already refer to the copies.
     pub(crate) is_switching: bool,
-    /// Whether the guest was paused for a hold.
+    /// Whether the guest was paused in order to quiesce it.
     pub(crate) is_held: bool,
     /// Whether its agent was asked to freeze the file systems.
     pub(crate) is_frozen: bool,
-    /// Whether a backup may have views of its disks.
+    /// Whether a backup may have fleecing images of the disks open.
     pub(crate) is_viewed: bool,
 }
 
 impl GuestRecord {
-    /// Whether QEMU was told to end with a reset.
+    /// Whether QEMU exits when the guest is reset.
     pub(crate) fn ends_on_reset(&self) -> bool {
         kvm_params(&self.spec).is_ok_and(|params| params.reboot_behavior == RebootBehavior::Exit)
     }
 
-    /// The guest as it is reported.
+    /// Builds the guest's report from this record.
     pub(crate) fn report(&self, pid: u32, state: GuestState) -> GuestReport {
         GuestReport {
             instance: self.spec.instance,
@@ -92,28 +92,28 @@ impl GuestRecord {
     }
 }
 
-/// The end of a guest.
+/// The record of a guest's exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ended {
-    /// Which start of it.
+    /// The epoch in which the guest was started.
     pub(crate) epoch: RunEpoch,
-    /// Whether it may have executed an instruction.
+    /// Whether the guest may have executed an instruction.
     pub(crate) executed: bool,
     /// The end of QEMU's log.
     pub(crate) last_words: String,
 }
 
-/// A reset of a guest.
+/// The record of a guest's last reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ResetRecord {
-    /// The mark concerned.
+    /// Identifies the reboot that requested the reset.
     pub(crate) mark: Uuid,
-    /// Whether QEMU has said that it did it.
+    /// Whether QEMU has confirmed the reset.
     pub(crate) done: bool,
 }
 
 impl RunDir {
-    /// Removes the devices that QEMU was lent.
+    /// Removes the device nodes that were created in QEMU's jail.
     pub(crate) fn empty_jail(&self) -> Result<(), HvError> {
         remove_all(&self.jail().join("dev"))
     }
@@ -130,12 +130,12 @@ impl RunDir {
         self.path().join("reset")
     }
 
-    /// The last reset that had a mark.
+    /// Reads the record of the last reset.
     pub(crate) fn reset(&self) -> Result<Option<ResetRecord>, HvError> {
         self.read(&self.reset_path())
     }
 
-    /// A reset begins, or is done.
+    /// Records that a reset is about to be sent, or is done.
     pub(crate) fn mark_reset(&self, reset: &ResetRecord) -> Result<(), HvError> {
         self.write(&self.reset_path(), reset)
     }
@@ -144,7 +144,7 @@ impl RunDir {
         self.path().join("ended")
     }
 
-    /// Begins a start: what an earlier one left goes, the record is on disk when this returns.
+    /// Removes the leftovers of an earlier start and durably writes the record of a new one.
     pub(crate) fn begin(&self, record: &GuestRecord) -> Result<(), HvError> {
         if let Some(parent) = self.path().parent() {
             durable::create_dir(parent).map_err(io_error("create", parent))?;
@@ -154,7 +154,7 @@ impl RunDir {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(source) => return Err(io_error("create", self.path())(source)),
         }
-        // Its end is forgotten last: until the new record is there, the old start counts.
+        // The exit record is removed last: the old start counts until the new record is written.
         self.remove_volatile()?;
         remove_file(&self.console())?;
         if record.isolation.is_jailed {
@@ -177,37 +177,37 @@ impl RunDir {
         self.write(&self.spec(), record)
     }
 
-    /// The start on record.
+    /// Reads the record of the last start.
     pub(crate) fn record(&self) -> Result<Option<GuestRecord>, HvError> {
         self.read(&self.spec())
     }
 
-    /// From now on the guest may execute.
+    /// Records the guest's process. From now on the guest may execute.
     pub(crate) fn mark_executing(&self, process: &ProcessIdentity) -> Result<(), HvError> {
         self.write(&self.process(), process)
     }
 
-    /// Whether the guest may execute.
+    /// Whether the guest has been allowed to execute.
     pub(crate) fn may_execute(&self) -> bool {
         self.process().exists()
     }
 
-    /// The guest will not execute: its start is taken back.
+    /// Undoes [`Self::mark_executing`] when a start is rolled back.
     pub(crate) fn unmark_executing(&self) -> Result<(), HvError> {
         let process = self.process();
         durable::remove(&process).map_err(io_error("remove", &process))
     }
 
-    /// How the guest ended, if it did.
+    /// Reads the exit record, if the guest has exited.
     pub(crate) fn ended(&self) -> Result<Option<Ended>, HvError> {
         self.read(&self.ended_path())
     }
 
-    /// The guest is gone.
+    /// Records the guest's exit and removes its runtime files.
     pub(crate) fn mark_ended(&self, epoch: RunEpoch) -> Result<Ended, HvError> {
         let executed = self.process().exists();
         let mut last_words = self.log_tail();
-        // Whoever noted the end first has read the log, which is gone since.
+        // If the exit was already recorded, the log is gone and only that record has its tail.
         if last_words.is_empty()
             && let Ok(Some(known)) = self.ended()
             && known.epoch == epoch
@@ -220,12 +220,12 @@ impl RunDir {
         Ok(ended)
     }
 
-    /// When its end was noted, for ordering ends. `None` if it did not end, or cannot be read.
+    /// Returns the time of the exit record, or `None` if it is missing or unreadable.
     pub(crate) fn ended_at(&self) -> Option<std::time::SystemTime> {
         std::fs::metadata(self.ended_path()).and_then(|metadata| metadata.modified()).ok()
     }
 
-    /// All guests beside this one that have a process, whether or not they have a directory.
+    /// Returns all guests of this node that have a process, even if they have no run directory.
     pub(crate) fn all_at_work(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
         let failed =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
@@ -238,8 +238,8 @@ impl RunDir {
         Ok(pid_files.iter().filter_map(instance).collect())
     }
 
-    /// The processes of this guest that live: by the identity on record, and by their command
-    /// line, where a crash came before the record. While QEMU daemonizes itself it is several.
+    /// Finds the live processes of this guest: by the recorded identity, or by command line if a
+    /// crash came before that record. There are several while QEMU daemonizes.
     pub(crate) fn locate(&self) -> Result<Vec<ProcessIdentity>, HvError> {
         let failed =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
@@ -249,7 +249,7 @@ impl RunDir {
         {
             return Ok(vec![process]);
         }
-        // Noted only when none was left.
+        // An exit is recorded only when no process is left.
         if self.ended().is_ok_and(|ended| ended.is_some()) {
             return Ok(Vec::new());
         }
@@ -260,7 +260,7 @@ impl RunDir {
         let mark = record.mark.to_string();
         let mut ours = Vec::new();
         for process in found {
-            // One whose environment cannot be read may be the guest.
+            // A process whose environment cannot be read may be the guest.
             if was_started_with(process.pid, MARK, &mark).map_err(failed)? != Some(false) {
                 ours.push(process);
             }
@@ -268,7 +268,7 @@ impl RunDir {
         Ok(ours)
     }
 
-    /// The QEMU that has just daemonized itself. Its pid file spares a look at all processes.
+    /// Finds the QEMU that has just daemonized. Its pid file avoids a scan of all processes.
     pub(crate) fn launched(&self, mark: Uuid) -> Result<Option<ProcessIdentity>, HvError> {
         let pid = std::fs::read_to_string(self.pid()).ok().and_then(|it| it.trim().parse().ok());
         let process = pid.and_then(|pid| ProcessIdentity::of(pid).ok()?);
@@ -278,7 +278,7 @@ impl RunDir {
         process.filter(is_ours).map_or_else(|| Ok(self.locate()?.pop()), |it| Ok(Some(it)))
     }
 
-    /// The last lines of QEMU's log; empty if there is none.
+    /// Returns the last lines of QEMU's log, or an empty string if there is no log.
     pub(crate) fn log_tail(&self) -> String {
         let read = || -> io::Result<Vec<u8>> {
             let mut file = File::open(self.log())?;
@@ -292,12 +292,12 @@ impl RunDir {
         String::from_utf8_lossy(&bytes).trim().to_owned()
     }
 
-    /// Removes all of it.
+    /// Removes the whole run directory.
     pub(crate) fn remove(&self) -> Result<(), HvError> {
         remove_all(self.path())
     }
 
-    /// Not flushed: the end on record outranks these files, and the next start removes them again.
+    /// Does not sync: the exit record overrides these files, and the next start removes them again.
     fn remove_volatile(&self) -> Result<(), HvError> {
         let sockets =
             [self.qmp(), self.serial(), self.guest_agent(), self.incoming(), self.display()];

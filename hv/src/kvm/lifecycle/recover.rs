@@ -1,4 +1,4 @@
-//! How an intent ended whose result was not recorded, asked of the run directory and of QEMU.
+//! Recovers the outcome of an interrupted intent from the run directory and from QEMU.
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
@@ -36,14 +36,14 @@ impl KvmHypervisor {
             let notes = running.record().notes.clone();
             match running.run_state().await {
                 Ok(RunState::Prelaunch) if !start.paused => {}
-                // It was to go on, and has not.
+                // The start was meant to resume the guest, but it is still paused.
                 Ok(RunState::Paused | RunState::IoError) if !start.paused => {
                     return Ok(Recovery::NotStarted);
                 }
                 _ => return Ok(Recovery::Done(CallOutcome::with_notes(notes))),
             }
-            // Half a start: QEMU is there, the guest has not begun. Whether it still may begin is
-            // for the caller to find out again, so it is taken back.
+            // QEMU runs, but the guest has not begun. The caller must check again whether it may
+            // still start, so roll the start back.
             *slot = None;
             self.take_back(&dir, spec).await?;
             return Ok(Recovery::NotStarted);
@@ -52,8 +52,8 @@ impl KvmHypervisor {
         Ok(without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
     }
 
-    /// QEMU keeps no trace of a reset; what is known is whether it was about to be told, and
-    /// whether it had answered. Only between the two, some milliseconds, nobody can say.
+    /// QEMU keeps no trace of a reset, so it is recorded before it is sent and after QEMU has
+    /// replied. The outcome is unknown only for the few milliseconds in between.
     async fn recover_reboot(&self, reboot: &InstanceReboot) -> Result<Recovery, HvError> {
         let instance = reboot.instance;
         if self.running(instance).await? {

@@ -1,4 +1,4 @@
-//! Starting a guest: refuse what must not be, write down, run, begin.
+//! Starts a guest: validates it, records the start, launches QEMU and lets the guest execute.
 
 use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
@@ -27,11 +27,11 @@ use crate::kvm::qmp::machine::{Cont, RunState};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::RunAs;
 
-/// How long QEMU may take to daemonize. It needs 50 ms; with much memory to reserve on a busy node,
-/// seconds. Lower fails starts that would succeed; higher delays noticing one that hangs.
+/// How long QEMU may take to daemonize. It needs 50 ms, or seconds if it reserves much memory on a
+/// busy node. A lower value fails valid starts; a higher value delays the detection of a hang.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long a killed QEMU may take to be gone: the kernel frees its memory, up to a terabyte.
+/// How long a killed QEMU may take to exit. The kernel may have to free a terabyte of memory.
 const GONE_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl KvmHypervisor {
@@ -67,14 +67,14 @@ impl KvmHypervisor {
         Err(error)
     }
 
-    /// Finds out everything that is needed to run a guest. Changes nothing.
+    /// Gathers everything that is needed to launch a guest, without changing the node.
     pub(crate) async fn prepare(
         &self,
         spec: &GuestSpec,
         disks: &[Device],
     ) -> Result<Prepared, HvError> {
         let ready = self.ready(spec).await?;
-        // Before anything happens: a guest must not run as anybody else.
+        // Choose the user before any side effect, so that the guest never runs as the wrong one.
         let dir = self.dir(spec.instance);
         let params = kvm_params(spec)?;
         let has_own_network = ready.planned.cables.contains(&Cable::User);
@@ -83,8 +83,8 @@ impl KvmHypervisor {
         Ok(Prepared { ready, run_as, disks: disk_paths(spec, disks)? })
     }
 
-    /// Removes a guest that did not come to life. If it has begun to execute, its end is told as
-    /// that of any guest.
+    /// Cleans up after a failed start. If the guest has begun to execute, its exit is reported like
+    /// any other.
     pub(crate) async fn clear_away(
         &self,
         dir: &RunDir,
@@ -97,11 +97,11 @@ impl KvmHypervisor {
         self.take_back(dir, spec).await
     }
 
-    /// Whether a start would succeed, as far as that can be found out without one.
+    /// Checks whether a start would succeed, as far as possible without starting. Returns warnings.
     pub(crate) async fn check_here(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
         let Ready { probed, mut warnings, .. } = self.ready(spec).await?;
         let params = kvm_params(spec)?;
-        // Of a pool a guest that is to be restarted may hold the last one.
+        // Skip the uid pool: a guest that is about to be restarted may hold the last free id.
         if params.security_model == SecurityModel::User
             || (params.use_chroot && params.security_model != SecurityModel::Pool)
         {
@@ -111,7 +111,7 @@ impl KvmHypervisor {
         Ok(warnings)
     }
 
-    /// Finds out everything that a start depends on. Changes nothing.
+    /// Checks the spec against this node and plans the start, without changing anything.
     async fn ready(&self, spec: &GuestSpec) -> Result<Ready, HvError> {
         let warnings = check(spec)?;
         let params = kvm_params(spec)?;
@@ -126,7 +126,8 @@ impl KvmHypervisor {
         Ok(Ready { probed, planned, display, warnings })
     }
 
-    /// The same start again is no start; another one must not be.
+    /// Handles a start of a guest that already runs. It is idempotent for the same epoch, and an
+    /// error for any other.
     async fn already_running(
         &self,
         running: &Attached,
@@ -145,7 +146,7 @@ impl KvmHypervisor {
         if running.record().work.is_switching {
             return Err(HvError::Switching);
         }
-        // Also one that somebody has stopped, or QEMU because a disk was full.
+        // Also resume a guest that somebody paused, or that QEMU paused because a disk was full.
         let is_stopped =
             |state| matches!(state, RunState::Prelaunch | RunState::Paused | RunState::IoError);
         if !paused && running.run_state().await.is_ok_and(is_stopped) {
@@ -168,7 +169,7 @@ impl KvmHypervisor {
         }
     }
 
-    /// Runs QEMU up to before the guest's first instruction.
+    /// Launches QEMU, paused before the guest's first instruction.
     pub(crate) async fn launch(
         &self,
         dir: &RunDir,
@@ -203,7 +204,7 @@ impl KvmHypervisor {
             return Err(self.start_failed(dir, None).await);
         };
         let monitor = connect_monitor(dir).await?;
-        // Connected before the guest begins, so that nothing it says is lost.
+        // Connect before the guest begins, so that none of its output is lost.
         let serial = if params.serial_console {
             let path = dir.serial();
             Some(UnixStream::connect(&path).await.map_err(io_error("connect to", &path))?)
@@ -214,7 +215,7 @@ impl KvmHypervisor {
         if *display != Display::None {
             self.set_password(&attached, params).await?;
         }
-        // The balloon of an incoming guest arrives with it.
+        // An incoming guest receives its balloon state with the migration.
         if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
             super::memory::aim_at(&attached, memory).await?;
         }
@@ -222,7 +223,7 @@ impl KvmHypervisor {
         Ok(attached)
     }
 
-    /// Lets the guest execute, unless it shall stay paused.
+    /// Lets the guest execute, unless `paused` is set.
     pub(crate) async fn begin(
         &self,
         dir: &RunDir,
@@ -254,7 +255,7 @@ impl KvmHypervisor {
         HvError::StartFailed { instance, log_tail, source: source.map(Box::new) }
     }
 
-    /// Removes what a start has left that did not get through.
+    /// Rolls back an incomplete start.
     pub(crate) async fn take_back(&self, dir: &RunDir, spec: &GuestSpec) -> Result<(), HvError> {
         let instance = dir.instance();
         for process in self.on_disk(dir, RunDir::locate).await? {
@@ -295,7 +296,7 @@ async fn connect_monitor(dir: &RunDir) -> Result<Monitor, HvError> {
     })
 }
 
-/// What a start depends on.
+/// The results of the checks before a start.
 pub(crate) struct Ready {
     probed: Probed,
     planned: Cables,
@@ -311,7 +312,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// What is kept of the guest.
+    /// Builds the record for this start.
     pub(crate) fn record(&self, spec: &GuestSpec) -> GuestRecord {
         let Ready { probed, planned, .. } = &self.ready;
         GuestRecord {
@@ -342,17 +343,17 @@ impl Prepared {
     }
 }
 
-/// What of the node a guest is connected to.
+/// The resources of the node that a guest is connected to.
 #[derive(Clone, Copy)]
 pub(crate) struct Outside<'a> {
     disks: &'a [DiskPath],
     cables: &'a [Cable],
     display: &'a Display,
-    /// Options that make it run as somebody else.
+    /// QEMU's options for dropping privileges.
     run_as: &'a [String],
 }
 
-/// How a guest executes, as it wants and as the node can.
+/// Chooses the accelerator from the guest's `kvm_flag` and the result of the probe.
 fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError> {
     match params.kvm_flag {
         Some(KvmFlag::Enabled) if probed.is_kvm_slow => {
@@ -371,7 +372,7 @@ fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError
     }
 }
 
-/// The paths of the disks, which must be there.
+/// Returns the paths of the disks, which must exist.
 fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvError> {
     if disks.len() != spec.disks.len() {
         let accepted = format!("{}, the number of disks of the guest", spec.disks.len());

@@ -1,4 +1,4 @@
-//! Stopping a guest: ask, ask again, kill.
+//! Stops a guest: presses its power button repeatedly, and kills it after the timeout.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::machine::{RunState, SystemPowerdown};
 use crate::shutdown_timeout::{Left, Patience};
 
-/// How long after pressing the power button we press it again (row H133): a guest that boots does
-/// not see the first. Lower may look to a guest like an impatient user and make it skip work.
+/// The interval between presses of the power button; a booting guest misses the first one. With a
+/// lower value, the guest may assume an impatient user and skip parts of its shutdown.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
-/// How long QEMU gets to close its images when it is told to end. Higher delays every forced stop
-/// of one that hangs.
+/// How long QEMU gets to close its images after SIGTERM. A higher value delays every forced stop of
+/// a hung QEMU.
 const QUIT_TIME_MAX: Duration = Duration::from_secs(3);
 
 impl KvmHypervisor {
@@ -50,20 +50,20 @@ impl KvmHypervisor {
             let last = asked_at.filter(|_| !is_due).unwrap_or_else(Instant::now);
             asked_at = Some(last);
             let mut ended = attached.ended();
-            // While it shuts down, others may ask about it and use its console.
+            // Let others query the guest and use its console while it shuts down.
             drop(slot);
             let pause = ASK_AGAIN.saturating_sub(last.elapsed());
             patience.wait(pause, ended.wait_for(|ended| *ended)).await;
         }
     }
 
-    /// Presses the power button. False if the guest would never notice. One whose QEMU does not
-    /// answer, on a machine that swaps or waits for a disk, keeps its time and is asked again.
+    /// Presses the power button. Returns false if the guest would never notice. If QEMU does not
+    /// answer (the machine may be swapping), the guest keeps its timeout and is asked again.
     async fn ask(&self, attached: &Attached) -> bool {
         let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
         let state = attached.run_state().await;
         if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
-            // The guest is off. Only a QEMU that was told to stay needs the signal.
+            // The guest has powered off. The signal is for a QEMU that was told not to exit.
             return attached.process().terminate().is_ok();
         }
         if !acpi || state.is_ok_and(|state| state != RunState::Running) {
@@ -77,14 +77,14 @@ impl KvmHypervisor {
         true
     }
 
-    /// Ends the process and waits until its end is noted and told.
+    /// Terminates QEMU and waits until its exit is recorded and reported.
     pub(crate) async fn end(&self, attached: &Attached) -> Result<(), HvError> {
         let instance = attached.instance();
         let process = attached.process();
         let name = &attached.record().spec.name;
         let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.note_asked();
-        // Before QEMU asks it to end.
+        // End swtpm before QEMU asks it to shut down.
         super::tpm::end(&*self.config.blocking, &self.dir(instance), &attached.record()).await?;
         process.terminate().map_err(failed("terminate"))?;
         if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {

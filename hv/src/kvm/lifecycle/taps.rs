@@ -1,9 +1,9 @@
-//! Taps: made before a guest starts, connected by a script or by us, removed after it.
+//! Creates and connects a guest's tap interfaces before it starts, and removes them after it exits.
 //!
-//! A tap is persistent and made by `ip`, not handed to QEMU as an open file: QEMU opens it by its
-//! name before it becomes another user, and what a crash leaves behind has that name, which derives
-//! from the interface. Where taps cannot be made, the guest gets a network of QEMU's own,
-//! and the job's log says so.
+//! A tap is persistent and created with `ip`, not passed to QEMU as a file descriptor. QEMU opens
+//! it by name before it drops privileges. The name is derived from the NIC, so a tap that a crash
+//! left behind can be found. If the daemon cannot create taps, the guest gets QEMU's user-mode
+//! networking, and the job log says so.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -20,28 +20,28 @@ use crate::kvm::cmdline::invalid;
 use crate::kvm::cmdline::netdev::{Cable, n_queues, tap_name};
 use crate::nic::{IP_PROGRAMS, NETWORK_TIME_MAX, Wiring, failed, program, refuse_vlans, refused};
 
-/// Where network scripts are looked for: the first that is there connects every interface.
+/// The possible paths of the network script. The first one that is executable connects every NIC.
 pub const SCRIPTS: [&str; 2] = ["/etc/gantry/kvm-vif-bridge", "/etc/ganeti/kvm-vif-bridge"];
 
-/// The device through which the kernel serves virtio interfaces.
+/// The kernel device that accelerates virtio NICs.
 const VHOST: &str = "/dev/vhost-net";
 
-/// The interfaces of a guest, ready for its start.
+/// How the NICs of a guest will be connected when it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cables {
-    /// How each is connected.
+    /// The backend of each NIC.
     pub(crate) cables: Vec<Cable>,
-    /// What the job's log should say.
+    /// Messages for the job log.
     pub(crate) notes: Vec<String>,
 }
 
-/// The script to use on this node, if there is one.
+/// Returns the network script of this node, if it has one.
 pub(crate) fn script() -> Option<PathBuf> {
     SCRIPTS.iter().map(PathBuf::from).find(|path| may_execute(path))
 }
 
 impl Wiring<'_> {
-    /// How the interfaces of a guest will be connected, and whether they can be.
+    /// Chooses a backend for each NIC of a guest, and checks that it can be connected.
     pub(crate) async fn plan(
         &self,
         spec: &GuestSpec,
@@ -87,8 +87,8 @@ impl Wiring<'_> {
         Ok(planned)
     }
 
-    /// Makes and connects the taps of a guest that is to be started. What an earlier start of it
-    /// has left goes first.
+    /// Creates and connects the taps of a guest that is about to start. Replaces taps that an
+    /// earlier start has left behind.
     pub(crate) async fn make(
         &self,
         guest: &GuestRecord,
@@ -101,7 +101,7 @@ impl Wiring<'_> {
         Ok(())
     }
 
-    /// The same for one interface.
+    /// Creates and connects the tap of one NIC, if its backend is a tap.
     pub(crate) async fn make_one(
         &self,
         guest: &GuestRecord,
@@ -117,7 +117,7 @@ impl Wiring<'_> {
         self.connect(&tap_name(nic), &guest.spec, (nic_idx, nic)).await
     }
 
-    /// Removes the taps of a guest that has ended. Those that are not there are removed.
+    /// Removes the taps of these NICs. Taps that do not exist are skipped.
     pub(crate) async fn remove(&self, nics: &[Nic]) -> Result<(), HvError> {
         for nic in nics {
             self.remove_one(nic).await?;
@@ -134,7 +134,7 @@ impl Wiring<'_> {
         self.forget(&tap, nic).await
     }
 
-    /// Every user could open a tap that has no owner.
+    /// Creates a tap for `owner`. Every user could open a tap that has no owner.
     async fn add(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
         let tap = tap_name(nic);
         let owner = owner.to_string();
@@ -148,8 +148,8 @@ impl Wiring<'_> {
         self.ip(words).await?.map_err(failed("make", &tap))
     }
 
-    /// The first address of an interface of this node that the parameter `field` names. `version`
-    /// is 4, 6, or 0 for any.
+    /// Returns the first address of a network interface of this node. `version` is 4, 6, or 0 for
+    /// either. `field` is the parameter that an error names.
     pub(crate) async fn address_of(
         &self,
         field: &'static str,
@@ -171,7 +171,7 @@ impl Wiring<'_> {
     }
 }
 
-/// The first address in what `ip -o addr show` says.
+/// Parses the first address from the output of `ip -o addr show`.
 fn first_address(said: &str) -> Option<IpAddr> {
     let mut words = said.split_whitespace();
     while let Some(word) = words.next() {

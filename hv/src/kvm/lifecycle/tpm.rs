@@ -1,7 +1,8 @@
-//! A TPM 2.0: swtpm, which runs beside QEMU as the same user and keeps its state on a disk of the
-//! instance. During a migration the state travels with the memory.
+//! Runs swtpm, which emulates a TPM 2.0 for a guest.
 //!
-//! swtpm truncates a regular file to the size of its state, so it gets a file as a loop device.
+//! swtpm runs next to QEMU as the same user and keeps its state on a disk of the instance. During a
+//! migration, the state is sent with the memory. swtpm would truncate a regular file to the size of
+//! its state, so a file is given to it as a loop device.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -20,26 +21,26 @@ use crate::kvm::hypervisor::{KvmHypervisor, on_disk};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::fd_passing::copy_device;
 
-/// How long swtpm may take to start or to be gone. It needs 50 ms.
+/// How long swtpm may take to start or to exit. It needs 50 ms.
 const TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Runs a program with its directory as descriptor 4, because its user cannot enter those above.
+/// Runs a program with its directory as descriptor 4, because its user cannot enter the parents.
 const WITH_DIRECTORY: &str = r#"exec 4<"$0" "$@""#;
 
-/// The same with a file as the device `state` in there. The kernel frees a loop device that is
-/// detached while it is open when it is closed, however the program ends.
+/// Like [`WITH_DIRECTORY`], but also provides a file as the loop device `state` in the directory.
+/// The device is detached while open, so the kernel frees it however the program exits.
 const WITH_LOOP: &str = r#"set -e; PATH=/usr/sbin:/sbin:$PATH
 loop=$(losetup --find --show --direct-io=on -- "$1" 2>&- || losetup --find --show -- "$1")
 exec 3<"$loop"; losetup --detach "$loop"
 cp -R "$loop" "$0/state"; chown --reference="$0" "$0/state"; chmod 600 "$0/state"
 shift; exec 4<"$0" "$@""#;
 
-/// The argument by which the swtpm of a guest is found.
+/// Returns the `--log` argument, which also identifies the swtpm process of a guest.
 fn log_argument(record: &GuestRecord) -> String {
     format!("file=/proc/self/fd/4/{}.log", record.spec.instance)
 }
 
-/// QEMU does not write to the disk of the TPM, so it cannot keep a copy of it current.
+/// Rejects a live copy of the TPM's disk. QEMU does not write that disk, so it cannot mirror it.
 pub(crate) fn refuse_copy(
     spec: &GuestSpec,
     is_copied: impl Fn(DiskUuid) -> bool,
@@ -53,7 +54,7 @@ pub(crate) fn refuse_copy(
 }
 
 impl KvmHypervisor {
-    /// Starts the TPM of a guest that has one. It ends when QEMU does.
+    /// Starts swtpm if the guest has a TPM. It exits when QEMU does.
     pub(crate) async fn start_tpm(
         &self,
         dir: &RunDir,
@@ -119,7 +120,7 @@ async fn find(
     on_disk(blocking, dir, find).await
 }
 
-/// QEMU would fail at the end of the migration, and give no reason.
+/// Rejects a migration if swtpm has died. QEMU would fail at the very end, without a reason.
 pub(crate) async fn refuse_dead(
     blocking: &dyn Blocking,
     dir: &RunDir,
@@ -132,8 +133,8 @@ pub(crate) async fn refuse_dead(
     Ok(())
 }
 
-/// Kills the TPM of a start, so that its disk can be closed. It has written every change before it
-/// answered. Asked to end, newer versions write once more, perhaps over the state of another node.
+/// Kills a guest's swtpm, so that its disk can be closed. swtpm writes every change before it
+/// replies. On a clean exit newer versions write again, possibly over another node's state.
 pub(crate) async fn end(
     blocking: &dyn Blocking,
     dir: &RunDir,

@@ -1,7 +1,7 @@
-//! Adds virtual CPUs to a running guest.
+//! CPU hotplug.
 //!
-//! CPUs are added in the order of their numbers. A machine that is started with that many is then
-//! the same, so the target of a migration needs to know nothing else.
+//! CPUs are added in ascending order. The result equals a machine that was started with that many
+//! CPUs, so the target of a migration only needs to know their number.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
@@ -18,7 +18,7 @@ use crate::kvm::qmp::machine::{
     DeviceAdd, HotpluggableCpu, Properties, Property, QueryHotpluggableCpus,
 };
 
-/// The places for CPUs, lowest first. Those in use have a `qom-path`.
+/// Returns the CPU slots, lowest first. Occupied slots have a `qom-path`.
 async fn places(guest: &Attached) -> Result<Vec<HotpluggableCpu>, HvError> {
     let mut all = guest.execute(QueryHotpluggableCpus).await?;
     let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
@@ -55,7 +55,7 @@ impl Enlarge for KvmHypervisor {
     fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(self.on_guest(instance, async move |guest| {
             let added = add(guest, total).await;
-            // Also after a failure, which may have added some.
+            // Count even after a failure, because some CPUs may have been added.
             let n_used = places(guest).await?.iter().filter(|place| !is_free(place)).count();
             let vcpus = u32::try_from(n_used).unwrap_or(total);
             added.and(self.remember(guest, |record| record.spec.vcpus = vcpus).await)

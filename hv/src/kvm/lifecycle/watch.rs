@@ -1,4 +1,4 @@
-//! A running guest while we are attached to it: its monitor, its console, its end.
+//! Attaches to a running guest: holds its monitor and console, and records its exit.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -28,38 +28,38 @@ use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::scope::remove_around;
 use crate::nic::Wiring;
 
-/// How long after its monitor closed a QEMU may take to be gone. It closes the monitor in its last
-/// milliseconds. Higher only delays the first attempt to talk to one that lives on.
+/// How long QEMU may take to exit after its monitor has closed, which is normally milliseconds. A
+/// higher value only delays the first reconnect to a QEMU that keeps running.
 const LAST_BREATH: Duration = Duration::from_millis(500);
 
-/// How long we wait before we connect again to a guest that lives. Higher is longer without events
-/// and console; lower is load for nothing.
+/// The delay before reconnecting to a running guest. A higher value means longer without events and
+/// console; a lower value causes needless load.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long the task of a guest that is gone may take to note it: it may be in the middle of an
-/// attempt to connect ([`MONITOR_TIME_MAX`]), then it writes one file. Lower and an end is told
-/// twice; higher and a bug there is noticed later.
+/// How long a guest's task may take to record the exit. It may first have to finish a connection
+/// attempt ([`MONITOR_TIME_MAX`]), and then writes one file. With a lower value, an exit may be
+/// reported twice; with a higher value, a bug in the task is noticed later.
 const NOTED_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How long QEMU may take for a command that waits for disks. Lower fails a snapshot of a guest
-/// that has much in the node's cache; higher keeps a guest paused for a storage that hangs.
+/// Timeout for commands that wait for disks. A lower value fails the snapshot of a guest with much
+/// cached data; a higher value keeps a guest paused longer if its storage hangs.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// The monitor of a guest with its events.
+/// A QMP connection and its event stream.
 pub(crate) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
 
-/// What the owner and the tasks of a guest share.
+/// The state that [`Attached`] shares with the guest's tasks.
 struct Shared {
     record: Mutex<Arc<GuestRecord>>,
     process: ProcessIdentity,
     dir: RunDir,
     monitor: Mutex<Option<QmpClient>>,
     console: Option<Arc<ConsoleHub>>,
-    /// It was asked to shut down.
+    /// The guest was asked to shut down.
     asked: AtomicBool,
     /// A one-time password has not been used yet.
     has_ticket: AtomicBool,
-    /// Told when its migration reaches another state.
+    /// Notified when the migration status changes.
     migration: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
     ended: watch::Sender<bool>,
@@ -71,7 +71,7 @@ impl Shared {
     }
 }
 
-/// A guest that we are attached to. Dropping it detaches; the guest goes on.
+/// A handle on a running guest. Dropping it detaches, and the guest keeps running.
 pub(crate) struct Attached {
     shared: Arc<Shared>,
     tasks: Vec<AbortHandle>,
@@ -84,8 +84,8 @@ impl Drop for Attached {
 }
 
 impl KvmHypervisor {
-    /// Attaches to a guest that an earlier daemon left. If its monitor does not answer now, its
-    /// task goes on trying: the guest exists all the same.
+    /// Attaches to a guest that an earlier daemon started. If the monitor does not answer, the
+    /// guest still counts as running and its task keeps trying to connect.
     pub(crate) async fn adopt(
         &self,
         dir: &RunDir,
@@ -113,7 +113,7 @@ impl KvmHypervisor {
             "adopted a running guest"
         );
         let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
-        // One that waits for its memory is in another state before it has begun.
+        // An incoming guest that has not started yet is not in `prelaunch`, so check the record.
         let began = state != Some(RunState::Prelaunch) && (was_begun || !record.incoming);
         let change = if state == Some(RunState::Running) {
             GuestChange::Started
@@ -128,8 +128,8 @@ impl KvmHypervisor {
         attached
     }
 
-    /// Attaches. `serial` is its console, if it is connected to already; `began` says whether its
-    /// first instruction is past.
+    /// Spawns the tasks that watch a guest. `serial` is the console's socket if it is already
+    /// connected; `began` is whether the guest has executed its first instruction.
     pub(crate) fn attach(
         &self,
         dir: &RunDir,
@@ -178,7 +178,7 @@ impl Attached {
         self.shared.record()
     }
 
-    /// Its devices have changed.
+    /// Replaces the in-memory copy of the record.
     pub(crate) fn set_record(&self, record: GuestRecord) {
         *self.shared.record.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(record);
     }
@@ -195,24 +195,24 @@ impl Attached {
         })
     }
 
-    /// A handle on the end of the guest that can be awaited without holding it.
+    /// Returns a receiver for the guest's exit, which can be awaited without holding its lock.
     pub(crate) fn ended(&self) -> watch::Receiver<bool> {
         self.shared.ended.subscribe()
     }
 
-    /// Waits until its end is noted and told. False if that takes too long.
+    /// Waits until the exit is recorded and reported. Returns false on timeout.
     pub(crate) async fn wait_ended(&self) -> bool {
         let mut ended = self.ended();
         let noted = ended.wait_for(|ended| *ended);
         tokio::time::timeout(NOTED_TIME_MAX, noted).await.is_ok()
     }
 
-    /// From now on a shutdown is what we asked for.
+    /// Marks any later shutdown as requested by us.
     pub(crate) fn note_asked(&self) {
         self.shared.asked.store(true, Ordering::Relaxed);
     }
 
-    /// The next viewer uses the one-time password up.
+    /// Notes that a one-time password was issued, so that the next viewer makes it expire.
     pub(crate) fn note_ticket(&self) {
         self.shared.has_ticket.store(true, Ordering::Relaxed);
     }
@@ -225,7 +225,7 @@ impl Attached {
         self.send(command, None, MONITOR_TIME_MAX).await
     }
 
-    /// With a longer timeout, for a command that waits for the disks.
+    /// Like [`Self::execute`] with a longer timeout, for commands that wait for the disks.
     pub(crate) async fn execute_slow<C: QmpCommand>(
         &self,
         command: C,
@@ -233,12 +233,12 @@ impl Attached {
         self.send(command, None, FLUSH_TIME_MAX).await
     }
 
-    /// Gives QEMU an open file under this name.
+    /// Passes a file descriptor to QEMU under this name (`getfd`).
     pub(crate) async fn give_file(&self, name: &str, file: OwnedFd) -> Result<(), HvError> {
         self.send(Getfd { fdname: name }, Some(file), MONITOR_TIME_MAX).await
     }
 
-    /// Gives QEMU an open file, which it knows as `/dev/fdset/N`. Returns N.
+    /// Passes a file descriptor to QEMU as `/dev/fdset/N` (`add-fd`). Returns N.
     pub(crate) async fn add_file(&self, file: OwnedFd) -> Result<u64, HvError> {
         Ok(self.send(AddFd, Some(file), MONITOR_TIME_MAX).await?.fdset_id)
     }
@@ -261,7 +261,7 @@ impl Attached {
         self.monitor().map_err(failed)?.execute(command, file, timeout).await.map_err(failed)
     }
 
-    /// Told when its migration reaches another state.
+    /// Returns the `Notify` that fires when the migration status changes.
     pub(crate) fn migration(&self) -> Arc<Notify> {
         Arc::clone(&self.shared.migration)
     }
@@ -282,7 +282,7 @@ impl Attached {
     }
 }
 
-/// The task that turns what QEMU says into events, and notes the end of the guest.
+/// The task that translates QMP events into guest events, and records the guest's exit.
 struct Watcher {
     shared: Arc<Shared>,
     blocking: Arc<dyn Blocking>,
@@ -319,12 +319,13 @@ impl Watcher {
                 }
             }
         }
-        // Boxed, here and above, so that a guest that runs does not have room for these futures.
+        // Boxed, here and above, so that these futures take no memory while the guest runs.
         Box::pin(self.keep_output()).await;
         Box::pin(self.finish()).await;
     }
 
-    /// It often says why the guest has died, so it should survive a restart of the daemon.
+    /// Saves the last console output, which often explains a crash, so that it survives a restart
+    /// of the daemon.
     async fn keep_output(&self) {
         let Some(output) = self.shared.console.as_ref().map(|hub| hub.retained()) else { return };
         let path = self.shared.dir.console();
@@ -341,7 +342,7 @@ impl Watcher {
             Err(error) => {
                 let pid = self.shared.process.pid;
                 tracing::warn!(pid, %error, "could not look for the process of a guest");
-                // Not a proof of its end, and no reason to ask without a pause.
+                // The error does not prove an exit. Sleep, so that the caller does not spin.
                 tokio::time::sleep(time).await;
                 false
             }
@@ -352,10 +353,10 @@ impl Watcher {
         *self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner) = client;
     }
 
-    /// A guest's clock stands still while it is paused or between two nodes.
+    /// Corrects the guest's clock, which stands still during a pause or a migration.
     fn correct_clock(&self) {
         let record = self.shared.record();
-        // A frozen guest refuses, and its agent is needed to thaw it.
+        // A frozen guest would reject the command, and its agent must stay free for the thaw.
         let was_stopped = (self.began || record.incoming) && !record.work.is_frozen;
         if was_stopped && kvm_params(&record.spec).is_ok_and(|params| params.use_guest_agent) {
             tokio::spawn(crate::kvm::agent::correct_clock(self.shared.dir.guest_agent()));
@@ -364,7 +365,7 @@ impl Watcher {
 
     fn viewer_connected(&self, protocol: DisplayProtocol) {
         let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // Only once: each further connection would extend the time of a SPICE password.
+        // Only once, because each further connection would extend the life of a SPICE password.
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor
         {
@@ -382,7 +383,7 @@ impl Watcher {
                 GuestChange::Started
             }
             QmpEvent::Resume => GuestChange::Resumed,
-            // A shutdown stops the processor too; it has been told.
+            // A shutdown also stops the CPUs, but it has already been reported.
             QmpEvent::Stop if self.shut_down => return,
             QmpEvent::Stop => GuestChange::Stopped,
             QmpEvent::Reset => GuestChange::Reset,
@@ -406,7 +407,7 @@ impl Watcher {
     fn push(&self, change: GuestChange) {
         let instance = self.shared.dir.instance();
         let epoch = self.shared.record().spec.epoch;
-        // Without a receiver there is nobody to tell.
+        // Sending fails only if nobody is subscribed.
         let _nobody = self.shared.events.send(HvEvent { instance, epoch, change });
     }
 
@@ -431,7 +432,7 @@ impl Watcher {
             dir.mark_ended(epoch).map(|_| detail)
         });
         let detail = noted.await.unwrap_or_else(|error| {
-            // The next who looks finds no process and notes it then.
+            // The next query finds no process and records the exit then.
             tracing::warn!(
                 instance = %self.shared.record().spec.name,
                 %error,
@@ -458,7 +459,7 @@ impl Attached {
     }
 }
 
-/// A guest in an unknown state exists, and may be running.
+/// Maps QEMU's run state to ours. An unknown state counts as running, because the guest exists.
 pub(crate) fn guest_state(run_state: &RunState) -> GuestState {
     match run_state {
         RunState::Shutdown | RunState::GuestPanicked | RunState::InternalError => {
@@ -480,7 +481,7 @@ pub(crate) fn guest_state(run_state: &RunState) -> GuestState {
     }
 }
 
-/// The signal that QEMU says has ended it. It says so of those that it can handle.
+/// Parses the signal that terminated QEMU from its log. QEMU logs only signals that it can catch.
 pub(crate) fn signal_in(log: &str) -> Option<i32> {
     let (_, after) = log.rsplit_once("terminating on signal ")?;
     after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
@@ -516,7 +517,7 @@ async fn pump_console(
                 () = writing => {}
             }
         }
-        // The guest has ended, and then this task soon will; or its QEMU will listen again.
+        // Either the guest has exited and this task will soon be aborted, or QEMU listens again.
         tokio::time::sleep(RECONNECT_PAUSE).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a running guest would survive a migration.
+//! Checks whether a running guest would survive a migration.
 
 use std::path::PathBuf;
 
@@ -13,8 +13,8 @@ use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::run_dir::RunDir;
 
-/// Whether QEMU would be told to make the same machine. What only concerns the node may differ: how
-/// it reads disks and shows displays, and as whom QEMU runs.
+/// Whether the configured spec yields the machine that is running. Node-local settings may differ:
+/// how disks are accessed, where the display listens, and which user QEMU runs as.
 pub(crate) fn is_same_machine(
     record: &GuestRecord,
     configured: &GuestSpec,
@@ -52,9 +52,9 @@ pub(crate) fn is_same_machine(
     Ok(line(&record.spec, started) == line(&configured, &params))
 }
 
-/// Fails if a live migration could corrupt the guest's memory. The emulator misses writes, unless
-/// the size of the memory protects it; see `memory.rs`. Version 9 has a fix, but under 10.0.13
-/// Linux with two NUMA nodes still broke now and then, with one CPU as well as with three.
+/// Fails if a live migration could corrupt the guest's memory. TCG loses writes unless the memory
+/// size is padded; see `cmdline/memory.rs`. QEMU 9 has a fix, but under 10.0.13 a Linux guest with
+/// two NUMA nodes still broke occasionally, with one CPU as well as with three.
 pub(crate) fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
     let record = attached.record();
     let is_plain = crate::kvm::cmdline::memory::is_plain(&record.spec, kvm_params(&record.spec)?);

@@ -1,7 +1,7 @@
-//! Post-copy (row H163): the guest runs on its new node, whose QEMU fetches what it touches.
+//! Post-copy migration: the guest runs on the target, whose QEMU fetches pages on demand.
 //!
-//! When the connection breaks, both QEMUs pause the migration and keep what they have. They get a
-//! new one as an open socket, because an isolated QEMU can neither listen nor connect.
+//! When the connection breaks, both QEMUs pause the migration and keep their state. Each gets a new
+//! connection as an open socket, because an isolated QEMU can neither listen nor connect.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -24,27 +24,27 @@ use crate::kvm::qmp::migration::{
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
-/// How often QEMU may begin to send the memory before we switch. A quiet guest needs two or three
-/// passes, and should not take the risk of post-copy; each further one delays a busy guest.
+/// The number of pre-copy passes before the switch to post-copy. A quiet guest needs two or three,
+/// and should not take the risk of post-copy; each further pass delays a busy guest.
 pub(crate) const PASSES_MAX: u64 = 3;
 
-/// How long nothing may be sent. It covers the restart of a daemon and of a switch. Higher keeps
-/// the locks for longer when the other machine is dead.
+/// How long post-copy may make no progress. This covers the restart of a daemon or of a network
+/// switch. A higher value holds the locks longer when the other machine is dead.
 const STALLED_MAX: Duration = Duration::from_secs(120);
 
-/// The pause between two attempts to connect. The guest may hang meanwhile.
+/// The delay between attempts to reconnect. The guest may hang meanwhile.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The most that one look at the migration counts towards [`STALLED_MAX`]. Nobody polls the work
-/// while the master is away, and that time says nothing about the other node.
+/// The most time that one iteration counts towards [`STALLED_MAX`]. The future is not polled while
+/// the master is away, and that time says nothing about the other node.
 const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The state of the guest's migration.
+/// Returns the status of the guest's migration.
 pub(crate) async fn state(guest: &Attached) -> Result<MigrationStatus, HvError> {
     Ok(guest.execute(QueryMigrate).await?.status)
 }
 
-/// A machine must not change while a part of its memory is on another node.
+/// Rejects hotplug during post-copy, when a part of the guest's memory is on another node.
 pub(crate) async fn refuse_hotplug(guest: &Attached) -> Result<(), HvError> {
     let why = "during a migration; `gnt-instance migrate --cleanup` finishes it".to_owned();
     if state(guest).await?.is_post_copy() { Err(HvError::NoHotplug { why }) } else { Ok(()) }
@@ -86,7 +86,7 @@ async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvEr
         match state(guest).await? {
             MigrationStatus::PostcopyPaused => break,
             state if state.is_post_copy() => {
-                // It has not noticed that its connection is dead. It refuses if it just has.
+                // QEMU has not noticed the dead connection. This fails if it has just done so.
                 let _either = guest.execute(MigratePause).await;
                 settle(instance, begun).await?;
             }
@@ -103,7 +103,7 @@ async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvEr
 }
 
 impl KvmHypervisor {
-    /// Prepares a guest that waits for its memory, if its parameters allow post-copy.
+    /// Enables post-copy on the target of a migration, if the guest's parameters allow it.
     pub(crate) async fn expect_post_copy(&self, guest: &Attached) -> Result<(), HvError> {
         let params = kvm_params(&guest.record().spec)?.clone();
         if !params.has_post_copy() {

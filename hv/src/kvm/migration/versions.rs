@@ -1,14 +1,14 @@
-//! Which versions of QEMU can take a running guest from which others.
+//! Known incompatibilities between QEMU versions in live migration.
 //!
-//! QEMU keeps the devices of a machine type the same in all versions, so a guest can go to any
-//! version that has its machine type. What is known to fail all the same is here.
+//! QEMU keeps the devices of a machine type the same in all versions, so a guest can normally move
+//! to any version that has its machine type. This file lists the known exceptions.
 
 use gantry_model::rpc::facts::FittingVersions;
 
-/// Where a guest can go that runs under this version, such as `10.0.13`.
+/// Returns the versions to which a guest can migrate from `version`, such as `10.0.13`.
 pub(crate) fn fitting(version: &str) -> FittingVersions {
-    // Measured with 10.0.13 and 11.1.3. The first says that it has sent everything; the second then
-    // ends with "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
+    // Tested with 10.0.13 and 11.1.3. The source reports success, and the target then exits with
+    // "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
     if version.starts_with("10.") {
         let why = format!(
             "QEMU {version} gives virtio devices queues of 1024 entries, and QEMU 11 takes no more \

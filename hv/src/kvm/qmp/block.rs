@@ -64,7 +64,7 @@ pub(crate) struct BlockExportAdd<'a> {
 #[derive(Serialize)]
 pub(crate) struct BlockJobCancel<'a> {
     pub(crate) device: &'a str,
-    /// Without it, a mirror that is ready leaves a complete copy.
+    /// If false, canceling a mirror job that is ready leaves a complete copy.
     pub(crate) force: bool,
 }
 
@@ -150,7 +150,7 @@ pub(crate) enum CreateOptions<'a> {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum MirrorSyncMode {
     Full,
-    /// Only what the overlay has itself.
+    /// Copies only the data in the topmost image, not its backing files.
     Top,
 }
 

@@ -1,12 +1,12 @@
-//! What all QMP commands have in common.
+//! The trait that all QMP commands implement.
 
 use serde::Serialize;
 use serde_json::Value;
 
 /// A command of qemu-qmp-ref(7) or qemu-ga-ref(7). It serializes to its arguments.
 ///
-/// Types and fields have QEMU's names. An answer declares only the fields that we read, and a field
-/// is optional only if it is in QEMU's schema.
+/// Types and fields have QEMU's names. A reply type declares only the fields that we read, and a
+/// field is optional only if QEMU's schema says so.
 pub(crate) trait QmpCommand: Serialize {
     const NAME: &'static str;
     type Answer;
@@ -18,12 +18,12 @@ pub(crate) trait QmpCommand: Serialize {
     }
 }
 
-/// Options such as `-blockdev` take the same JSON as their commands.
+/// Serializes arguments. Options such as `-blockdev` take the same JSON as their QMP commands.
 pub(crate) fn to_json(value: &(impl Serialize + ?Sized)) -> Value {
     serde_json::to_value(value).expect("arguments have only strings as keys, and no paths")
 }
 
-/// Implements [`QmpCommand`] for each line `"name": Arguments => Answer;`. The answer is optional.
+/// Implements [`QmpCommand`] for each line `"name": Arguments => Reply;`. The reply is optional.
 macro_rules! commands {
     ($($name:literal: $command:ty $(=> $answer:ty)?;)*) => { $(
         impl $crate::kvm::qmp::QmpCommand for $command {

@@ -1,8 +1,8 @@
-//! Whatever a QEMU gone mad says: nothing panics, and every line is an object or an end.
+//! Fuzz tests for the QMP parser: any input yields JSON objects or an error, and never a panic.
 
 use super::*;
 
-/// The lines in bytes that come in these pieces, and whether something was no line.
+/// Parses input that arrives in these chunks. Returns the lines, and whether parsing failed.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Value>, bool) {
     let mut lines = Lines::default();
     let mut came = Vec::new();
@@ -19,7 +19,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Value>, bool) {
     (came, false)
 }
 
-/// A first byte that says how long the pieces are, then what QEMU says.
+/// The first byte chooses the chunk size, and the rest is QEMU's output.
 #[test]
 fn any_bytes_are_the_same_lines_in_any_pieces() {
     bolero::check!().for_each(|bytes: &[u8]| {
@@ -30,7 +30,7 @@ fn any_bytes_are_the_same_lines_in_any_pieces() {
     });
 }
 
-/// What a connection makes of a line, with one request waiting.
+/// Feeds one line to a connection that has one pending request.
 #[test]
 fn any_line_is_an_event_an_answer_or_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

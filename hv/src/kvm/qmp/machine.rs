@@ -216,7 +216,7 @@ pub(crate) struct CpuInfoFast {
 pub(crate) struct HotpluggableCpu {
     #[serde(rename = "type")]
     pub(crate) driver: String,
-    /// Its position in the topology, as `device_add` takes it.
+    /// The slot's position in the topology, as `device_add` takes it.
     pub(crate) props: BTreeMap<String, u64>,
     /// `None` for an empty slot.
     pub(crate) qom_path: Option<String>,

@@ -86,7 +86,7 @@ pub(crate) struct MigrationInfo {
     #[serde(default)]
     pub(crate) status: MigrationStatus,
     pub(crate) error_desc: Option<String>,
-    /// Only the source has it, once it has begun to send.
+    /// Present only on the source, once it has begun to send.
     #[serde(default)]
     pub(crate) ram: MigrationStats,
 }

@@ -1,4 +1,4 @@
-//! The client against servers that speak the protocol well, badly, or not at all.
+//! Tests of the QMP client against correct, faulty and silent servers.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use tokio::net::UnixListener;
 
 use super::*;
 
-/// Only a failure takes as long.
+/// Long enough that only a failing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const GREETING: &str = r#"{"QMP": {"version": {"qemu": {"major": 99}}, "capabilities": ["new"]}}"#;
 
@@ -167,7 +167,7 @@ async fn silence_is_an_error_in_time() {
 }
 
 impl Server {
-    /// As `connected`, past the client that gave up and still is in the queue.
+    /// Like `connected`, but first discards the timed-out client that is still in the backlog.
     async fn connected_after_silence(
         &self,
     ) -> (QmpClient, mpsc::Receiver<QmpEvent>, BufReader<UnixStream>) {

@@ -1,4 +1,4 @@
-//! Files that a running QEMU needs and may not open itself; see `run_as.rs`.
+//! Gives a running QEMU the files and devices that it may no longer open itself; see `run_as.rs`.
 
 use std::fs::Metadata;
 use std::os::fd::OwnedFd;
@@ -16,11 +16,11 @@ use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev};
 use crate::kvm::qmp::machine::{NetdevAdd, Properties, RemoveFd};
 use crate::kvm::run_dir::RunDir;
 
-/// What QEMU opens for a new tap.
+/// The devices that QEMU opens for a new tap.
 const NETWORK_DEVICES: [&str; 2] = ["dev/net/tun", "dev/vhost-net"];
 
 impl KvmHypervisor {
-    /// Opens an image, as `blockdev-add` describes it.
+    /// Adds a block node. If it is a file or a device, the daemon opens it and passes it to QEMU.
     pub(crate) async fn open_image(
         &self,
         guest: &Attached,
@@ -39,7 +39,7 @@ impl KvmHypervisor {
             return guest.execute_slow(BlockdevAdd(image)).await;
         };
         let path = PathBuf::from(&*filename);
-        // Since QEMU 9.1 the flags must be those that it would have used itself.
+        // Since QEMU 9.1, the open flags must match those that QEMU itself would use.
         let flags =
             if file.cache.is_some_and(|cache| cache.direct) { nix::libc::O_DIRECT } else { 0 };
         let open = move |_: &RunDir| {
@@ -50,13 +50,13 @@ impl KvmHypervisor {
         let set = guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
         *filename = format!("/dev/fdset/{set}");
         let added = guest.execute_slow(BlockdevAdd(image)).await;
-        // The image has a descriptor of its own. This one would keep the disk open for ever.
+        // The block node has its own descriptor. The fd set would keep the disk open forever.
         let removed = guest.execute(RemoveFd { fdset_id: set }).await;
         added.and(removed)
     }
 
-    /// Connects QEMU to a tap. It has the devices for that only during this command, and its user
-    /// owns no other guest's tap.
+    /// Adds a netdev backend. QEMU can reach the network devices only during this command, and its
+    /// user owns no other guest's tap.
     pub(crate) async fn open_tap(
         &self,
         guest: &Attached,
@@ -65,7 +65,7 @@ impl KvmHypervisor {
         self.execute_with_devices(guest, &NETWORK_DEVICES, NetdevAdd(backend)).await
     }
 
-    /// Lends QEMU those of these devices that the node has, for one command.
+    /// Executes one command while these devices, if the node has them, exist in QEMU's jail.
     pub(crate) async fn execute_with_devices(
         &self,
         guest: &Attached,
@@ -97,7 +97,7 @@ fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError
     Ok(())
 }
 
-/// Makes a node for the same device that belongs to `user`.
+/// Creates a device node for the same device as `original`, owned by `user`.
 pub(crate) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result<(), HvError> {
     let kind = SFlag::from_bits_truncate(original.mode()) & SFlag::S_IFMT;
     let made = mknod(copy, kind, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
@@ -106,7 +106,7 @@ pub(crate) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result
     made.map_err(io_error("create", copy))
 }
 
-/// Lets everybody enter a directory, whatever the daemon's umask is.
+/// Makes a directory world-readable and searchable, regardless of the daemon's umask.
 pub(crate) fn open_to_all(directory: &Path) -> Result<(), HvError> {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(directory, mode).map_err(io_error("open up", directory))

@@ -1,12 +1,12 @@
-//! What QEMU may do once its guest runs (rows H45, H46, H50, H158).
+//! Drops QEMU's privileges before its guest runs.
 //!
-//! QEMU opens disks, sockets and devices as root. Before the guest executes, it changes its root to
-//! an empty directory, becomes another user and so loses all capabilities. Nothing has to belong to
-//! that user, and a guest that breaks out of its emulator finds no files and may signal nobody.
+//! QEMU opens disks, sockets and devices as root. Before the guest executes, QEMU chroots into an
+//! empty directory and switches to another user, which drops all capabilities. That user need not
+//! own anything, and a guest that escapes from QEMU finds no files and cannot signal any process.
 //!
-//! With the models `auto` and `pool` each guest has a user of its own on its node. Gantry does not
-//! record these users: an id is in use as long as any process runs with it, even after a restart of
-//! the daemon.
+//! With the security models `auto` and `pool`, each guest has its own user on its node. Gantry does
+//! not record these users: an id is in use as long as any process runs with it, even after a
+//! restart of the daemon.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,24 +24,24 @@ use crate::kvm::cmdline::{escaped, invalid};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::run_dir::RunDir;
 
-/// From this version on the user and the directory are properties of `-run-with`.
+/// From this QEMU version on, the user and the chroot are properties of `-run-with`.
 const RUN_WITH_SINCE: (u32, u32) = (9, 1);
 
-/// The ids of model `auto`. They need no accounts. systemd leaves this range unused, and the usual
-/// ranges of containers end below it.
+/// The user ids of security model `auto`, which need no accounts. systemd leaves this range unused,
+/// and the usual ranges of containers end below it.
 const OWN_IDS: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
 
-/// The system calls that QEMU never needs. It cannot deny those that change the user or start
-/// processes, because it applies the filter before it daemonizes itself. The filter also keeps
+/// The seccomp filter, which denies system calls that QEMU never needs. It cannot deny changing the
+/// user or spawning processes, because QEMU applies it before it daemonizes. The filter also keeps
 /// programs from gaining privileges.
 const SANDBOX: &str = "on,obsolete=deny,resourcecontrol=deny";
 
-/// What a running QEMU has given up.
+/// The privileges that a running QEMU has dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Isolation {
-    /// The user that it has become, if it is not the daemon's.
+    /// The user that QEMU runs as, unless it is the daemon's user.
     pub(crate) uid: Option<u32>,
-    /// Whether its root is [`RunDir::jail`].
+    /// Whether QEMU is chrooted into [`RunDir::jail`].
     pub(crate) is_jailed: bool,
 }
 
@@ -56,27 +56,27 @@ impl Isolation {
     }
 }
 
-/// Accounts of a pool that are looked up for one start. Each may be a question to a directory
-/// server; lower would not find the free ones of a pool in which many ids have no account, higher
-/// would keep a start waiting for one without any.
+/// Limit on account lookups per start, since each may query a directory server. A lower value
+/// misses free accounts in a pool where many ids have none; a higher value delays a start if the
+/// pool has no accounts at all.
 const LOOKUPS_MAX: usize = 256;
 
-/// Users that are spoken for.
+/// The user ids that are reserved for guests that are starting.
 pub(crate) type Reserved = Arc<Mutex<BTreeSet<u32>>>;
 
-/// How a guest becomes somebody else.
+/// How the QEMU of a guest will drop its privileges.
 #[derive(Default)]
 pub(crate) struct RunAs {
-    /// For QEMU.
+    /// The options for QEMU's command line.
     pub(crate) options: Vec<String>,
     pub(crate) isolation: Isolation,
-    /// For the job's log, if the guest is less isolated than usual.
+    /// A message for the job log, if the guest is less isolated than usual.
     pub(crate) note: Option<&'static str>,
-    /// Held until the guest runs as that user, or has failed to.
+    /// Held until QEMU runs as that user, or has failed to start.
     _reservation: Option<Reservation>,
 }
 
-/// A user out of a pool that no other start takes.
+/// Keeps other starts from taking a user id until it is dropped.
 struct Reservation {
     reserved: Reserved,
     uid: u32,
@@ -93,8 +93,8 @@ fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
 }
 
 impl KvmHypervisor {
-    /// The isolation that the parameters want. `version` is the output of `--version`, and
-    /// `has_own_network` is true if an interface uses QEMU's user mode networking.
+    /// Chooses the isolation that the parameters ask for. `version` is the output of `--version`,
+    /// and `has_user_network` is true if a NIC uses QEMU's user-mode networking.
     pub(crate) async fn run_as(
         &self,
         dir: &RunDir,
@@ -146,8 +146,8 @@ impl KvmHypervisor {
         Ok(RunAs { options, isolation, note, _reservation: reservation })
     }
 
-    /// An id of [`OWN_IDS`], unless the daemon's user namespace lacks them. The search begins at
-    /// random, because other daemons on this machine do not see our reservations.
+    /// Reserves an id from [`OWN_IDS`], unless the daemon's user namespace lacks them. The search
+    /// starts at a random id, because other daemons on this machine do not see our reservations.
     async fn of_its_own(&self, dir: &RunDir) -> Result<Option<(Account, Reservation)>, HvError> {
         let reserved = Arc::clone(&self.reserved_uids);
         let take = move |dir: &RunDir| {
@@ -179,7 +179,7 @@ impl KvmHypervisor {
         }
     }
 
-    /// One of the pool as whom nothing runs on this node, and nothing is about to.
+    /// Reserves an account of the pool that no process on this node uses or is about to use.
     async fn of_pool(
         &self,
         dir: &RunDir,
@@ -207,7 +207,7 @@ fn take_from(
     reserved: &Reserved,
     look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
 ) -> Result<Option<(Account, Reservation)>, HvError> {
-    // Held all the while: two starts must not look at the same processes.
+    // Hold the lock throughout, so that two starts cannot choose the same id.
     let mut taken = lock(reserved);
     let attempt = "find a user for";
     let at_work = gantry_host::users_at_work().map_err(|source| HvError::Process {
@@ -222,7 +222,7 @@ fn take_from(
     Ok(Some((account, reservation)))
 }
 
-/// The first id of the pool that is not busy and has an account. Root's is nobody's.
+/// Returns the first id of the pool that is not busy and has an account. Root is never chosen.
 fn first_free(
     pool: &[(u32, u32)],
     busy: &BTreeSet<u32>,
@@ -237,7 +237,8 @@ fn first_free(
     Ok(None)
 }
 
-/// An unknown version gets the older form, which far more of them understand.
+/// Returns QEMU's options for the user and the chroot. An unknown version gets the older syntax,
+/// which far more versions understand.
 fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>) -> Vec<String> {
     let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
     let jail = jail.map(Path::to_string_lossy);
@@ -252,7 +253,7 @@ fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>)
     wanted.into_iter().filter_map(option).flatten().collect()
 }
 
-/// Major and minor number out of `QEMU emulator version 7.2.15 (Debian …)`.
+/// Parses the major and minor version from `QEMU emulator version 7.2.15 (Debian …)`.
 fn version_in(text: &str) -> Option<(u32, u32)> {
     let (_, rest) = text.split_once("version ")?;
     let mut numbers = rest.split(|c: char| !c.is_ascii_digit());

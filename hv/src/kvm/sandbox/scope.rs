@@ -1,8 +1,7 @@
-//! Where the processes of a guest belong: to a cgroup of their own, which is a scope where systemd
-//! runs, and to a session of their own.
+//! Puts the processes of a guest into their own cgroup, which is a scope under systemd.
 //!
-//! There a guest has its own accounts and limits, is not counted to the daemon's, and is never
-//! ended when the daemon is stopped. QEMU's own `-daemonize` makes the session.
+//! This gives a guest its own accounting and limits, separate from the daemon's, and stopping the
+//! daemon never kills it. QEMU's `-daemonize` also gives it its own session.
 
 use std::path::{Path, PathBuf};
 
@@ -17,48 +16,48 @@ use crate::kvm::run_dir::RunDir;
 /// Without systemd, the cgroups of all guests are below this one.
 const CGROUPS: &str = "gantry-kvm";
 
-/// Runs a program in the cgroup with this directory.
+/// Runs a program in the cgroup whose directory is `$0`.
 const IN_CGROUP: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
 
-/// There where systemd is the first process.
+/// This directory exists if systemd is the init system.
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
 
-/// What makes scopes.
+/// The program that creates scopes.
 const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
 
-/// An emulator that gets no thread for its disks ends, and its guest with it; the usual limit of a
-/// unit is a share of what the kernel has, and small on a small machine.
+/// QEMU exits, and its guest with it, if it cannot create a thread for its disks. A unit's default
+/// task limit is a share of the kernel's, which is low on a small machine.
 const TASKS: &str = "TasksMax=infinity";
 
-/// When the machine goes down the daemon is stopped first, and shuts the guests down as it ends.
-/// What is ordered before another unit is stopped after it.
+/// At system shutdown the daemon must be stopped first, so that it can shut the guests down.
+/// systemd stops units in the reverse of their start order.
 const ENDS_AFTER: &str = "Before=gantry.service";
 
-/// All guests are below it, so that they can be limited together.
+/// The slice of all guests, so that they can be limited together.
 const SLICE: &str = "gantry.slice";
 
-/// Where guests are started.
+/// The cgroups in which guests are started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuestScopes {
     /// In the cgroup of the daemon.
     Daemons,
-    /// In cgroups that the daemon makes.
+    /// In cgroups that the daemon creates.
     Cgroups,
-    /// In scopes that this program makes.
+    /// In transient systemd scopes.
     Systemd {
-        /// `systemd-run`.
+        /// The path of `systemd-run`.
         program: PathBuf,
     },
 }
 
 impl GuestScopes {
-    /// What this machine has. Scopes are made by root only: for another user systemd would ask
-    /// somebody for a password.
+    /// Detects what this machine supports. Only root uses scopes, because systemd would ask another
+    /// user for a password.
     #[must_use]
     pub fn of_this_machine() -> Self {
         let is_root = gantry_host::accounts::own_uid() == 0;
         let program = Path::new(SYSTEMD_RUN);
-        // Not with cgroup 1, and not in a container that may not make any.
+        // This file is missing with cgroup v1, and read-only in a container without delegation.
         let root = Cgroup::new("cgroup.subtree_control");
         match Path::new(SYSTEMD_RUNS).is_dir() {
             true if is_root && program.exists() => Self::Systemd { program: program.to_owned() },
@@ -67,8 +66,8 @@ impl GuestScopes {
         }
     }
 
-    /// The command that does the same in the cgroup of this start of a guest. `role` tells its
-    /// programs apart, because a scope begins with exactly one.
+    /// Wraps a command so that it runs in the guest's cgroup. `role` distinguishes the guest's
+    /// programs, because each scope is started with exactly one.
     pub(crate) fn wrap(&self, command: Command, record: &GuestRecord, role: &str) -> Command {
         let spec = &record.spec;
         let outer = match self {
@@ -77,9 +76,9 @@ impl GuestScopes {
                 Command::new("/bin/sh").args(["-c", IN_CGROUP]).arg(cgroup(record).path())
             }
             Self::Systemd { program } => {
-                // The epoch, because what is left of an earlier start may still hold its name.
+                // Include the epoch, because leftovers of an earlier start may still hold the name.
                 let unit = format!("gantry-{role}-{}-{}.scope", spec.instance, spec.epoch);
-                // Otherwise it is the whole command line, in every line of systemd's about it.
+                // Without a description, systemd logs the whole command line in every message.
                 let description = format!("Gantry {role} {}", spec.name);
                 Command::new(program)
                     .args(["--scope", "--quiet", "--collect", "--slice", SLICE])
@@ -103,7 +102,7 @@ fn cgroup(record: &GuestRecord) -> Cgroup {
     Cgroup::new(format!("{CGROUPS}/{}-{:.8}", record.spec.instance, record.mark.to_string()))
 }
 
-/// Removes what a QEMU that has ended leaves: its TPM, which has a disk open, and its cgroup.
+/// Cleans up after QEMU has exited: kills swtpm, which has a disk open, and removes the cgroup.
 pub(crate) async fn remove_around(
     blocking: &dyn Blocking,
     dir: &RunDir,
