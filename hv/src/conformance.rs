@@ -64,57 +64,57 @@ pub trait Bench: Send {
 /// `pause` read the guest's console.
 #[macro_export]
 macro_rules! conformance_tests {
-    (@console $bench:tt) => {
-        $crate::conformance_cases! { $bench; conformance:
-            an_obedient_guest_shuts_down_when_asked
-            a_deaf_guest_is_killed_in_time
-            a_deaf_guest_is_killed_as_soon_as_somebody_wants_that
-            a_guest_that_is_given_up_runs_on
-            a_shutdown_by_its_user_is_told_apart
-            all_readers_of_a_console_see_all
+    (@console $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
+            a_guest_shuts_down_on_request
+            an_unresponsive_guest_is_killed_after_the_timeout
+            a_later_request_shortens_the_stop_timeout
+            a_canceled_stop_leaves_the_guest_running
+            a_user_shutdown_is_reported_as_unrequested
+            a_late_console_reader_sees_all_output
         }
     };
-    (@reset $bench:tt) => {
-        $crate::conformance_cases! { $bench; conformance:
+    (@reset $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
             a_reboot_resets_and_keeps_the_process
             a_lost_reset_is_resolved
         }
     };
-    (@pause $bench:tt) => {
-        $crate::conformance_cases! { $bench; conformance:
+    (@pause $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
             a_paused_guest_executes_nothing
-            a_paused_guest_goes_on_when_it_is_started
-            half_a_start_is_taken_back
+            starting_a_paused_guest_resumes_it
+            an_interrupted_start_is_rolled_back
         }
     };
-    (@balloon $bench:tt) => {
-        $crate::conformance_cases! { $bench; conformance:
+    (@balloon $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
             memory_shrinks_and_grows_up_to_its_initial_size
         }
     };
-    (@hotplug $bench:tt) => {
-        $crate::conformance_cases! { $bench; conformance:
-            devices_come_and_go_once
+    (@hotplug $fixture:tt) => {
+        $crate::conformance_cases! { $fixture; conformance:
+            hotplug_is_idempotent
         }
     };
-    (@all $bench:tt $($capability:ident)*) => {
-        $($crate::conformance_tests!(@$capability $bench);)*
-        $crate::conformance_cases! { $bench; conformance:
+    (@all $fixture:tt $($capability:ident)*) => {
+        $($crate::conformance_tests!(@$capability $fixture);)*
+        $crate::conformance_cases! { $fixture; conformance:
             a_started_guest_runs_and_is_reported
-            the_same_start_again_changes_nothing
+            repeating_a_start_changes_nothing
             another_epoch_is_refused_while_one_runs
             an_older_epoch_is_refused_after_a_newer
             a_killed_guest_is_gone_and_stays_stopped
-            what_does_not_run_cannot_be_used
+            a_stopped_guest_has_no_reset_or_console
             guests_outlive_the_daemon
-            a_death_that_nobody_saw_is_told
+            an_exit_during_daemon_downtime_is_reported
             a_start_without_its_disks_leaves_nothing
             a_lost_start_is_resolved
             a_lost_stop_is_resolved
         }
     };
-    ($bench:expr $(, ignore = $reason:literal)?; $($capability:ident)*) => {
-        $crate::conformance_tests!(@all [$bench $(, ignore = $reason)?] $($capability)*);
+    ($fixture:expr $(, ignore = $reason:literal)?; $($capability:ident)*) => {
+        $crate::conformance_tests!(@all [$fixture $(, ignore = $reason)?] $($capability)*);
     };
 }
 
@@ -122,17 +122,17 @@ macro_rules! conformance_tests {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_cases {
-    ($bench:tt; $($module:ident)::+: $($case:ident)*) => {
-        $crate::conformance_cases! { @each $bench [$($module)::+] $($case)* }
+    ($fixture:tt; $($module:ident)::+: $($case:ident)*) => {
+        $crate::conformance_cases! { @each $fixture [$($module)::+] $($case)* }
     };
-    (@each $bench:tt $module:tt $($case:ident)*) => {
-        $($crate::conformance_cases! { @one $bench $module $case })*
+    (@each $fixture:tt $module:tt $($case:ident)*) => {
+        $($crate::conformance_cases! { @one $fixture $module $case })*
     };
-    (@one [$bench:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
+    (@one [$fixture:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
         #[tokio::test]
         $(#[ignore = $reason])?
         async fn $case() {
-            $crate::$($module)::+::$case(&mut ($bench)()).await;
+            $crate::$($module)::+::$case(&mut ($fixture)()).await;
         }
     };
 }
@@ -161,13 +161,13 @@ impl Running {
             .expect("has a console")
             .write_all(&[key])
             .await
-            .expect("the console takes a key");
+            .expect("the console accepts input");
     }
 }
 
-async fn running(bench: &mut dyn Bench) -> Running {
-    let (spec, disks) = bench.guest();
-    let hv = bench.hypervisor();
+async fn running(fixture: &mut dyn Bench) -> Running {
+    let (spec, disks) = fixture.guest();
+    let hv = fixture.hypervisor();
     let events = hv.events();
     let started = hv.start(&spec, &disks).await.expect("starts");
     let mut running = Running { spec, disks, report: started.report, console: None, events };
@@ -179,15 +179,15 @@ async fn running(bench: &mut dyn Bench) -> Running {
 }
 
 async fn read_until(console: &mut dyn ConsoleStream, text: &str) {
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     let reading = async {
-        while !String::from_utf8_lossy(&said).contains(text) {
-            let byte = console.read_u8().await.expect("the console goes on");
-            said.push(byte);
+        while !String::from_utf8_lossy(&output).contains(text) {
+            let byte = console.read_u8().await.expect("the console stays open");
+            output.push(byte);
         }
     };
     if tokio::time::timeout(PATIENCE, reading).await.is_err() {
-        panic!("no {text:?} but {:?}", String::from_utf8_lossy(&said));
+        panic!("no {text:?} but {:?}", String::from_utf8_lossy(&output));
     }
 }
 
@@ -195,19 +195,19 @@ async fn read_until(console: &mut dyn ConsoleStream, text: &str) {
 async fn until_change(
     events: &mut broadcast::Receiver<HvEvent>,
     instance: InstanceUuid,
-    wanted: impl Fn(&GuestChange) -> bool,
+    predicate: impl Fn(&GuestChange) -> bool,
 ) -> Vec<GuestChange> {
     let mut seen = Vec::new();
     let waiting = async {
-        while !seen.last().is_some_and(&wanted) {
-            let event = events.recv().await.expect("events go on");
+        while !seen.last().is_some_and(&predicate) {
+            let event = events.recv().await.expect("the event channel stays open");
             if event.instance == instance {
                 seen.push(event.change);
             }
         }
     };
     let in_time = tokio::time::timeout(PATIENCE, waiting).await.is_ok();
-    assert!(in_time, "only these changes came: {seen:?}");
+    assert!(in_time, "timed out after these changes: {seen:?}");
     seen
 }
 
@@ -236,9 +236,9 @@ fn start_of(spec: &GuestSpec, paused: bool) -> InstanceStart {
 }
 
 /// A started guest matches its spec in all reports, and a `Started` event is sent.
-pub async fn a_started_guest_runs_and_is_reported(bench: &mut dyn Bench) {
-    let mut guest = running(bench).await;
-    let hv = bench.hypervisor();
+pub async fn a_started_guest_runs_and_is_reported(fixture: &mut dyn Bench) {
+    let mut guest = running(fixture).await;
+    let hv = fixture.hypervisor();
     let report = &guest.report;
     assert_eq!(report.state, GuestState::Running);
     assert_eq!((report.instance, &report.name), (guest.spec.instance, &guest.spec.name));
@@ -253,9 +253,9 @@ pub async fn a_started_guest_runs_and_is_reported(bench: &mut dyn Bench) {
 }
 
 /// Starting the same epoch again succeeds and creates no second guest.
-pub async fn the_same_start_again_changes_nothing(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
-    let hv = bench.hypervisor();
+pub async fn repeating_a_start_changes_nothing(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
+    let hv = fixture.hypervisor();
     let again = hv.start(&guest.spec, &guest.disks).await.expect("the same start");
     assert_eq!(again.report, guest.report);
     assert_eq!(list(&*hv).await.len(), 1);
@@ -263,9 +263,9 @@ pub async fn the_same_start_again_changes_nothing(bench: &mut dyn Bench) {
 }
 
 /// A guest never runs twice: while one epoch runs, older and newer ones are refused.
-pub async fn another_epoch_is_refused_while_one_runs(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
-    let hv = bench.hypervisor();
+pub async fn another_epoch_is_refused_while_one_runs(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
+    let hv = fixture.hypervisor();
     for epoch in [RunEpoch(guest.spec.epoch.0 - 1), guest.spec.epoch.next()] {
         let other = GuestSpec { epoch, ..guest.spec.clone() };
         let error = hv.start(&other, &guest.disks).await.expect_err("another runs");
@@ -278,12 +278,12 @@ pub async fn another_epoch_is_refused_while_one_runs(bench: &mut dyn Bench) {
 }
 
 /// Once a newer epoch has run on the node, an older one is refused, even if no guest is running.
-pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
-    bench.hypervisor().kill(guest.instance()).await.expect("killed");
-    bench.crash();
-    bench.restart();
-    let hv = bench.hypervisor();
+pub async fn an_older_epoch_is_refused_after_a_newer(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
+    fixture.hypervisor().kill(guest.instance()).await.expect("killed");
+    fixture.crash();
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let old = GuestSpec { epoch: RunEpoch(guest.spec.epoch.0 - 1), ..guest.spec.clone() };
     let error = hv.start(&old, &guest.disks).await.expect_err("too late");
     assert_eq!(error.code(), FaultCode::StaleToken, "{error}");
@@ -293,11 +293,11 @@ pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
 }
 
 /// Starting the same epoch resumes a guest that was started paused.
-pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
-    let (spec, disks) = bench.guest();
-    let hv = bench.hypervisor();
+pub async fn starting_a_paused_guest_resumes_it(fixture: &mut dyn Bench) {
+    let (spec, disks) = fixture.guest();
+    let hv = fixture.hypervisor();
     let paused = hv.start_paused(&spec, &disks).await.expect("starts");
-    let started = hv.start(&spec, &disks).await.expect("goes on");
+    let started = hv.start(&spec, &disks).await.expect("resumes");
     assert_eq!(started.report, GuestReport { state: GuestState::Running, ..paused.report });
     let mut console = hv.console(spec.instance).await.expect("has a console");
     read_until(&mut *console, &format!("{TINY_GUEST_UP}1")).await;
@@ -305,9 +305,9 @@ pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
 }
 
 /// A guest that is started paused executes nothing, and stopping it does not wait for a shutdown.
-pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
-    let (spec, disks) = bench.guest();
-    let hv = bench.hypervisor();
+pub async fn a_paused_guest_executes_nothing(fixture: &mut dyn Bench) {
+    let (spec, disks) = fixture.guest();
+    let hv = fixture.hypervisor();
     let started = hv.start_paused(&spec, &disks).await.expect("starts");
     assert_eq!(started.report.state, GuestState::Paused);
     let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, true))).await;
@@ -315,32 +315,32 @@ pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
     let mut console = hv.console(spec.instance).await.expect("has a console");
     let stopped = hv.stop(spec.instance, PATIENCE.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledUnasked);
-    let mut said = String::new();
-    console.read_to_string(&mut said).await.expect("reads");
-    assert_eq!(said, "");
+    let mut output = String::new();
+    console.read_to_string(&mut output).await.expect("reads");
+    assert_eq!(output, "");
     assert!(is_gone(&*hv, spec.instance).await);
 }
 
 /// If the daemon crashes between creating a guest and resuming it, recovery rolls the start back.
-pub async fn half_a_start_is_taken_back(bench: &mut dyn Bench) {
-    let (spec, disks) = bench.guest();
-    bench.hypervisor().start_paused(&spec, &disks).await.expect("starts");
-    bench.crash();
-    bench.restart();
-    let hv = bench.hypervisor();
+pub async fn an_interrupted_start_is_rolled_back(fixture: &mut dyn Bench) {
+    let (spec, disks) = fixture.guest();
+    fixture.hypervisor().start_paused(&spec, &disks).await.expect("starts");
+    fixture.crash();
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, false))).await;
     assert_eq!(recovered, Recovery::NotStarted);
     assert!(is_gone(&*hv, spec.instance).await);
-    let started = hv.start(&spec, &disks).await.expect("the same start, whole");
+    let started = hv.start(&spec, &disks).await.expect("the start can be repeated");
     assert_eq!(started.report.state, GuestState::Running);
     hv.kill(spec.instance).await.expect("killed");
 }
 
 /// A guest shuts down on request, and the event shows that the shutdown was requested.
-pub async fn an_obedient_guest_shuts_down_when_asked(bench: &mut dyn Bench) {
-    let mut guest = running(bench).await;
+pub async fn a_guest_shuts_down_on_request(fixture: &mut dyn Bench) {
+    let mut guest = running(fixture).await;
     let instance = guest.instance();
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let stopped = hv.stop(instance, STOP_TIME.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::Guest);
     guest.says("POWERDOWN").await;
@@ -353,60 +353,60 @@ pub async fn an_obedient_guest_shuts_down_when_asked(bench: &mut dyn Bench) {
 }
 
 /// A guest that ignores the shutdown request is killed after the timeout.
-pub async fn a_deaf_guest_is_killed_in_time(bench: &mut dyn Bench) {
-    let guest = deaf(bench).await;
-    let hv = bench.hypervisor();
+pub async fn an_unresponsive_guest_is_killed_after_the_timeout(fixture: &mut dyn Bench) {
+    let guest = deaf(fixture).await;
+    let hv = fixture.hypervisor();
     let stopped = hv.stop(guest.instance(), DEAF_STOP_TIME.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledAfterTimeout);
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
 /// A later request can shorten the timeout of a stop that is in progress.
-pub async fn a_deaf_guest_is_killed_as_soon_as_somebody_wants_that(bench: &mut dyn Bench) {
-    let guest = deaf(bench).await;
-    let hv = bench.hypervisor();
-    let urge = Urge::default();
-    urge.hurry(STOP_TIME * 1_000);
-    let stopping = hv.stop(guest.instance(), urge.patience());
+pub async fn a_later_request_shortens_the_stop_timeout(fixture: &mut dyn Bench) {
+    let guest = deaf(fixture).await;
+    let hv = fixture.hypervisor();
+    let deadline = Urge::default();
+    deadline.hurry(STOP_TIME * 1_000);
+    let stopping = hv.stop(guest.instance(), deadline.patience());
     let (stopped, ()) = tokio::join!(stopping, async {
-        hv.query(guest.instance()).await.expect("asks").expect("it runs while it is waited for");
-        urge.hurry(Duration::ZERO);
+        hv.query(guest.instance()).await.expect("asks").expect("still runs during the stop");
+        deadline.hurry(Duration::ZERO);
     });
     assert!(matches!(stopped, Ok(StoppedBy::KilledAfterTimeout | StoppedBy::KilledUnasked)));
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
 /// If a stop is canceled, the guest keeps running and can be stopped later.
-pub async fn a_guest_that_is_given_up_runs_on(bench: &mut dyn Bench) {
-    let guest = deaf(bench).await;
-    let hv = bench.hypervisor();
-    let urge = Urge::default();
-    urge.hurry(STOP_TIME);
-    let stopping = hv.stop(guest.instance(), urge.patience());
+pub async fn a_canceled_stop_leaves_the_guest_running(fixture: &mut dyn Bench) {
+    let guest = deaf(fixture).await;
+    let hv = fixture.hypervisor();
+    let deadline = Urge::default();
+    deadline.hurry(STOP_TIME);
+    let stopping = hv.stop(guest.instance(), deadline.patience());
     let (stopped, ()) = tokio::join!(stopping, async {
         hv.query(guest.instance()).await.expect("asks").expect("runs");
-        urge.give_up();
+        deadline.give_up();
     });
-    let error = stopped.expect_err("given up");
+    let error = stopped.expect_err("canceled");
     assert_eq!(error.code(), FaultCode::Canceled, "{error}");
-    let report = hv.query(guest.instance()).await.expect("asks").expect("runs on");
+    let report = hv.query(guest.instance()).await.expect("asks").expect("still runs");
     assert_eq!(report, guest.report);
     hv.kill(guest.instance()).await.expect("killed");
 }
 
 /// Starts a guest that ignores shutdown requests.
-async fn deaf(bench: &mut dyn Bench) -> Running {
-    let mut guest = running(bench).await;
+async fn deaf(fixture: &mut dyn Bench) -> Running {
+    let mut guest = running(fixture).await;
     guest.press(b'i').await;
     guest.says("IGNORE 1").await;
     guest
 }
 
 /// A kill sends no shutdown request, and a later stop reports that the guest is already down.
-pub async fn a_killed_guest_is_gone_and_stays_stopped(bench: &mut dyn Bench) {
-    let mut guest = running(bench).await;
+pub async fn a_killed_guest_is_gone_and_stays_stopped(fixture: &mut dyn Bench) {
+    let mut guest = running(fixture).await;
     let instance = guest.instance();
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     assert_eq!(hv.kill(instance).await.expect("killed"), StoppedBy::KilledUnasked);
     assert!(is_gone(&*hv, instance).await);
     let changes = until_exited(&mut guest.events, instance).await;
@@ -418,8 +418,8 @@ pub async fn a_killed_guest_is_gone_and_stays_stopped(bench: &mut dyn Bench) {
 }
 
 /// A shutdown that Gantry did not request is reported as a user shutdown.
-pub async fn a_shutdown_by_its_user_is_told_apart(bench: &mut dyn Bench) {
-    let mut guest = running(bench).await;
+pub async fn a_user_shutdown_is_reported_as_unrequested(fixture: &mut dyn Bench) {
+    let mut guest = running(fixture).await;
     let instance = guest.instance();
     guest.press(b'q').await;
     let changes = until_exited(&mut guest.events, instance).await;
@@ -427,14 +427,14 @@ pub async fn a_shutdown_by_its_user_is_told_apart(bench: &mut dyn Bench) {
         changes.contains(&GuestChange::Shutdown { guest: true, requested: false }),
         "{changes:?}"
     );
-    assert!(is_gone(&*bench.hypervisor(), instance).await);
+    assert!(is_gone(&*fixture.hypervisor(), instance).await);
 }
 
 /// After a reset, the guest boots again from the same disk in the same process.
-pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
-    let mut guest = running(bench).await;
+pub async fn a_reboot_resets_and_keeps_the_process(fixture: &mut dyn Bench) {
+    let mut guest = running(fixture).await;
     let instance = guest.instance();
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     hv.reset(instance, Uuid::nil()).await.expect("reset");
     guest.says(&format!("{TINY_GUEST_UP}2")).await;
     until_change(&mut guest.events, instance, |change| *change == GuestChange::Reset).await;
@@ -444,16 +444,16 @@ pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
 }
 
 /// A guest that is not running cannot be reset and has no console, but stopping it succeeds.
-pub async fn what_does_not_run_cannot_be_used(bench: &mut dyn Bench) {
-    let (spec, _) = bench.guest();
-    let hv = bench.hypervisor();
+pub async fn a_stopped_guest_has_no_reset_or_console(fixture: &mut dyn Bench) {
+    let (spec, _) = fixture.guest();
+    let hv = fixture.hypervisor();
     if hv.capabilities().reset.is_some() {
-        let reboot = hv.reset(spec.instance, Uuid::nil()).await.expect_err("not there");
-        assert_eq!(reboot.code(), FaultCode::WrongState, "{reboot}");
+        let error = hv.reset(spec.instance, Uuid::nil()).await.expect_err("not there");
+        assert_eq!(error.code(), FaultCode::WrongState, "{error}");
     }
     if hv.capabilities().console.is_some() {
-        let console = hv.console(spec.instance).await.err().expect("not there");
-        assert!(matches!(console, HvError::NotRunning { .. }), "{console}");
+        let error = hv.console(spec.instance).await.err().expect("not running");
+        assert!(matches!(error, HvError::NotRunning { .. }), "{error}");
     }
     let stopped = hv.stop(spec.instance, PATIENCE.into()).await.expect("is stopped");
     assert_eq!(stopped, StoppedBy::AlreadyDown);
@@ -461,12 +461,12 @@ pub async fn what_does_not_run_cannot_be_used(bench: &mut dyn Bench) {
 }
 
 /// A new daemon adopts the guest, can use its console and sees it exit.
-pub async fn guests_outlive_the_daemon(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
+pub async fn guests_outlive_the_daemon(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
     let instance = guest.instance();
-    bench.crash();
-    bench.restart();
-    let hv = bench.hypervisor();
+    fixture.crash();
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let mut events = hv.events();
     assert_eq!(list(&*hv).await, std::slice::from_ref(&guest.report));
     let again = hv.start(&guest.spec, &guest.disks).await.expect("runs already");
@@ -482,25 +482,25 @@ pub async fn guests_outlive_the_daemon(bench: &mut dyn Bench) {
 }
 
 /// A guest that exited while no daemon was running is cleaned up and reported once.
-pub async fn a_death_that_nobody_saw_is_told(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
+pub async fn an_exit_during_daemon_downtime_is_reported(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
     let instance = guest.instance();
-    bench.crash();
-    bench.kill_behind(&guest.report).await;
-    bench.restart();
-    let hv = bench.hypervisor();
+    fixture.crash();
+    fixture.kill_behind(&guest.report).await;
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let mut events = hv.events();
     assert_eq!(list(&*hv).await, []);
     let changes = until_exited(&mut events, instance).await;
     assert_eq!(changes.len(), 1, "{changes:?}");
     assert_eq!(list(&*hv).await, []);
-    assert!(events.try_recv().is_err(), "told twice");
+    assert!(events.try_recv().is_err(), "reported twice");
 }
 
 /// A start that is refused or fails has no effect.
-pub async fn a_start_without_its_disks_leaves_nothing(bench: &mut dyn Bench) {
-    let (spec, disks) = bench.guest();
-    let hv = bench.hypervisor();
+pub async fn a_start_without_its_disks_leaves_nothing(fixture: &mut dyn Bench) {
+    let (spec, disks) = fixture.guest();
+    let hv = fixture.hypervisor();
     let mut events = hv.events();
     let error = hv.start(&spec, &[]).await.expect_err("no disks");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
@@ -511,16 +511,16 @@ pub async fn a_start_without_its_disks_leaves_nothing(bench: &mut dyn Bench) {
 }
 
 /// Recovery finds the outcome of a start before the guest runs, while it runs and after it exits.
-pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
-    let (spec, disks) = bench.guest();
+pub async fn a_lost_start_is_resolved(fixture: &mut dyn Bench) {
+    let (spec, disks) = fixture.guest();
     let start = start_of(&spec, false);
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     assert_eq!(hv.recover(GuestIntent::Start(&start)).await, Recovery::NotStarted);
     let started = hv.start(&spec, &disks).await.expect("starts");
     drop(hv);
-    bench.crash();
-    bench.restart();
-    let hv = bench.hypervisor();
+    fixture.crash();
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let recovered = hv.recover(GuestIntent::Start(&start)).await;
     let notes = started.notes;
     assert_eq!(recovered, Recovery::Done(CallOutcome::with_notes(notes)), "it runs");
@@ -536,11 +536,11 @@ pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
 }
 
 /// Recovery treats a stop as done once the guest is gone.
-pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
+pub async fn a_lost_stop_is_resolved(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
     let instance = guest.instance();
     let hypervisor = guest.report.hypervisor;
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let disks = Vec::new();
     let stop = InstanceStop { instance, hypervisor, timeout: Millis(0), epoch: None, disks };
     assert_eq!(hv.recover(GuestIntent::Stop(&stop)).await, Recovery::NotStarted);
@@ -550,11 +550,11 @@ pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
 }
 
 /// Recovery recognises a reset by its `mark`.
-pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
+pub async fn a_lost_reset_is_resolved(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
     let instance = guest.instance();
     let hypervisor = guest.report.hypervisor;
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let marked = |number| InstanceReboot { instance, hypervisor, mark: Uuid::from_u128(number) };
     let recovered = hv.recover(GuestIntent::Reboot(&marked(1))).await;
     assert_eq!(recovered, Recovery::NotStarted);
@@ -569,13 +569,13 @@ pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
 }
 
 /// A reader that connects late sees the earlier output, and the stream ends with the guest.
-pub async fn all_readers_of_a_console_see_all(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
-    let hv = bench.hypervisor();
+pub async fn a_late_console_reader_sees_all_output(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
+    let hv = fixture.hypervisor();
     let mut late = hv.console(guest.instance()).await.expect("has a console");
     hv.stop(guest.instance(), STOP_TIME.into()).await.expect("stops");
-    let mut said = String::new();
-    let reading = late.read_to_string(&mut said);
+    let mut output = String::new();
+    let reading = late.read_to_string(&mut output);
     tokio::time::timeout(PATIENCE, reading).await.expect("ends").expect("reads");
-    assert!(said.starts_with(TINY_GUEST_UP) && said.contains("POWERDOWN"), "{said:?}");
+    assert!(output.starts_with(TINY_GUEST_UP) && output.contains("POWERDOWN"), "{output:?}");
 }

@@ -95,7 +95,7 @@ impl ConsoleHub {
     /// Waits for input and takes all of it. Cancel-safe.
     pub async fn take_input(&self) -> Vec<u8> {
         loop {
-            let came = self.input_came.notified();
+            let notified = self.input_came.notified();
             let (input, waiting) = self.with(|shared| {
                 let input: Vec<u8> = shared.input.drain(..).collect();
                 let waiting = if input.is_empty() { Vec::new() } else { shared.wake() };
@@ -105,7 +105,7 @@ impl ConsoleHub {
             if !input.is_empty() {
                 return input;
             }
-            came.await;
+            notified.await;
         }
     }
 
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn late_readers_see_the_past_and_the_end() {
+    async fn late_readers_see_earlier_output_and_the_end() {
         let hub = ConsoleHub::new();
         hub.push_output(b"one ");
         let mut early = hub.open();

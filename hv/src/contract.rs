@@ -199,7 +199,7 @@ pub trait Hypervisor: Send + Sync + 'static {
     fn stop(
         &self,
         instance: InstanceUuid,
-        patience: Patience,
+        timeout: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>>;
 
     /// The guest's current state, or `None` if the guest does not exist.

@@ -61,22 +61,13 @@ pub enum HvError {
         "the guest did not release the device within {seconds} s. It may still do so; stop using \
          the device in the guest and try again, or shut the instance down"
     )]
-    NotReleased {
-        /// How long it had.
-        seconds: u64,
-    },
+    NotReleased { seconds: u64 },
     /// No guest of this instance is running on this node.
     #[error("instance {instance} is not running here")]
     NotRunning { instance: InstanceUuid },
     /// Another epoch of the instance is running, and a guest must never run twice.
     #[error("start of epoch {asked} refused: instance {instance} runs in epoch {running}")]
-    OtherEpochRuns {
-        instance: InstanceUuid,
-        /// The start that was asked for.
-        asked: RunEpoch,
-        /// The start that runs.
-        running: RunEpoch,
-    },
+    OtherEpochRuns { instance: InstanceUuid, asked: RunEpoch, running: RunEpoch },
     /// A newer epoch of the instance has already run on this node.
     #[error("start of epoch {asked} refused: instance {instance} was here in epoch {seen}")]
     StaleEpoch {
@@ -86,7 +77,7 @@ pub enum HvError {
         seen: RunEpoch,
     },
     /// The stop was canceled before the guest exited.
-    #[error("{}", still_runs(*asked))]
+    #[error("{}", stop_canceled_message(*asked))]
     StillRuns {
         /// Whether a shutdown request had already been sent.
         asked: bool,
@@ -145,11 +136,7 @@ pub enum HvError {
     MovedOrEnded { instance: InstanceUuid },
     /// Resuming failed, but the guest may have executed on this node before.
     #[error("instance {instance} may have run on this node, but its state is unknown")]
-    MayHaveRun {
-        instance: InstanceUuid,
-        /// What failed.
-        source: Box<HvError>,
-    },
+    MayHaveRun { instance: InstanceUuid, source: Box<HvError> },
     /// QEMU neither confirmed nor refused the switch to post-copy.
     #[error("the guest may have switched to post-copy; run `gnt-instance migrate --cleanup`")]
     MayHaveSwitched { source: Box<HvError> },
@@ -167,14 +154,7 @@ pub enum HvError {
     },
     /// The path of a socket does not fit into a socket address.
     #[error("socket path {path} has {bytes} bytes, at most {max} fit; use a shorter directory")]
-    SocketPathTooLong {
-        /// The path.
-        path: PathBuf,
-        /// Its length.
-        bytes: usize,
-        /// The most that fit.
-        max: usize,
-    },
+    SocketPathTooLong { path: PathBuf, bytes: usize, max: usize },
     /// The hypervisor program exited instead of running the guest.
     #[error("could not start instance {instance}; log ends: {log_tail:?}")]
     StartFailed {
@@ -221,22 +201,13 @@ pub enum HvError {
     },
     /// The guest's process still exists after it was killed.
     #[error("instance {instance} (process {pid}) is still there after it was killed")]
-    CannotKill {
-        instance: InstanceUuid,
-        /// Its process.
-        pid: u32,
-    },
+    CannotKill { instance: InstanceUuid, pid: u32 },
     /// The guest was started without the disk.
     #[error(
         "instance {instance} was started without disk {disk}; the disk is attached at the next \
          start"
     )]
-    NoSuchDisk {
-        /// Which guest.
-        instance: InstanceUuid,
-        /// Which disk.
-        disk: DiskUuid,
-    },
+    NoSuchDisk { instance: InstanceUuid, disk: DiskUuid },
     /// A disk of a running guest would become smaller.
     #[error(
         "instance {instance} sees disk {disk} with {seen_bytes} bytes: it cannot shrink to {bytes}"
@@ -312,11 +283,7 @@ pub enum HvError {
     },
     /// A fault that was injected into a fake hypervisor.
     #[error("injected fault: {attempt} of instance {instance}")]
-    Injected {
-        /// What was attempted.
-        attempt: &'static str,
-        instance: InstanceUuid,
-    },
+    Injected { attempt: &'static str, instance: InstanceUuid },
 }
 
 impl HvError {
@@ -439,8 +406,8 @@ pub(crate) fn io_error(
     move |source| HvError::Io { attempt, path, source }
 }
 
-fn still_runs(asked: bool) -> &'static str {
-    if asked {
+fn stop_canceled_message(shutdown_requested: bool) -> &'static str {
+    if shutdown_requested {
         "the guest is still running; it was asked to shut down and may yet do so"
     } else {
         "the guest is still running; it was not asked to shut down"

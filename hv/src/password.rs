@@ -14,7 +14,8 @@ pub(crate) fn read(field: &'static str, file: &str) -> Result<Option<String>, Hv
         return Ok(None);
     }
     let path = Path::new(file);
-    if !path.metadata().is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX) {
+    if !path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() <= FILE_BYTES_MAX)
+    {
         return Err(invalid(field, file, "a small file on this node"));
     }
     let text = std::fs::read_to_string(path);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_named() {
+    fn the_error_names_the_missing_hypervisor() {
         let error = HypervisorRegistry::new().get(HypervisorKind::Kvm).err().expect("empty");
         assert_eq!(error.to_string(), "hypervisor kvm is not set up on this node");
     }

@@ -67,7 +67,7 @@ impl KernelView {
         let Self { machine, guests } = self;
         let total = MiB::whole(machine.memory_total_bytes);
         let available = MiB::whole(machine.memory_available_bytes);
-        let sum = |of: fn(&GuestMemory) -> u64| guests.iter().map(of).sum::<u64>();
+        let sum = |field: fn(&GuestMemory) -> u64| guests.iter().map(field).sum::<u64>();
         let untouched = sum(|guest| guest.may_use.0 - guest.occupied.0);
         let used = total.0.saturating_sub(available.0);
         Resources {
@@ -117,21 +117,25 @@ mod tests {
             memory_available_bytes: MiB(available).bytes(),
             ..NodeResources::default()
         };
-        let it = KernelView { machine, guests: guests.to_vec() }.resources();
-        (it.memory_free.0, it.memory_node.0, it.memory_guests.values().map(|memory| memory.0).sum())
+        let resources = KernelView { machine, guests: guests.to_vec() }.resources();
+        (
+            resources.memory_free.0,
+            resources.memory_node.0,
+            resources.memory_guests.values().map(|memory| memory.0).sum(),
+        )
     }
 
     #[test]
-    fn what_a_guest_has_not_touched_yet_is_not_free() {
+    fn untouched_guest_memory_is_not_free() {
         assert_eq!(divided(23_000, &[]), (23_000, 1_000, 0));
-        let two = [guest(1, 9_000, 200), guest(2, 9_000, 100)];
-        assert_eq!(divided(22_700, &two), (5_000, 1_000, 18_000));
+        let untouched = [guest(1, 9_000, 200), guest(2, 9_000, 100)];
+        assert_eq!(divided(22_700, &untouched), (5_000, 1_000, 18_000));
         let touched = [guest(1, 9_000, 9_000), guest(2, 9_000, 9_000)];
         assert_eq!(divided(5_000, &touched), (5_000, 1_000, 18_000));
     }
 
     #[test]
-    fn what_the_emulator_needs_besides_is_the_nodes_own() {
+    fn emulator_overhead_counts_as_node_memory() {
         assert_eq!(divided(18_800, &[guest(1, 4_000, 4_200)]), (18_800, 1_200, 4_000));
     }
 
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_guests_may_use_more_than_there_is_has_nothing_free() {
+    fn an_overcommitted_node_has_no_free_memory() {
         assert_eq!(divided(22_800, &[guest(1, 30_000, 200)]), (0, 1_000, 30_000));
     }
 }

@@ -47,7 +47,7 @@ impl Urge {
         self.0.send_if_modified(|limit| {
             let is_sooner = match limit {
                 Limit::None => true,
-                Limit::Until(known) => until < *known,
+                Limit::Until(current) => until < *current,
                 Limit::GivenUp => false,
             };
             if is_sooner {
@@ -71,9 +71,9 @@ impl Urge {
 
 impl From<Duration> for Patience {
     fn from(timeout: Duration) -> Self {
-        let urge = Urge::default();
-        urge.hurry(timeout);
-        urge.patience()
+        let handle = Urge::default();
+        handle.hurry(timeout);
+        handle.patience()
     }
 }
 
@@ -91,7 +91,7 @@ impl Patience {
     }
 
     /// Waits until `done` completes, `interval` has passed, or the deadline expires or changes.
-    pub async fn wait(&mut self, pause: Duration, done: impl Future) {
+    pub async fn wait(&mut self, interval: Duration, done: impl Future) {
         let Left::Time(left) = self.left() else { return };
         let limit = &mut self.0;
         let shortened = async {
@@ -104,7 +104,7 @@ impl Patience {
             biased;
             _ = done => {}
             () = shortened => {}
-            () = tokio::time::sleep(left.min(pause)) => {}
+            () = tokio::time::sleep(left.min(interval)) => {}
         }
     }
 }
@@ -118,45 +118,45 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_later_request_shortens_and_never_extends() {
-        let urge = Urge::default();
-        urge.hurry(SHORT);
-        urge.hurry(LONG);
-        let mut patience = urge.patience();
-        assert_eq!(patience.left(), Left::Time(SHORT));
-        urge.hurry(Duration::ZERO);
-        assert_eq!(patience.left(), Left::Nothing);
+        let handle = Urge::default();
+        handle.hurry(SHORT);
+        handle.hurry(LONG);
+        let mut deadline = handle.patience();
+        assert_eq!(deadline.left(), Left::Time(SHORT));
+        handle.hurry(Duration::ZERO);
+        assert_eq!(deadline.left(), Left::Nothing);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waits_notices_at_once() {
-        let shortenings: [fn(&Urge); 2] = [|urge| urge.hurry(Duration::ZERO), Urge::give_up];
+    async fn a_waiter_wakes_up_when_the_deadline_changes() {
+        let shortenings: [fn(&Urge); 2] = [|handle| handle.hurry(Duration::ZERO), Urge::give_up];
         for shorten in shortenings {
-            let urge = Urge::default();
-            let begun = Instant::now();
-            urge.hurry(LONG);
-            let mut patience = urge.patience();
-            tokio::join!(patience.wait(LONG, std::future::pending::<()>()), async {
+            let handle = Urge::default();
+            let start = Instant::now();
+            handle.hurry(LONG);
+            let mut deadline = handle.patience();
+            tokio::join!(deadline.wait(LONG, std::future::pending::<()>()), async {
                 tokio::time::sleep(SHORT).await;
-                shorten(&urge);
+                shorten(&handle);
             });
-            assert_eq!(begun.elapsed(), SHORT);
-            assert!(!matches!(patience.left(), Left::Time(_)));
+            assert_eq!(start.elapsed(), SHORT);
+            assert!(!matches!(deadline.left(), Left::Time(_)));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_nobody_can_shorten_ends_in_time() {
-        let mut patience = Patience::from(SHORT);
-        let begun = Instant::now();
-        patience.wait(LONG, std::future::pending::<()>()).await;
-        assert_eq!((begun.elapsed(), patience.left()), (SHORT, Left::Nothing));
+    async fn a_fixed_deadline_expires_on_time() {
+        let mut deadline = Patience::from(SHORT);
+        let start = Instant::now();
+        deadline.wait(LONG, std::future::pending::<()>()).await;
+        assert_eq!((start.elapsed(), deadline.left()), (SHORT, Left::Nothing));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_given_up_is_not_killed_afterwards() {
-        let urge = Urge::default();
-        urge.give_up();
-        urge.hurry(Duration::ZERO);
-        assert_eq!(urge.patience().left(), Left::GivenUp);
+    async fn a_canceled_deadline_never_expires() {
+        let handle = Urge::default();
+        handle.give_up();
+        handle.hurry(Duration::ZERO);
+        assert_eq!(handle.patience().left(), Left::GivenUp);
     }
 }

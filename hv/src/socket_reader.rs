@@ -15,16 +15,16 @@ pub(crate) const READ_BYTES: usize = 4096;
 /// # Errors
 /// The I/O error of the underlying read.
 pub async fn read_quietly(
-    from: &mut (impl AsyncRead + Unpin),
-    mut take: impl FnMut(&[u8]),
+    reader: &mut (impl AsyncRead + Unpin),
+    mut consume: impl FnMut(&[u8]),
 ) -> io::Result<bool> {
     std::future::poll_fn(|cx| {
         let mut bytes = [0; READ_BYTES];
         let mut buffer = ReadBuf::new(&mut bytes);
-        ready!(Pin::new(&mut *from).poll_read(cx, &mut buffer))?;
+        ready!(Pin::new(&mut *reader).poll_read(cx, &mut buffer))?;
         let has_more = !buffer.filled().is_empty();
         if has_more {
-            take(buffer.filled());
+            consume(buffer.filled());
         }
         Poll::Ready(Ok(has_more))
     })

@@ -10,17 +10,17 @@ use super::{Bench, running};
 use crate::contract::capabilities::{DeviceId, NewDevice};
 
 /// The guest's report shows each new memory size, and sizes out of range are refused.
-pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Bench) {
-    let guest = running(bench).await;
-    let hv = bench.hypervisor();
+pub async fn memory_shrinks_and_grows_up_to_its_initial_size(fixture: &mut dyn Bench) {
+    let guest = running(fixture).await;
+    let hv = fixture.hypervisor();
     let instance = guest.instance();
-    let most = guest.spec.memory;
+    let initial = guest.spec.memory;
     let balloon = hv.capabilities().balloon.expect("has a balloon");
-    for memory in [MiB(most.0 / 2), MiB(most.0 / 2), most] {
+    for memory in [MiB(initial.0 / 2), MiB(initial.0 / 2), initial] {
         balloon.set_memory(instance, memory).await.expect("set");
         assert_eq!(hv.query(instance).await.expect("asks").expect("runs").memory, memory);
     }
-    for memory in [MiB(0), MiB(most.0 + 1)] {
+    for memory in [MiB(0), MiB(initial.0 + 1)] {
         let error = balloon.set_memory(instance, memory).await.expect_err("out of range");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
     }
@@ -28,15 +28,15 @@ pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Ben
 }
 
 /// Adding or removing a device twice has no further effect, and other devices are untouched.
-pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
-    let instance = running(bench).await.instance();
-    let (mut other, mut attached) = bench.guest();
+pub async fn hotplug_is_idempotent(fixture: &mut dyn Bench) {
+    let instance = running(fixture).await.instance();
+    let (mut other, mut attached) = fixture.guest();
     let id = Uuid::from_u128(0x407 << 96);
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
     let mac = "aa:00:00:00:04:07".to_owned();
     let nicparams = NicOverrides::default();
     let nic = Nic { network: None, uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let hotplug = hv.capabilities().hotplug.expect("has hotplug");
     let before = hotplug.devices(instance).await.expect("asks");
     for (id, device) in [
@@ -45,8 +45,8 @@ pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     ] {
         for _ in 0..2 {
             hotplug.plug(instance, device.clone()).await.expect("added");
-            let now = hotplug.devices(instance).await.expect("asks");
-            assert!(now.contains(&id) && now.len() == before.len() + 1, "{now:?}");
+            let devices = hotplug.devices(instance).await.expect("asks");
+            assert!(devices.contains(&id) && devices.len() == before.len() + 1, "{devices:?}");
         }
         for _ in 0..2 {
             hotplug.unplug(instance, id).await.expect("removed");

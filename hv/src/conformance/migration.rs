@@ -36,11 +36,11 @@ pub trait Pair: Send {
 macro_rules! migration_conformance_tests {
     ($pair:expr $(, ignore = $reason:literal)?) => {
         $crate::conformance_cases! { [$pair $(, ignore = $reason)?]; conformance::migration:
-            a_guest_executes_in_one_place_at_any_time
-            a_guest_that_does_not_arrive_continues_where_it_was
+            a_guest_never_executes_on_both_nodes
+            the_source_resumes_the_guest_if_the_target_fails
             a_canceled_migration_leaves_the_guest_where_it_is
-            a_guest_that_waits_for_its_memory_is_not_started
-            a_guest_that_was_changed_since_its_start_cannot_move
+            an_incoming_guest_cannot_be_started
+            a_reconfigured_guest_cannot_migrate
             a_lost_migration_is_resolved
         }
     };
@@ -57,7 +57,7 @@ struct Accepted {
 }
 
 fn moves(hypervisor: &Arc<dyn Hypervisor>) -> &dyn LiveMigration {
-    hypervisor.capabilities().live_migration.expect("it moves guests")
+    hypervisor.capabilities().live_migration.expect("supports live migration")
 }
 
 async fn accepted(pair: &mut dyn Pair) -> Accepted {
@@ -86,27 +86,27 @@ impl Accepted {
         RunEpoch(self.spec.epoch.0 - 1)
     }
 
-    fn departure(&self, patience: Patience) -> Departure {
+    fn departure(&self, timeout: Patience) -> Departure {
         Departure {
             instance: self.instance(),
             epoch: self.spec.epoch,
             live: true,
             with_disks: false,
             limits: MigrationLimits::of(&self.spec.hvparams),
-            patience,
+            patience: timeout,
             progress: watch::Sender::new(Progress::default()),
         }
     }
 
-    async fn migrate(&self, patience: Patience) -> Result<(), HvError> {
-        moves(&self.old).migrate(self.departure(patience), &self.endpoint).await
+    async fn migrate(&self, timeout: Patience) -> Result<(), HvError> {
+        moves(&self.old).migrate(self.departure(timeout), &self.endpoint).await
     }
 
     async fn states(&self) -> [Option<GuestState>; 2] {
         let mut states = [None; 2];
         for (state, hypervisor) in states.iter_mut().zip([&self.old, &self.new]) {
-            let found = hypervisor.query(self.instance()).await.expect("asks");
-            *state = found.map(|report| report.state);
+            let report = hypervisor.query(self.instance()).await.expect("asks");
+            *state = report.map(|report| report.state);
         }
         states
     }
@@ -124,7 +124,7 @@ const ARRIVING: Option<GuestState> = Some(GuestState::Arriving);
 const MOVED: Option<GuestState> = Some(GuestState::Moved);
 
 /// The guest executes on the source node, then briefly on neither, then on the target node.
-pub async fn a_guest_executes_in_one_place_at_any_time(pair: &mut dyn Pair) {
+pub async fn a_guest_never_executes_on_both_nodes(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
     for _ in 0..2 {
@@ -135,13 +135,13 @@ pub async fn a_guest_executes_in_one_place_at_any_time(pair: &mut dyn Pair) {
         moves(&guest.new).resume(guest.instance(), guest.spec.epoch).await.expect("arrived");
         assert_eq!(guest.states().await, [MOVED, RUNNING]);
     }
-    guest.old.kill(guest.instance()).await.expect("what is left goes");
+    guest.old.kill(guest.instance()).await.expect("the source is cleaned up");
     assert_eq!(guest.states().await, [None, RUNNING]);
     guest.end().await;
 }
 
 /// The source can resume the guest if it has sent everything but the target cannot run it.
-pub async fn a_guest_that_does_not_arrive_continues_where_it_was(pair: &mut dyn Pair) {
+pub async fn the_source_resumes_the_guest_if_the_target_fails(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     guest.migrate(Urge::default().patience()).await.expect("sent");
     guest.new.kill(guest.instance()).await.expect("killed");
@@ -157,16 +157,16 @@ pub async fn a_guest_that_does_not_arrive_continues_where_it_was(pair: &mut dyn 
 /// Canceling a migration does not affect the guest.
 pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
-    let urge = Urge::default();
-    urge.give_up();
-    let error = guest.migrate(urge.patience()).await.expect_err("canceled");
+    let deadline = Urge::default();
+    deadline.give_up();
+    let error = guest.migrate(deadline.patience()).await.expect_err("canceled");
     assert_eq!(error.code(), FaultCode::Canceled);
     assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
     guest.end().await;
 }
 
 /// An incoming guest cannot be started, because it would boot while the source still runs it.
-pub async fn a_guest_that_waits_for_its_memory_is_not_started(pair: &mut dyn Pair) {
+pub async fn an_incoming_guest_cannot_be_started(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let error = guest.new.start(&guest.spec, &guest.disks).await.expect_err("refused");
     assert!(matches!(error, HvError::Incoming { .. }), "{error}");
@@ -178,10 +178,10 @@ pub async fn a_guest_that_waits_for_its_memory_is_not_started(pair: &mut dyn Pai
 }
 
 /// Migration is refused if the target would create a different machine, here with two vCPUs.
-pub async fn a_guest_that_was_changed_since_its_start_cannot_move(pair: &mut dyn Pair) {
+pub async fn a_reconfigured_guest_cannot_migrate(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let changed = GuestSpec { vcpus: 2, ..guest.spec.clone() };
-    let error = moves(&guest.old).movable(&changed).await.expect_err("it has one");
+    let error = moves(&guest.old).movable(&changed).await.expect_err("the guest has one vCPU");
     assert!(matches!(error, HvError::Changed { .. }), "{error}");
     guest.end().await;
 }

@@ -41,11 +41,11 @@ impl Chroot {
         let script = init_script(guest);
         let start = Command::new(CHROOT).arg(guest.dir.join("root")).args([script, "start"]);
         sandbox::launch(&self.config, guest, start).await?;
-        let look = || {
+        let poll = || {
             let guest = guest.clone();
             on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&guest)))
         };
-        let why = match until(SCRIPT_TIME_MAX, look).await? {
+        let reason = match until(SCRIPT_TIME_MAX, poll).await? {
             Some(0) => return Ok(()),
             Some(code) => {
                 format!("mounting the disk or `{script} start` has failed with code {code}")
@@ -54,7 +54,7 @@ impl Chroot {
                 format!("`{script} start` has not returned; it must start its services and exit")
             }
         };
-        Err(start_failed(guest, &why).await)
+        Err(start_failed(guest, &reason).await)
     }
 
     /// Runs the init script with `stop`, then sends SIGTERM to the remaining processes.
@@ -103,16 +103,16 @@ impl Driver for Chroot {
     }
 
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {
-        Box::pin(async { guests.iter().map(|it| Some(Meter::Cgroup(cgroup(it)))).collect() })
+        Box::pin(async { guests.iter().map(|guest| Some(Meter::Cgroup(cgroup(guest)))).collect() })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
         let warning =
             "a chroot uses the network of its node; its interfaces only reserve addresses";
         Box::pin(async {
-            spec.nics
-                .iter()
-                .try_for_each(|nic| refuse_vlans(nic, "a chroot uses the network of its node"))?;
+            for nic in &spec.nics {
+                refuse_vlans(nic, "a chroot uses the network of its node")?;
+            }
             Ok(spec.nics.first().map(|_| warning.to_owned()).into_iter().collect())
         })
     }

@@ -59,10 +59,10 @@ fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
 
 /// Builds an LXC command for the guest. The container and its directory are named after the UUID.
 fn lxc(name: &str, guest: &Guest) -> Command {
-    let all = guest.dir.parent().unwrap_or(&guest.dir);
+    let lxc_path = guest.dir.parent().unwrap_or(&guest.dir);
     Command::new(Path::new("/usr/bin").join(name))
         .arg("--lxcpath")
-        .arg(all)
+        .arg(lxc_path)
         .args(["--name", &guest.instance().to_string()])
 }
 
@@ -89,11 +89,11 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         format!("lxc.seccomp.profile = {SECCOMP}"),
         "lxc.cgroup2.devices.deny = a".to_owned(),
     ];
-    let mut each = |key: &str, list| {
+    let mut push_items = |key: &str, list| {
         lines.extend(LxcParams::items(list).map(|item| format!("{key} = {item}")));
     };
-    each("lxc.cgroup2.devices.allow", &params.devices);
-    each("lxc.cap.drop", &params.drop_capabilities);
+    push_items("lxc.cgroup2.devices.allow", &params.devices);
+    push_items("lxc.cap.drop", &params.drop_capabilities);
     if !params.cpu_mask.is_empty() {
         lines.push(format!("lxc.cgroup2.cpuset.cpus = {}", params.cpu_mask));
     }
@@ -145,11 +145,11 @@ impl Lxc {
             };
             self.veths.wiring().check_link(index, nic, mode).await?;
         }
-        let known = Cgroup::controllers();
-        let mut wanted = LxcParams::items(&params(spec)?.extra_cgroups);
-        match wanted.find(|name| !known.iter().any(|it| it == name)) {
+        let available = Cgroup::controllers();
+        let mut required = LxcParams::items(&params(spec)?.extra_cgroups);
+        match required.find(|name| !available.iter().any(|controller| controller == name)) {
             Some(name) => {
-                Err(invalid("extra_cgroups", name, &format!("among {}", known.join(", "))))
+                Err(invalid("extra_cgroups", name, &format!("among {}", available.join(", "))))
             }
             None => Ok(()),
         }
@@ -158,26 +158,27 @@ impl Lxc {
     async fn start(&self, guest: &Guest) -> Result<(), HvError> {
         sandbox::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
         let seconds = params(&guest.spec)?.startup_timeout;
-        let time_max = Duration::from_secs(seconds.into());
-        let look = || async {
-            let ended = guest.clone();
-            let status = on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&ended)));
+        let startup_timeout = Duration::from_secs(seconds.into());
+        let poll = || async {
+            let owned_guest = guest.clone();
+            let status =
+                on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&owned_guest)));
             if status.await?.is_some() {
                 return Ok(Some(false));
             }
             let state = lxc("lxc-info", guest).args(["--state", "--no-humanize"]);
             // `lxc-info` does not answer while a hook is running.
-            let state = self.config.runner.run(state.timeout(time_max)).await;
+            let state = self.config.runner.run(state.timeout(startup_timeout)).await;
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
         };
-        let why = match until(time_max, look).await? {
+        let reason = match until(startup_timeout, poll).await? {
             Some(true) => return self.veths.connect(guest).await,
             Some(false) => {
                 "the disk could not be mounted, or the container has ended at once".into()
             }
             None => format!("the container does not run after {seconds} s (startup_timeout)"),
         };
-        Err(start_failed(guest, &why).await)
+        Err(start_failed(guest, &reason).await)
     }
 }
 
@@ -186,9 +187,9 @@ impl Lxc {
 async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
     let mut log = Log { path: guest.dir.join("console"), offset: 0 };
     loop {
-        let is_over = on_cgroup("read", cgroup(&guest), |it| Ok(!it.path().exists())).await;
+        let is_gone = on_cgroup("read", cgroup(&guest), |cgroup| Ok(!cgroup.path().exists())).await;
         log.pass_on(&hub).await;
-        if is_over.unwrap_or(true) {
+        if is_gone.unwrap_or(true) {
             return;
         }
         if let Err(error) = converse(&guest, &hub, &mut log).await {
@@ -210,21 +211,21 @@ async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Re
     let _ends_with_its_socket = Connected::start(&command, theirs.into(), Path::new("/dev/null"))
         .map_err(std::io::Error::other)?;
     let reading = async {
-        let mut pause = LOOK_PAUSE;
+        let mut delay = LOOK_PAUSE;
         loop {
             // LXC writes its log after signalling output, so reread it with exponential backoff.
-            pause = match tokio::time::timeout(pause, read_quietly(&mut output, |_| {})).await {
+            delay = match tokio::time::timeout(delay, read_quietly(&mut output, |_| {})).await {
                 Ok(Ok(true)) => LOOK_PAUSE / 10,
                 Ok(ended) => return ended.map(drop),
-                Err(_) => (pause * 2).min(CONSOLE_PAUSE * 10),
+                Err(_) => (delay * 2).min(CONSOLE_PAUSE * 10),
             };
             log.pass_on(hub).await;
         }
     };
     let writing = async {
         loop {
-            let doubled = |byte| std::iter::repeat_n(byte, if byte == ESCAPE { 2 } else { 1 });
-            let bytes: Vec<u8> = hub.take_input().await.into_iter().flat_map(doubled).collect();
+            let escape = |byte| std::iter::repeat_n(byte, if byte == ESCAPE { 2 } else { 1 });
+            let bytes: Vec<u8> = hub.take_input().await.into_iter().flat_map(escape).collect();
             input.write_all(&bytes).await?;
         }
     };
@@ -284,7 +285,7 @@ impl Driver for Lxc {
     }
 
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {
-        Box::pin(async { guests.iter().map(|it| Some(Meter::Cgroup(cgroup(it)))).collect() })
+        Box::pin(async { guests.iter().map(|guest| Some(Meter::Cgroup(cgroup(guest)))).collect() })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
@@ -321,11 +322,11 @@ impl Driver for Lxc {
                     tracing::warn!(%instance, %error, "an interface could not be connected");
                 }
             }
-            let ended = |status| match status {
+            let classify_exit = |status| match status {
                 0 | POWERED_OFF => Seen::PoweredOff,
                 _ => Seen::Crashed,
             };
-            sandbox::observe(guests, ended).await
+            sandbox::observe(guests, classify_exit).await
         })
     }
 

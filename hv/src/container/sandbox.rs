@@ -51,38 +51,41 @@ pub(super) async fn on_cgroup<T: Send + 'static>(
 
 /// Checks that this node can run containers.
 pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
-    let known = Cgroup::controllers();
-    let why = match CONTROLLERS.iter().all(|name| known.iter().any(|it| it == name)) {
-        _ if gantry_host::accounts::own_uid() != 0 => "the daemon must run as root",
-        _ if gantry_host::is_xen_dom0(&*config.runner) => {
-            "it would take dom0's memory, which Xen does not count"
-        }
-        false => "it needs cgroup 2 with the controllers cpu, cpuset and memory",
-        true => return Ok(()),
+    let available = Cgroup::controllers();
+    let has_controllers =
+        CONTROLLERS.iter().all(|name| available.iter().any(|controller| controller == name));
+    let reason = if gantry_host::accounts::own_uid() != 0 {
+        "the daemon must run as root"
+    } else if gantry_host::is_xen_dom0(&*config.runner) {
+        "it would take dom0's memory, which Xen does not count"
+    } else if !has_controllers {
+        "it needs cgroup 2 with the controllers cpu, cpuset and memory"
+    } else {
+        return Ok(());
     };
-    Err(HvError::Unexpected { why: why.to_owned() })
+    Err(HvError::Unexpected { why: reason.to_owned() })
 }
 
 /// Clears the files of the previous run, and creates the cgroup with its limits.
-pub(super) async fn create(guest: &Guest, more: Vec<String>) -> Result<(), HvError> {
+pub(super) async fn create(guest: &Guest, extra_controllers: Vec<String>) -> Result<(), HvError> {
     on_path("prepare", guest.dir.clone(), |dir| {
-        ["status", "log", "console"]
-            .iter()
-            .try_for_each(|name| durable::remove(&dir.join(name)))?;
+        for name in ["status", "log", "console"] {
+            durable::remove(&dir.join(name))?;
+        }
         std::fs::create_dir_all(dir.join("root"))
     })
     .await?;
-    let entrance = entrance(guest);
+    let leaf = entrance(guest);
     let memory = guest.memory.bytes().to_string();
     let cpu = format!("{} {CPU_PERIOD}", u64::from(guest.spec.vcpus) * CPU_PERIOD);
     on_cgroup("create", cgroup(guest), move |cgroup| {
-        entrance.create(&[&CONTROLLERS.map(str::to_owned)[..], &more].concat())?;
+        leaf.create(&[&CONTROLLERS.map(str::to_owned)[..], &extra_controllers].concat())?;
         cgroup.set("memory.max", &memory)?;
         cgroup.set("cpu.max", &cpu)?;
         match cgroup.set("memory.swap.max", "0") {
             // The kernel has no swap support.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            set => set,
+            result => result,
         }
     })
     .await
@@ -129,23 +132,24 @@ pub(super) fn status(guest: &Guest) -> Option<u8> {
 /// the exit code of the program of [`launch`].
 pub(super) async fn observe(
     guests: &[Arc<Guest>],
-    ended: fn(u8) -> Seen,
+    classify_exit: fn(u8) -> Seen,
 ) -> Result<Vec<Seen>, HvError> {
     let guests = guests.to_vec();
-    let see = move |guest: &Arc<Guest>| match cgroup(guest) {
+    let observe_one = move |guest: &Arc<Guest>| match cgroup(guest) {
         cgroup if cgroup.is_populated()? => Ok(Seen::Running),
         cgroup if !cgroup.path().exists() => Ok(Seen::Absent),
         _ if !guest.dir.join(MOUNTED).exists() => Ok(Seen::NeverRan),
-        _ => Ok(status(guest).map_or(Seen::Absent, ended)),
+        _ => Ok(status(guest).map_or(Seen::Absent, classify_exit)),
     };
-    on_cgroup("read", Cgroup::new("gantry"), move |_| guests.iter().map(see).collect()).await
+    on_cgroup("read", Cgroup::new("gantry"), move |_| guests.iter().map(observe_one).collect())
+        .await
 }
 
 /// The error for a failed start, including the end of the guest's log.
-pub(super) async fn start_failed(guest: &Guest, why: &str) -> HvError {
+pub(super) async fn start_failed(guest: &Guest, reason: &str) -> HvError {
     let log = on_path("read", guest.dir.join("log"), |path| std::fs::read(path)).await;
     HvError::Unexpected {
-        why: format!("{why}; its log ends: {:?}", tail(&log.unwrap_or_default())),
+        why: format!("{reason}; its log ends: {:?}", tail(&log.unwrap_or_default())),
     }
 }
 
@@ -153,21 +157,21 @@ pub(super) async fn start_failed(guest: &Guest, why: &str) -> HvError {
 pub(super) async fn destroy(guest: &Guest) -> Result<(), HvError> {
     let name = &guest.spec.name;
     let disk = &guest.disks[0];
-    let mark = guest.dir.join(MOUNTED);
+    let marker = guest.dir.join(MOUNTED);
     let is_gone =
-        || on_cgroup("remove", cgroup(guest), |it| Ok(it.kill_and_remove()?.then_some(())));
-    let why = format!("processes of instance {name} are still there after they were killed");
-    until(END_TIME_MAX, is_gone).await?.ok_or(HvError::Unexpected { why })?;
-    if !on_path("look for", mark.clone(), Path::try_exists).await? {
+        || on_cgroup("remove", cgroup(guest), |cgroup| Ok(cgroup.kill_and_remove()?.then_some(())));
+    let reason = format!("processes of instance {name} are still there after they were killed");
+    until(END_TIME_MAX, is_gone).await?.ok_or(HvError::Unexpected { why: reason })?;
+    if !on_path("look for", marker.clone(), Path::try_exists).await? {
         return Ok(());
     }
     let is_free = || on_path("open", disk.clone(), |disk| Ok((!is_held(disk)).then_some(())));
-    let why = format!(
+    let reason = format!(
         "the disk of instance {name} is still mounted; end the programs that have entered it from \
          the node"
     );
-    until(END_TIME_MAX, is_free).await?.ok_or(HvError::Unexpected { why })?;
-    on_path("remove", mark, durable::remove).await
+    until(END_TIME_MAX, is_free).await?.ok_or(HvError::Unexpected { why: reason })?;
+    on_path("remove", marker, durable::remove).await
 }
 
 /// Whether the disk is still mounted. The kernel unmounts it asynchronously after the last exit.
@@ -177,16 +181,16 @@ fn is_held(disk: &Path) -> bool {
 }
 
 /// Sets the memory limit. Refuses one below the current usage, which would trigger the OOM killer.
-pub(super) async fn set_memory(guest: &Guest, wanted: MiB) -> Result<(), HvError> {
-    let set = on_cgroup("limit", cgroup(guest), move |cgroup| {
+pub(super) async fn set_memory(guest: &Guest, limit: MiB) -> Result<(), HvError> {
+    let result = on_cgroup("limit", cgroup(guest), move |cgroup| {
         let used = cgroup.occupied_bytes()?;
-        if used >= wanted.bytes() {
+        if used >= limit.bytes() {
             return Ok(Some(MiB::whole(used)));
         }
-        cgroup.set("memory.max", &wanted.bytes().to_string()).map(|()| None)
+        cgroup.set("memory.max", &limit.bytes().to_string()).map(|()| None)
     });
-    match set.await? {
-        Some(used) => Err(invalid("memory", wanted, &format!("more than the {used} in use"))),
+    match result.await? {
+        Some(used) => Err(invalid("memory", limit, &format!("more than the {used} in use"))),
         None => Ok(()),
     }
 }

@@ -47,7 +47,7 @@ impl Veths {
                 continue;
             };
             if on_path("read", record.clone(), durable::read).await?.as_ref() != Some(&current) {
-                self.wiring().connect(&name, &guest.spec, (index, nic)).await?;
+                self.wiring().connect(&name, &guest.spec, index, nic).await?;
                 on_path("write", record, |path| std::fs::write(path, current)).await?;
             }
         }

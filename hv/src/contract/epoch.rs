@@ -17,10 +17,10 @@ pub(crate) fn unknown(error: &HvError, attempted: &str) -> Recovery {
 
 /// The outcome of a start if no guest exists. `ended` holds the epoch of the last guest, and
 /// whether that guest may have executed.
-pub(crate) fn without_guest(asked: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
+pub(crate) fn without_guest(requested: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
     match ended {
-        Some((epoch, _)) if epoch > asked => other_epoch(asked, epoch),
-        Some((epoch, true)) if epoch == asked => {
+        Some((epoch, _)) if epoch > requested => other_epoch(requested, epoch),
+        Some((epoch, true)) if epoch == requested => {
             let notes = vec!["the guest was started and has ended since".to_owned()];
             Recovery::Done(CallOutcome::with_notes(notes))
         }
@@ -30,11 +30,11 @@ pub(crate) fn without_guest(asked: RunEpoch, ended: Option<(RunEpoch, bool)>) ->
 
 /// The outcome of a start if another epoch was found. If that epoch is older, the start can still
 /// happen; if it is newer, the start is stale.
-pub(crate) fn other_epoch(asked: RunEpoch, seen: RunEpoch) -> Recovery {
-    if seen < asked {
+pub(crate) fn other_epoch(requested: RunEpoch, seen: RunEpoch) -> Recovery {
+    if seen < requested {
         return Recovery::NotStarted;
     }
     let message =
-        format!("start of epoch {asked} is outdated: epoch {seen} was started here since");
+        format!("start of epoch {requested} is outdated: epoch {seen} was started here since");
     Recovery::Failed(Fault::new(FaultCode::StaleToken, message))
 }

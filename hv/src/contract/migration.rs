@@ -132,8 +132,8 @@ pub trait LiveMigration: Send + Sync {
     /// is then still executing here, or does so after [`LiveMigration::resume`].
     fn migrate<'a>(
         &'a self,
-        departure: Departure,
-        passage: &'a dyn Passage,
+        migration: Departure,
+        channel: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Resumes the guest of this epoch: an incoming guest that has arrived, or an outgoing guest
@@ -175,8 +175,8 @@ pub trait PostCopy: Send + Sync {
     /// [`HvError::RestNotSent`] if nothing could be sent for minutes. A later call continues.
     fn send_rest<'a>(
         &'a self,
-        departure: Departure,
-        passage: &'a dyn Passage,
+        migration: Departure,
+        channel: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// On the target: whether the guest still lacks memory. The source may never learn that the

@@ -34,9 +34,9 @@ impl Balloon for FakeHypervisor {
         memory: MiB,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            let most = self.running(instance).await?.spec.memory;
-            if memory.0 == 0 || memory > most {
-                let reason = format!("it must be 1 MiB to {most}");
+            let memory_max = self.running(instance).await?.spec.memory;
+            if memory.0 == 0 || memory > memory_max {
+                let reason = format!("it must be 1 MiB to {memory_max}");
                 return Err(HvError::Invalid {
                     field: "memory",
                     value: memory.to_string(),
@@ -55,10 +55,14 @@ impl Hotplug for FakeHypervisor {
         device: NewDevice,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(self.change(instance, |FakeGuest { spec, .. }| match device {
-            NewDevice::Disk(disk, _) if spec.disks.iter().all(|it| it.uuid != disk.uuid) => {
+            NewDevice::Disk(disk, _)
+                if spec.disks.iter().all(|existing| existing.uuid != disk.uuid) =>
+            {
                 spec.disks.push(disk);
             }
-            NewDevice::Nic(nic, _) if spec.nics.iter().all(|it| it.uuid != nic.uuid) => {
+            NewDevice::Nic(nic, _)
+                if spec.nics.iter().all(|existing| existing.uuid != nic.uuid) =>
+            {
                 spec.nics.push(nic);
             }
             NewDevice::Disk(..) | NewDevice::Nic(..) => {}

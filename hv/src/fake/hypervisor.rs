@@ -48,8 +48,8 @@ impl FakeHypervisor {
     /// takes over the events from an earlier hypervisor of the same node.
     #[must_use]
     pub fn new(world: &FakeWorld, node: &str) -> Self {
-        let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
-        let node: String = node.chars().map(plain).collect();
+        let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
+        let node: String = node.chars().map(sanitize).collect();
         let (events, _) = broadcast::channel(EVENTS_KEPT);
         let watch = Arc::new(Watch { events, attached: Mutex::default() });
         world.watch(&node, &watch);
@@ -61,7 +61,7 @@ impl FakeHypervisor {
     pub(super) async fn look(&self, instance: InstanceUuid) -> Result<Here, HvError> {
         let node = self.node.clone();
         let watch = Arc::clone(&self.watch);
-        let here = self
+        let local = self
             .world
             .work(move |view| {
                 let guest = view.guest(&node, instance)?;
@@ -83,7 +83,7 @@ impl FakeHypervisor {
                 Ok(Some(Here { guest, end }))
             })
             .await?;
-        here.ok_or(HvError::Injected { attempt: "reading the record", instance })
+        local.ok_or(HvError::Injected { attempt: "reading the record", instance })
     }
 
     /// Applies one effect to the world, subject to fault injection.
@@ -91,13 +91,13 @@ impl FakeHypervisor {
         &self,
         effect: FakeEffect,
         instance: InstanceUuid,
-        act: impl FnOnce(&mut View<'_, '_>, &str) -> io::Result<()> + Send + 'static,
+        action: impl FnOnce(&mut View<'_, '_>, &str) -> io::Result<()> + Send + 'static,
     ) -> Result<(), HvError> {
         if self.world.injector().before(effect).await {
             return Err(HvError::Injected { attempt: attempt(effect), instance });
         }
         let node = self.node.clone();
-        self.world.work(move |view| act(view, &node)).await?;
+        self.world.work(move |view| action(view, &node)).await?;
         self.world.injector().after(effect).await;
         Ok(())
     }
@@ -112,8 +112,8 @@ impl FakeHypervisor {
         check_disks(spec, disks)?;
         let instance = spec.instance;
         let asked = spec.epoch;
-        let here = self.look(instance).await?;
-        match (&here.guest, here.end) {
+        let local = self.look(instance).await?;
+        match (&local.guest, local.end) {
             (Some(guest), _) if guest.spec.epoch != asked => {
                 let running = guest.spec.epoch;
                 return Err(HvError::OtherEpochRuns { instance, asked, running });
@@ -125,7 +125,7 @@ impl FakeHypervisor {
             (Some(_), _) => {}
             (None, _) => self.create(spec).await?,
         }
-        let began = here.guest.is_some_and(|guest| guest.began);
+        let began = local.guest.is_some_and(|guest| guest.began);
         if !began && !paused {
             let begin = self
                 .effect(FakeEffect::Begin, instance, move |view, node| view.begin(node, instance));
@@ -154,12 +154,12 @@ impl FakeHypervisor {
     async fn stop_guest(
         &self,
         instance: InstanceUuid,
-        mut patience: Patience,
+        mut timeout: Patience,
     ) -> Result<StoppedBy, HvError> {
         let Some(guest) = self.look(instance).await?.guest else {
             return Ok(StoppedBy::AlreadyDown);
         };
-        match patience.left() {
+        match timeout.left() {
             Left::GivenUp => return Err(HvError::StillRuns { asked: false }),
             Left::Time(_) if guest.executes() => {}
             Left::Time(_) | Left::Nothing => {
@@ -173,9 +173,9 @@ impl FakeHypervisor {
         })
         .await?;
         while self.look(instance).await?.guest.is_some() {
-            match patience.left() {
+            match timeout.left() {
                 // Check again after any event, and also after missed events.
-                Left::Time(left) => patience.wait(left, events.recv()).await,
+                Left::Time(left) => timeout.wait(left, events.recv()).await,
                 Left::Nothing => {
                     self.kill_guest(instance).await?;
                     return Ok(StoppedBy::KilledAfterTimeout);
@@ -200,7 +200,7 @@ impl FakeHypervisor {
         let mut listing = Listing::default();
         for instance in instances {
             match self.look(instance).await {
-                Ok(here) => listing.guests.extend(here.guest.as_ref().map(report)),
+                Ok(local) => listing.guests.extend(local.guest.as_ref().map(report)),
                 Err(error @ HvError::Injected { .. }) => {
                     listing.unreadable.insert(instance, error);
                 }
@@ -212,18 +212,20 @@ impl FakeHypervisor {
 
     async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
         let instance = start.spec.instance;
-        let asked = start.spec.epoch;
+        let requested = start.spec.epoch;
         let done = |notes| Recovery::Done(CallOutcome::with_notes(notes));
-        let here = self.look(instance).await?;
-        Ok(match (here.guest, here.end) {
-            (Some(guest), _) if guest.spec.epoch != asked => other_epoch(asked, guest.spec.epoch),
+        let local = self.look(instance).await?;
+        Ok(match (local.guest, local.end) {
+            (Some(guest), _) if guest.spec.epoch != requested => {
+                other_epoch(requested, guest.spec.epoch)
+            }
             (Some(guest), _) if guest.began || start.paused => done(Vec::new()),
             (Some(_), _) => {
                 self.kill_guest(instance).await?;
                 Recovery::NotStarted
             }
-            (None, Some(end)) if end.epoch > asked => other_epoch(asked, end.epoch),
-            (None, Some(end)) if end.epoch == asked && end.executed => {
+            (None, Some(end)) if end.epoch > requested => other_epoch(requested, end.epoch),
+            (None, Some(end)) if end.epoch == requested && end.executed => {
                 done(vec!["the guest was started and has ended since".to_owned()])
             }
             (None, _) => Recovery::NotStarted,
@@ -300,11 +302,14 @@ pub(super) fn report(guest: &FakeGuest) -> GuestReport {
         instance: guest.spec.instance,
         name: guest.spec.name.clone(),
         hypervisor: HypervisorKind::Fake,
-        state: match guest.executes() {
-            true => GuestState::Running,
-            false if guest.moved => GuestState::Moved,
-            false if guest.incoming => GuestState::Arriving,
-            false => GuestState::Paused,
+        state: if guest.executes() {
+            GuestState::Running
+        } else if guest.moved {
+            GuestState::Moved
+        } else if guest.incoming {
+            GuestState::Arriving
+        } else {
+            GuestState::Paused
         },
         epoch: guest.spec.epoch,
         memory: guest.balloon.unwrap_or(guest.spec.memory),
@@ -366,9 +371,9 @@ impl Hypervisor for FakeHypervisor {
     fn stop(
         &self,
         instance: InstanceUuid,
-        patience: Patience,
+        timeout: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
-        Box::pin(self.stop_guest(instance, patience))
+        Box::pin(self.stop_guest(instance, timeout))
     }
 
     fn start_again(

@@ -23,8 +23,8 @@ impl FakeHypervisor {
         check_disks(spec, disks)?;
         let instance = spec.instance;
         let asked = spec.epoch;
-        let here = self.look(instance).await?;
-        match (&here.guest, here.end) {
+        let local = self.look(instance).await?;
+        match (&local.guest, local.end) {
             (Some(guest), _) if guest.spec.epoch != asked => {
                 let running = guest.spec.epoch;
                 return Err(HvError::OtherEpochRuns { instance, asked, running });
@@ -46,13 +46,13 @@ impl FakeHypervisor {
         Ok(Endpoint::SharedWorld)
     }
 
-    async fn migrate_guest(&self, mut departure: Departure) -> Result<(), HvError> {
-        let Departure { instance, epoch, .. } = departure;
+    async fn migrate_guest(&self, mut migration: Departure) -> Result<(), HvError> {
+        let Departure { instance, epoch, .. } = migration;
         let guest = self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
         if guest.moved {
             return Ok(());
         }
-        if departure.patience.left() == Left::GivenUp {
+        if migration.patience.left() == Left::GivenUp {
             return Err(HvError::Stays { instance });
         }
         let accepted = self.world.work(move |view| view.accepted(instance, epoch)).await?;
@@ -66,9 +66,9 @@ impl FakeHypervisor {
     }
 
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let here = self.look(instance).await?;
-        let Some(guest) = here.guest.filter(|guest| guest.spec.epoch == epoch) else {
-            let has_ended = here.end.is_some_and(|end| end.epoch == epoch && end.executed);
+        let local = self.look(instance).await?;
+        let Some(guest) = local.guest.filter(|guest| guest.spec.epoch == epoch) else {
+            let has_ended = local.end.is_some_and(|end| end.epoch == epoch && end.executed);
             return if has_ended { Ok(()) } else { Err(HvError::NotRunning { instance }) };
         };
         if guest.executes() {
@@ -92,12 +92,12 @@ impl FakeHypervisor {
         let done = || Recovery::Done(CallOutcome::default());
         match intent {
             MigrationIntent::Accept(accept) => {
-                let asked = accept.spec.epoch;
-                let here = self.look(accept.spec.instance).await?;
-                Ok(match (here.guest, here.end) {
-                    (Some(guest), _) if guest.spec.epoch == asked => done(),
-                    (Some(guest), _) => other_epoch(asked, guest.spec.epoch),
-                    (None, Some(end)) if end.epoch > asked => other_epoch(asked, end.epoch),
+                let requested = accept.spec.epoch;
+                let local = self.look(accept.spec.instance).await?;
+                Ok(match (local.guest, local.end) {
+                    (Some(guest), _) if guest.spec.epoch == requested => done(),
+                    (Some(guest), _) => other_epoch(requested, guest.spec.epoch),
+                    (None, Some(end)) if end.epoch > requested => other_epoch(requested, end.epoch),
                     (None, _) => Recovery::NotStarted,
                 })
             }
@@ -149,10 +149,10 @@ impl LiveMigration for FakeHypervisor {
     /// Nothing is sent: both nodes see the same world.
     fn migrate<'a>(
         &'a self,
-        departure: Departure,
-        _passage: &'a dyn Passage,
+        migration: Departure,
+        _channel: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.migrate_guest(departure))
+        Box::pin(self.migrate_guest(migration))
     }
 
     fn resume(
@@ -178,8 +178,8 @@ impl View<'_, '_> {
         let instance = spec.instance;
         let epoch = spec.epoch;
         for other in self.nodes_with(instance)? {
-            let there = self.guest(&other, instance)?.map(|guest| guest.spec.epoch);
-            if there.is_some_and(|there| there >= epoch) {
+            let other_epoch = self.guest(&other, instance)?.map(|guest| guest.spec.epoch);
+            if other_epoch.is_some_and(|other_epoch| other_epoch >= epoch) {
                 self.violate(&format!(
                     "guest {instance} (epoch {epoch}) accepted on {node} while a newer one exists \
                      on {other}"
@@ -203,8 +203,8 @@ impl View<'_, '_> {
     /// Stops the guest on `node` and hands its memory to the target.
     fn transfer(&mut self, node: &str, instance: InstanceUuid, epoch: RunEpoch) -> io::Result<()> {
         let Some(target) = self.accepted(instance, epoch)? else { return Ok(()) };
-        if let Some(left) = self.change(node, instance, |guest| guest.moved = true)? {
-            self.tell(node, instance, left.spec.epoch, GuestChange::Stopped);
+        if let Some(source) = self.change(node, instance, |guest| guest.moved = true)? {
+            self.tell(node, instance, source.spec.epoch, GuestChange::Stopped);
         }
         self.change(&target, instance, |guest| guest.arrived = true)?;
         Ok(())

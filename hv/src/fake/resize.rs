@@ -26,9 +26,10 @@ impl DiskResize for FakeHypervisor {
                 return Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes });
             }
             self.effect(FakeEffect::ResizeDisk, instance, move |view, node| {
-                let resize = |known: &mut Volume| known.size = MiB::whole(size_bytes);
                 let changed = view.change(node, instance, |guest| {
-                    guest.spec.disks.iter_mut().filter(|known| known.uuid == disk).for_each(resize);
+                    for volume in guest.spec.disks.iter_mut().filter(|known| known.uuid == disk) {
+                        volume.size = MiB::whole(size_bytes);
+                    }
                 });
                 changed.map(|_| ())
             })

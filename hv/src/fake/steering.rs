@@ -55,10 +55,10 @@ impl FakeWorld {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
-    pub async fn set_deaf(&self, instance: InstanceUuid, deaf: bool) -> Result<(), HvError> {
+    pub async fn set_deaf(&self, instance: InstanceUuid, ignore: bool) -> Result<(), HvError> {
         self.work(move |view| {
             for node in view.nodes_with(instance)? {
-                view.change(&node, instance, |guest| guest.deaf = deaf)?;
+                view.change(&node, instance, |guest| guest.deaf = ignore)?;
             }
             Ok(())
         })

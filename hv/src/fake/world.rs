@@ -143,7 +143,7 @@ impl Watch {
 
     pub(super) fn push(&self, instance: InstanceUuid, epoch: RunEpoch, change: GuestChange) {
         // Sending fails only if nobody is subscribed.
-        let _nobody = self.events.send(HvEvent { instance, epoch, change });
+        let _no_receiver = self.events.send(HvEvent { instance, epoch, change });
     }
 }
 
@@ -340,8 +340,8 @@ impl View<'_, '_> {
         for prefix in ["guest.", "end."] {
             for name in self.records.names(prefix)? {
                 let name = name.replacen(prefix, "guest.", 1);
-                let here = split_guest_name(&name).filter(|(_, at)| *at == node);
-                instances.extend(here.map(|(instance, _)| instance));
+                let on_node = split_guest_name(&name).filter(|(_, guest_node)| *guest_node == node);
+                instances.extend(on_node.map(|(instance, _)| instance));
             }
         }
         Ok(instances.into_iter().collect())
@@ -389,9 +389,9 @@ impl View<'_, '_> {
     pub(super) fn create(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
         let instance = spec.instance;
         for other in self.nodes_with(instance)? {
-            let here = spec.epoch;
+            let epoch = spec.epoch;
             self.violate(&format!(
-                "guest {instance} (epoch {here}) made on {node} while it exists on {other}"
+                "guest {instance} (epoch {epoch}) made on {node} while it exists on {other}"
             ))?;
         }
         self.put_guest(node, FakeGuest::new(spec))
@@ -414,8 +414,8 @@ impl View<'_, '_> {
         epoch: RunEpoch,
     ) -> io::Result<()> {
         let begun_name = format!("begun.{instance}");
-        let before: Option<Begun> = self.get(&begun_name)?;
-        if before.is_some_and(|before| before.epoch == epoch && before.node == node) {
+        let latest: Option<Begun> = self.get(&begun_name)?;
+        if latest.is_some_and(|latest| latest.epoch == epoch && latest.node == node) {
             self.records.remove(&begun_name)?;
         }
         Ok(())
@@ -441,16 +441,16 @@ impl View<'_, '_> {
         epoch: RunEpoch,
     ) -> io::Result<()> {
         let begun_name = format!("begun.{instance}");
-        let before: Option<Begun> = self.get(&begun_name)?;
-        if let Some(before) = before.as_ref().filter(|before| before.epoch >= epoch) {
-            let old_node = &before.node;
-            let old_epoch = before.epoch;
+        let latest: Option<Begun> = self.get(&begun_name)?;
+        if let Some(latest) = latest.as_ref().filter(|latest| latest.epoch >= epoch) {
+            let old_node = &latest.node;
+            let old_epoch = latest.epoch;
             self.violate(&format!(
                 "guest {instance} began epoch {epoch} on {node} after epoch {old_epoch} on \
                  {old_node}"
             ))?;
         }
-        if before.is_none_or(|before| before.epoch < epoch) {
+        if latest.is_none_or(|latest| latest.epoch < epoch) {
             self.put(&begun_name, &Begun { epoch, node: node.to_owned() })?;
         }
         Ok(())
@@ -493,8 +493,8 @@ impl View<'_, '_> {
         instance: InstanceUuid,
         mark: Option<Uuid>,
     ) -> io::Result<()> {
-        let before = self.guest(node, instance)?.and_then(|guest| guest.reset_mark);
-        if mark.is_some() && mark == before {
+        let last_mark = self.guest(node, instance)?.and_then(|guest| guest.reset_mark);
+        if mark.is_some() && mark == last_mark {
             self.violate(&format!("guest {instance} was reset twice on {node} for one reboot"))?;
         }
         let marked = self.change(node, instance, |guest| {

@@ -114,7 +114,7 @@ pub(super) struct Agent(BufReader<Take<UnixStream>>);
 
 impl Agent {
     pub(super) async fn connect(socket: &Path) -> Result<Self, AgentError> {
-        let greet = async {
+        let handshake = async {
             let stream = UnixStream::connect(socket).await?;
             let mut agent = Self(BufReader::new(stream.take(READ_BYTES_MAX)));
             let id = Uuid::new_v4().as_fields().0;
@@ -123,24 +123,25 @@ impl Agent {
             while agent.receive().await?["return"] != id {}
             Ok(agent)
         };
-        within(GREETING_TIME_MAX, greet).await
+        within(GREETING_TIME_MAX, handshake).await
     }
 
     pub(super) async fn execute<C: QmpCommand>(
         &mut self,
         command: C,
     ) -> Result<C::Answer, AgentError> {
-        let ask = async {
+        let request = async {
             self.send(command).await?;
             self.receive().await
         };
-        let answer = within(COMMAND_TIME_MAX, ask).await?;
-        if let Some(returned) = answer.get("return") {
+        let reply = within(COMMAND_TIME_MAX, request).await?;
+        if let Some(returned) = reply.get("return") {
             return C::parse(returned.clone()).map_err(|_| AgentError::Malformed(C::NAME));
         }
-        let said = answer["error"]["desc"].as_str().unwrap_or("no reason").chars();
-        let said: String = said.filter(|c| !c.is_control()).take(SAID_CHARS_MAX).collect();
-        Err(AgentError::Refused(said))
+        let description = reply["error"]["desc"].as_str().unwrap_or("no reason").chars();
+        let description: String =
+            description.filter(|c| !c.is_control()).take(SAID_CHARS_MAX).collect();
+        Err(AgentError::Refused(description))
     }
 
     async fn send<C: QmpCommand>(&mut self, command: C) -> std::io::Result<()> {
@@ -164,46 +165,51 @@ impl Agent {
 
 async fn briefly<T>(
     socket: &Path,
-    talk: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
+    query: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, AgentError> {
-    let talk = async { talk(Agent::connect(socket).await?).await };
-    within(QUESTION_TIME_MAX, async { Ok(talk.await) }).await?
+    let query = async { query(Agent::connect(socket).await?).await };
+    within(QUESTION_TIME_MAX, async { Ok(query.await) }).await?
 }
 
 /// Sets the guest's clock to the node's, if they differ.
 pub(super) async fn correct_clock(socket: PathBuf) {
     let correct = async |mut agent: Agent| {
-        let theirs = u64::try_from(agent.execute(GuestGetTime).await?);
+        let guest_time = u64::try_from(agent.execute(GuestGetTime).await?);
         #[expect(clippy::disallowed_methods, reason = "a real guest needs the machine's real time")]
-        let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if theirs.is_ok_and(|theirs| Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX) {
+        let node_time =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        if guest_time.is_ok_and(|guest_time| {
+            Duration::from_nanos(guest_time).abs_diff(node_time) <= DRIFT_MAX
+        }) {
             return Ok(());
         }
-        let time = u64::try_from(ours.as_nanos()).unwrap_or_default();
+        let time = u64::try_from(node_time.as_nanos()).unwrap_or_default();
         agent.execute(GuestSetTime { time }).await
     };
-    if let Err(why) = briefly(&socket, correct).await {
-        tracing::info!(%why, socket = %socket.display(), "the clock of a guest may be behind");
+    if let Err(error) = briefly(&socket, correct).await {
+        tracing::info!(%error, socket = %socket.display(), "the clock of a guest may be behind");
     }
 }
 
 /// Extracts the externally reachable addresses from a `guest-network-get-interfaces` reply.
 fn addresses_in(interfaces: &[Value]) -> Vec<IpAddr> {
-    let all = interfaces.iter().filter_map(|value| GuestNetworkInterface::deserialize(value).ok());
-    let all = all.flat_map(|interface| interface.ip_addresses);
+    let interfaces =
+        interfaces.iter().filter_map(|value| GuestNetworkInterface::deserialize(value).ok());
+    let addresses = interfaces.flat_map(|interface| interface.ip_addresses);
     let is_reachable = |address: &IpAddr| match address {
         IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
         IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
     };
-    let all = all.filter_map(|address| address.ip_address.parse().ok());
-    all.filter(is_reachable).take(ADDRESSES_MAX).collect()
+    let addresses = addresses.filter_map(|address| address.ip_address.parse().ok());
+    addresses.filter(is_reachable).take(ADDRESSES_MAX).collect()
 }
 
 impl KvmHypervisor {
     /// Whether the guest was started with a channel for an agent.
     pub(super) async fn has_agent(&self, instance: InstanceUuid) -> Result<bool, HvError> {
-        let ask = async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
-        self.on_guest(instance, ask).await
+        let uses_agent =
+            async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
+        self.on_guest(instance, uses_agent).await
     }
 }
 
@@ -213,10 +219,10 @@ impl GuestAgent for KvmHypervisor {
             if !self.has_agent(instance).await? {
                 return Err(HvError::StartedWithout { what: "use_guest_agent" });
             }
-            let ask = async |mut agent: Agent| agent.execute(GuestNetworkGetInterfaces).await;
-            let answer = briefly(&self.dir(instance).guest_agent(), ask).await;
-            answer
-                .map(|all| addresses_in(&all))
+            let query = async |mut agent: Agent| agent.execute(GuestNetworkGetInterfaces).await;
+            let reply = briefly(&self.dir(instance).guest_agent(), query).await;
+            reply
+                .map(|interfaces| addresses_in(&interfaces))
                 .map_err(|error| HvError::Agent { why: error.to_string() })
         })
     }
@@ -224,10 +230,10 @@ impl GuestAgent for KvmHypervisor {
 
 async fn within<T>(
     limit: Duration,
-    talk: impl Future<Output = std::io::Result<T>>,
+    future: impl Future<Output = std::io::Result<T>>,
 ) -> Result<T, AgentError> {
-    match tokio::time::timeout(limit, talk).await {
-        Ok(talked) => talked.map_err(AgentError::Io),
+    match tokio::time::timeout(limit, future).await {
+        Ok(result) => result.map_err(AgentError::Io),
         Err(_) => Err(AgentError::TimedOut(limit)),
     }
 }
@@ -257,17 +263,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_answer_is_not_taken_for_the_new_one() {
-        let refusal = br#"{"error": {"desc": "busy\u001b"}}"#.to_vec();
-        let error = freeze_with(refusal).await.expect_err("refused");
+    async fn stale_reply_is_skipped() {
+        let error_reply = br#"{"error": {"desc": "busy\u001b"}}"#.to_vec();
+        let error = freeze_with(error_reply).await.expect_err("refused");
         assert_eq!(error.to_string(), "the guest agent refused: busy");
         freeze_with(b"{\"return\": 1}\n".to_vec()).await.expect("frozen");
     }
 
     #[test]
-    fn only_real_addresses_of_a_guest_are_passed_on() {
-        let said = ["127.0.0.1", "192.0.2.7", "fe80::1", "\u{1b}[2J", "2001:db8::7", "169.254.0.1"];
-        let answer = json!([{ "ip-addresses": said.map(|it| json!({ "ip-address": it })) }, 7]);
+    fn only_valid_reachable_addresses_are_reported() {
+        let reported =
+            ["127.0.0.1", "192.0.2.7", "fe80::1", "\u{1b}[2J", "2001:db8::7", "169.254.0.1"];
+        let ip_addresses = reported.map(|address| json!({ "ip-address": address }));
+        let answer = json!([{ "ip-addresses": ip_addresses }, 7]);
         let found: Vec<_> = addresses_in(answer.as_array().expect("a list"))
             .iter()
             .map(IpAddr::to_string)
@@ -276,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_beyond_the_limit_is_a_failure() {
+    async fn oversized_reply_fails() {
         let long = format!("{{\"return\": \"{}\"}}\n", "x".repeat(2 << 20));
         freeze_with(long.into_bytes()).await.expect_err("is cut");
     }

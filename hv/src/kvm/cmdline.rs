@@ -84,9 +84,9 @@ pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
 
 /// Whether the machine type is a PC with PCI, which our devices need. Empty selects the default.
 fn is_pc(machine_version: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     matches!(machine_version, "" | "pc" | "q35")
-        || (machine_version.starts_with("pc-") && machine_version.chars().all(plain))
+        || (machine_version.starts_with("pc-") && machine_version.chars().all(is_name_char))
 }
 
 /// Whether the chipset is q35 (ICH9), which has a different disk controller and slot layout.

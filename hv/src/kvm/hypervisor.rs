@@ -161,7 +161,7 @@ impl KvmHypervisor {
 
     pub(super) fn push(&self, event: HvEvent) {
         // Sending fails only if nobody is subscribed.
-        let _nobody = self.events.send(event);
+        let _no_receiver = self.events.send(event);
     }
 
     /// Returns the program that `kvm_path` names, if it is allowed and installed.
@@ -174,15 +174,17 @@ impl KvmHypervisor {
         // The lock is held during the probe, so that it runs only once.
         let mut probed = self.probed.lock().await;
         let modified = program.metadata().and_then(|file| file.modified()).ok();
-        if let Some((_, known)) = probed.get(program).filter(|(then, _)| *then == modified) {
-            return Ok(known.clone());
+        if let Some((_, cached)) =
+            probed.get(program).filter(|(cached_mtime, _)| *cached_mtime == modified)
+        {
+            return Ok(cached.clone());
         }
         let scratch = self.config.base.join("run").join("kvm-probe");
         let choice = self.config.accelerator;
-        let found = probe(&*self.config.runner, program, choice, &scratch).await?;
-        probed.insert(program.to_owned(), (modified, found.clone()));
+        let result = probe(&*self.config.runner, program, choice, &scratch).await?;
+        probed.insert(program.to_owned(), (modified, result.clone()));
         self.good_machines.lock().await.clear();
-        Ok(found)
+        Ok(result)
     }
 
     /// Returns the running guest after checking its actual state. Attaches to a live process that
@@ -210,8 +212,8 @@ impl KvmHypervisor {
         if !self.may_exist(dir).await? {
             return Ok(None);
         }
-        let Some(found) = self.on_disk(dir, look).await? else { return Ok(None) };
-        match found {
+        let Some(status) = self.on_disk(dir, look).await? else { return Ok(None) };
+        match status {
             Found::Alive { record, process } => {
                 *slot = Some(self.adopt(dir, *record, process).await);
             }
@@ -242,15 +244,15 @@ impl KvmHypervisor {
     }
 
     async fn at_work(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
-        let any = self.dir(InstanceUuid(Uuid::nil()));
-        self.found_at_work.get_or_try_init(|| self.on_disk(&any, RunDir::all_at_work)).await
+        let any_dir = self.dir(InstanceUuid(Uuid::nil()));
+        self.found_at_work.get_or_try_init(|| self.on_disk(&any_dir, RunDir::all_at_work)).await
     }
 
     /// Returns the report of an attached guest, or `None` if it has exited meanwhile.
     pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
-        let answer = attached.run_state().await;
-        let is_silent = answer.is_err();
-        let state = match answer {
+        let run_state = attached.run_state().await;
+        let is_unresponsive = run_state.is_err();
+        let state = match run_state {
             Ok(state) if state != RunState::Running && self.is_arriving(attached).await? => {
                 GuestState::Arriving
             }
@@ -269,10 +271,10 @@ impl KvmHypervisor {
         let allowed = super::lifecycle::memory::allowed(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
-            _ if is_silent || allowed == report.memory => report.memory,
+            _ if is_unresponsive || allowed == report.memory => report.memory,
             _ => super::lifecycle::memory::used(attached)
                 .await
-                .map_or(report.memory, |it| it.max(allowed)),
+                .map_or(report.memory, |used| used.max(allowed)),
         };
         Ok(Some(report))
     }
@@ -290,11 +292,11 @@ impl KvmHypervisor {
     /// this guest alone waits longer and attaches to it.
     async fn list_one(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
         match tokio::time::timeout(LISTED_TIME_MAX, self.query_one(instance)).await {
-            Ok(answer) => answer,
+            Ok(result) => result,
             Err(_) => {
                 tracing::warn!(%instance, "cannot query the state of a guest: its monitor hangs");
-                let on_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
-                match self.on_disk(&self.dir(instance), on_record).await? {
+                let read_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
+                match self.on_disk(&self.dir(instance), read_record).await? {
                     // The guest exists, and an unresponsive monitor must not make it look down.
                     (Some(record), Some(process)) => {
                         Ok(Some(record.report(process.pid, GuestState::Running)))
@@ -317,14 +319,14 @@ impl KvmHypervisor {
         // A guest whose directory is lost must not be listed as down.
         instances.extend(self.at_work().await?);
         instances.extend(self.slots.lock().unwrap_or_else(PoisonError::into_inner).keys());
-        let asked = futures_util::stream::iter(instances)
+        let queries = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
             .buffered(ASKED_AT_ONCE);
-        let answers: Vec<(InstanceUuid, Result<_, HvError>)> = asked.collect().await;
+        let results: Vec<(InstanceUuid, Result<_, HvError>)> = queries.collect().await;
         let mut listing = Listing::default();
-        for (instance, answer) in answers {
-            match answer {
-                Ok(found) => listing.guests.extend(found),
+        for (instance, result) in results {
+            match result {
+                Ok(report) => listing.guests.extend(report),
                 // The blocking pool has shut down, so this process is exiting.
                 Err(error @ HvError::NoThread { .. }) => return Err(error),
                 Err(error) => drop(listing.unreadable.insert(instance, error)),
@@ -341,15 +343,15 @@ impl KvmHypervisor {
     async fn forget_oldest(&self, dirs: &[RunDir]) -> Result<(), HvError> {
         let mut ended = Vec::new();
         for dir in dirs {
-            if let Some(at) = self.on_disk(dir, |dir| Ok(dir.ended_at())).await? {
-                ended.push((at, dir));
+            if let Some(exited_at) = self.on_disk(dir, |dir| Ok(dir.ended_at())).await? {
+                ended.push((exited_at, dir));
             }
         }
-        ended.sort_by_key(|(at, dir)| (*at, dir.instance()));
+        ended.sort_by_key(|(exited_at, dir)| (*exited_at, dir.instance()));
         let excess = ended.len().saturating_sub(ENDED_KEPT);
         for (_, dir) in ended.into_iter().take(excess) {
             let slot = self.slot(dir.instance());
-            let _held = slot.lock().await;
+            let _guard = slot.lock().await;
             self.on_disk(dir, |dir| match dir.ended() {
                 Ok(Some(_)) => dir.remove(),
                 Ok(None) => Ok(()),
@@ -375,18 +377,18 @@ impl KvmHypervisor {
         let program = self.first_program()?;
         let path = program.path();
         let file = (path.to_owned(), path.metadata().and_then(|file| file.modified()).ok());
-        let mut known = self.version.lock().await;
-        if let Some((_, version)) = known.as_ref().filter(|(then, _)| *then == file) {
+        let mut cache = self.version.lock().await;
+        if let Some((_, version)) = cache.as_ref().filter(|(cached_file, _)| *cached_file == file) {
             return Ok(version.clone());
         }
-        let found = version(&*self.config.runner, path).await?;
-        Ok(known.insert((file, found)).1.clone())
+        let current = version(&*self.config.runner, path).await?;
+        Ok(cache.insert((file, current)).1.clone())
     }
 
     async fn facts(&self) -> HvFacts {
-        let unusable = |why: String| HvFacts {
+        let unusable = |reason: String| HvFacts {
             usable: false,
-            version: why,
+            version: reason,
             accelerator: String::new(),
             notes: Vec::new(),
         };
@@ -415,13 +417,13 @@ impl KvmHypervisor {
         if attached.record().ends_on_reset() {
             return Err(HvError::EndsOnReset { instance });
         }
-        let note = |done| {
+        let record_reset = |done| {
             let record = ResetRecord { mark, done };
             self.on_disk(&dir, move |dir| dir.mark_reset(&record))
         };
-        note(false).await?;
+        record_reset(false).await?;
         attached.execute(SystemReset).await?;
-        note(true).await
+        record_reset(true).await
     }
 
     async fn open_console(
@@ -518,7 +520,7 @@ impl Hypervisor for KvmHypervisor {
     }
 
     fn version(&self) -> BoxFuture<'_, String> {
-        Box::pin(async { self.first_version().await.unwrap_or_else(|why| why.to_string()) })
+        Box::pin(async { self.first_version().await.unwrap_or_else(|error| error.to_string()) })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
@@ -543,9 +545,9 @@ impl Hypervisor for KvmHypervisor {
     fn stop(
         &self,
         instance: InstanceUuid,
-        patience: Patience,
+        timeout: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
-        Box::pin(self.stop_guest(instance, patience))
+        Box::pin(self.stop_guest(instance, timeout))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {

@@ -68,11 +68,11 @@ impl MigrationInfo {
 
     /// Returns the error for a failed or canceled migration.
     pub(super) fn failure(&self, instance: InstanceUuid) -> HvError {
-        let why = match self.error_desc.as_deref().unwrap_or_default() {
+        let reason = match self.error_desc.as_deref().unwrap_or_default() {
             "" => "QEMU gives no reason; the other node may have refused the guest",
-            why => why,
+            description => description,
         };
-        HvError::NotSent { instance, why: why.to_owned() }
+        HvError::NotSent { instance, why: reason.to_owned() }
     }
 }
 
@@ -87,8 +87,8 @@ impl KvmHypervisor {
         if !is_same_machine(&attached.record(), configured, &self.dir(instance))? {
             return Err(HvError::Changed { instance });
         }
-        let type_of = QomGet { path: "/machine", property: "type" };
-        let machine = attached.execute(type_of).await?;
+        let get_machine_type = QomGet { path: "/machine", property: "type" };
+        let machine = attached.execute(get_machine_type).await?;
         let machine = machine.strip_suffix("-machine");
         let VersionTriple { major, minor, micro } = attached.execute(QueryVersion).await?.qemu;
         let version = format!("{major}.{minor}.{micro}");
@@ -132,8 +132,8 @@ impl KvmHypervisor {
         let ready = match launched {
             Ok(attached) => {
                 let attached = &*slot.insert(attached);
-                let told = set_capabilities(attached, &[]).await;
-                told.and(self.expect_post_copy(attached).await)
+                let configured = set_capabilities(attached, &[]).await;
+                configured.and(self.expect_post_copy(attached).await)
             }
             Err(error) => Err(error),
         };
@@ -152,24 +152,24 @@ impl KvmHypervisor {
 
     async fn migrate_guest(
         &self,
-        mut departure: Departure,
-        passage: &dyn Passage,
+        mut migration: Departure,
+        channel: &dyn Passage,
     ) -> Result<(), HvError> {
-        let instance = departure.instance;
+        let instance = migration.instance;
         match self.run_state_of(instance).await? {
             RunState::Postmigrate => return Ok(()),
             RunState::Running => {}
             state => {
-                let why = format!("QEMU reports the state {state}");
-                return Err(HvError::NotSent { instance, why });
+                let reason = format!("QEMU reports the state {state}");
+                return Err(HvError::NotSent { instance, why: reason });
             }
         }
-        if departure.patience.left() == Left::GivenUp {
+        if migration.patience.left() == Left::GivenUp {
             return Err(HvError::Stays { instance });
         }
-        let stream = passage.open().await?;
-        let sent = match self.begin_to_send(&departure, stream).await {
-            Ok(()) => self.until_sent(&mut departure).await,
+        let stream = channel.open().await?;
+        let sent = match self.begin_to_send(&migration, stream).await {
+            Ok(()) => self.until_sent(&mut migration).await,
             Err(error) => Err(error),
         };
         if sent.is_err()
@@ -183,10 +183,10 @@ impl KvmHypervisor {
 
     async fn begin_to_send(
         &self,
-        departure: &Departure,
+        migration: &Departure,
         stream: UnixStream,
     ) -> Result<(), HvError> {
-        let instance = departure.instance;
+        let instance = migration.instance;
         let file = stream.into_std().map_err(|source| HvError::Io {
             attempt: "pass on",
             path: "the connection of a migration".into(),
@@ -204,28 +204,28 @@ impl KvmHypervisor {
             &attached.record(),
         )
         .await?;
-        if departure.live {
+        if migration.live {
             refuse_lossy(attached)?;
         }
-        if !departure.with_disks {
+        if !migration.with_disks {
             // A job that lost contact with this node may have left mirror jobs behind.
             self.abandon_copies(attached, &[]).await?;
         }
-        let wanted = [
+        let capabilities = [
             // QEMU then pauses the guest, and waits before it releases the disks.
-            (Capability::PauseBeforeSwitchover, departure.with_disks),
-            (Capability::AutoConverge, departure.limits.throttles),
-            (Capability::Xbzrle, departure.limits.sends_differences),
-            (Capability::PostcopyRam, departure.limits.post_copy),
+            (Capability::PauseBeforeSwitchover, migration.with_disks),
+            (Capability::AutoConverge, migration.limits.throttles),
+            (Capability::Xbzrle, migration.limits.sends_differences),
+            (Capability::PostcopyRam, migration.limits.post_copy),
         ];
-        set_capabilities(attached, &wanted).await?;
+        set_capabilities(attached, &capabilities).await?;
         let limits = MigrateSetParameters {
-            downtime_limit: departure.limits.downtime.0,
-            max_bandwidth: departure.limits.bandwidth.bytes(),
-            max_postcopy_bandwidth: departure.limits.bandwidth.bytes(),
+            downtime_limit: migration.limits.downtime.0,
+            max_bandwidth: migration.limits.bandwidth.bytes(),
+            max_postcopy_bandwidth: migration.limits.bandwidth.bytes(),
         };
         attached.execute(limits).await?;
-        if !departure.live {
+        if !migration.live {
             attached.execute(Stop).await?;
         }
         attached.give_file(CONNECTION, file.into()).await?;
@@ -233,23 +233,23 @@ impl KvmHypervisor {
     }
 
     /// Waits until the guest is paused and all its memory has been written to the connection.
-    async fn until_sent(&self, departure: &mut Departure) -> Result<(), HvError> {
-        let instance = departure.instance;
-        let mut last = Progress::default();
-        let mut moved_at = Instant::now();
+    async fn until_sent(&self, migration: &mut Departure) -> Result<(), HvError> {
+        let instance = migration.instance;
+        let mut last_progress = Progress::default();
+        let mut progressed_at = Instant::now();
         loop {
             // An unresponsive QEMU counts as making no progress, so the same timeout applies.
-            let looked = self.migration_of(instance).await?;
-            if let Some((info, _)) = &looked {
+            let polled = self.migration_of(instance).await?;
+            if let Some((info, _)) = &polled {
                 // Also report the progress of a migration that ended before the first poll.
-                if info.progress() != last {
-                    last = info.progress();
-                    moved_at = Instant::now();
-                    let is_behind = departure.limits.post_copy
-                        && departure.patience.left() != Left::GivenUp
+                if info.progress() != last_progress {
+                    last_progress = info.progress();
+                    progressed_at = Instant::now();
+                    let is_behind = migration.limits.post_copy
+                        && migration.patience.left() != Left::GivenUp
                         && info.status == MigrationStatus::Active
                         && info.ram.dirty_sync_count > PASSES_MAX;
-                    departure.progress.send_replace(Progress { is_behind, ..last });
+                    migration.progress.send_replace(Progress { is_behind, ..last_progress });
                 }
                 if info.status == MigrationStatus::PreSwitchover {
                     match self.on_guest(instance, switch_over).await {
@@ -261,16 +261,16 @@ impl KvmHypervisor {
                     return Ok(());
                 }
             }
-            if departure.patience.left() == Left::GivenUp {
+            if migration.patience.left() == Left::GivenUp {
                 return self.break_off(HvError::Stays { instance }, instance).await;
             }
-            if moved_at.elapsed() > STALLED_MAX {
-                let why = format!("nothing was sent for {} seconds", STALLED_MAX.as_secs());
-                return self.break_off(HvError::NotSent { instance, why }, instance).await;
+            if progressed_at.elapsed() > STALLED_MAX {
+                let reason = format!("nothing was sent for {} seconds", STALLED_MAX.as_secs());
+                return self.break_off(HvError::NotSent { instance, why: reason }, instance).await;
             }
-            match looked {
+            match polled {
                 Some((info, changed)) if info.status != MigrationStatus::Completed => {
-                    departure.patience.wait(LOOK_PAUSE, changed.notified()).await;
+                    migration.patience.wait(LOOK_PAUSE, changed.notified()).await;
                 }
                 _ => tokio::time::sleep(SETTLE_PAUSE).await,
             }
@@ -291,12 +291,12 @@ impl KvmHypervisor {
 
     /// Cancels a migration and fails with `cause`. The target then never resumes the guest, even if
     /// it has received all the memory.
-    async fn break_off(&self, why: HvError, instance: InstanceUuid) -> Result<(), HvError> {
+    async fn break_off(&self, cause: HvError, instance: InstanceUuid) -> Result<(), HvError> {
         if let Err(error) = self.end_migration(instance).await {
             // The caller closes the connection, which ends the migration when QEMU wakes up.
             tracing::warn!(%instance, %error, "QEMU did not cancel a migration");
         }
-        Err(why)
+        Err(cause)
     }
 
     /// Queries the migration. Returns `None` if QEMU is too busy to answer in time.
@@ -310,7 +310,7 @@ impl KvmHypervisor {
             return Err(HvError::NotRunning { instance });
         };
         match attached.execute(QueryMigrate).await {
-            Ok(answer) => Ok(Some((answer, attached.migration()))),
+            Ok(info) => Ok(Some((info, attached.migration()))),
             Err(HvError::Qmp { source: QmpError::TimedOut { .. }, .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -323,7 +323,7 @@ impl KvmHypervisor {
     /// Resumes the guest on the source after a failed migration. QEMU does that itself, unless we
     /// paused the guest beforehand.
     async fn continue_here(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             match self.run_state_of(instance).await? {
                 // A guest that has ended or suspended itself does not react to `cont`.
@@ -334,7 +334,7 @@ impl KvmHypervisor {
                 | RunState::InternalError => {
                     return Ok(());
                 }
-                RunState::FinishMigrate => settle(instance, begun).await?,
+                RunState::FinishMigrate => settle(instance, started).await?,
                 _ => return self.on_guest(instance, async |guest| guest.execute(Cont).await).await,
             }
         }
@@ -345,7 +345,7 @@ impl KvmHypervisor {
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let error = match self.let_execute(instance, epoch).await {
             Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,
-            certain => return certain,
+            result => return result,
         };
         let may_have_run = move |dir: &RunDir| {
             let ended = dir.ended()?.filter(|ended| ended.epoch == epoch);
@@ -374,8 +374,8 @@ impl KvmHypervisor {
             if has_switched
                 && attached.execute(QueryStatus).await?.status == RunState::FinishMigrate
             {
-                let why = "it has switched to post-copy, and cannot continue here".to_owned();
-                return Err(HvError::NotSent { instance, why });
+                let reason = "it has switched to post-copy, and cannot continue here".to_owned();
+                return Err(HvError::NotSent { instance, why: reason });
             }
             drop(slot);
             // A post-copy migration still delivers the guest's memory, so it must not be canceled.
@@ -394,8 +394,8 @@ impl KvmHypervisor {
         if is_alive {
             return Err(error);
         }
-        let said = self.on_disk(&dir, RunDir::ended).await?.map(|ended| ended.last_words);
-        Err(not_arrived(instance, said.unwrap_or_default()))
+        let log_tail = self.on_disk(&dir, RunDir::ended).await?.map(|ended| ended.last_words);
+        Err(not_arrived(instance, log_tail.unwrap_or_default()))
     }
 
     /// Handles the resume of a guest that is gone. Succeeds if it was resumed and has exited since.
@@ -412,12 +412,12 @@ impl KvmHypervisor {
     /// Cancels any outgoing migration and waits until it has ended.
     async fn end_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.on_guest(instance, async |guest| guest.execute(MigrateCancel).await).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             if self.migration_of(instance).await?.is_some_and(|(info, _)| info.status.is_idle()) {
                 return Ok(());
             }
-            settle(instance, begun).await?;
+            settle(instance, started).await?;
         }
     }
 
@@ -430,8 +430,8 @@ impl KvmHypervisor {
         let dir = self.dir(instance);
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let here = self.current(&dir, &mut slot).await?;
-        let accept = match (intent, here) {
+        let local_guest = self.current(&dir, &mut slot).await?;
+        let accept = match (intent, local_guest) {
             (MigrationIntent::Accept(accept), _) => accept,
             (MigrationIntent::Migrate(call), Some(guest)) => {
                 let is_done =
@@ -445,23 +445,23 @@ impl KvmHypervisor {
                 return Ok(Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()));
             }
         };
-        let asked = accept.spec.epoch;
-        if let Some(attached) = here {
+        let requested = accept.spec.epoch;
+        if let Some(attached) = local_guest {
             let running = attached.record().spec.epoch;
-            return Ok(if running == asked { done() } else { other_epoch(asked, running) });
+            return Ok(if running == requested { done() } else { other_epoch(requested, running) });
         }
         Ok(match self.on_disk(&dir, RunDir::ended).await? {
-            Some(ended) if ended.epoch > asked => other_epoch(asked, ended.epoch),
+            Some(ended) if ended.epoch > requested => other_epoch(requested, ended.epoch),
             _ => Recovery::NotStarted,
         })
     }
 }
 
 /// Sleeps briefly while QEMU ends a migration. Fails if too much time has passed since `started`.
-pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
-    if begun.elapsed() > STALLED_MAX {
-        let why = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
-        return Err(HvError::NotSent { instance, why });
+pub(super) async fn settle(instance: InstanceUuid, started: Instant) -> Result<(), HvError> {
+    if started.elapsed() > STALLED_MAX {
+        let reason = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
+        return Err(HvError::NotSent { instance, why: reason });
     }
     tokio::time::sleep(SETTLE_PAUSE).await;
     Ok(())
@@ -470,11 +470,11 @@ pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(),
 /// Sets these migration capabilities, and always enables events for status changes.
 async fn set_capabilities(
     attached: &Attached,
-    wanted: &[(Capability, bool)],
+    requested: &[(Capability, bool)],
 ) -> Result<(), HvError> {
-    let all = wanted.iter().chain(&[(Capability::Events, true)]);
+    let with_events = requested.iter().chain(&[(Capability::Events, true)]);
     let capabilities =
-        all.map(|&(capability, state)| CapabilityStatus { capability, state }).collect();
+        with_events.map(|&(capability, state)| CapabilityStatus { capability, state }).collect();
     attached.execute(MigrateSetCapabilities { capabilities }).await
 }
 
@@ -483,9 +483,9 @@ async fn set_capabilities(
 async fn switch_over(attached: &Attached) -> Result<(), HvError> {
     super::block::mirror::finish(attached).await?;
     attached.execute(MigrateContinue { state: MigrationStatus::PreSwitchover }).await?;
-    let begun = Instant::now();
+    let started = Instant::now();
     while attached.execute_slow(QueryMigrate).await?.status == MigrationStatus::PreSwitchover {
-        settle(attached.instance(), begun).await?;
+        settle(attached.instance(), started).await?;
     }
     Ok(())
 }
@@ -494,30 +494,30 @@ async fn switch_over(attached: &Attached) -> Result<(), HvError> {
 pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
     let instance = attached.instance();
     let changed = attached.migration();
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let info = attached.execute(QueryStatus).await?;
         if info.status != RunState::Inmigrate {
             return Ok(());
         }
         let state = post_copy::state(attached).await?;
-        let (limit, what) = if state == MigrationStatus::Active || state.is_post_copy() {
+        let (timeout, reason) = if state == MigrationStatus::Active || state.is_post_copy() {
             (LOAD_TIME_MAX, "not all of its memory arrived")
         } else {
             (CONNECT_TIME_MAX, "its memory was not sent")
         };
-        if begun.elapsed() >= limit {
-            return Err(HvError::NotArrived { instance, why: what.to_owned() });
+        if started.elapsed() >= timeout {
+            return Err(HvError::NotArrived { instance, why: reason.to_owned() });
         }
         // Wake up on a status change, so that the guest starts as soon as it is loaded.
-        let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
+        let _timed_out = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
     }
 }
 
-fn not_arrived(instance: InstanceUuid, last_words: String) -> HvError {
-    let why =
-        if last_words.is_empty() { "QEMU has ended without a message".into() } else { last_words };
-    HvError::NotArrived { instance, why }
+fn not_arrived(instance: InstanceUuid, log_tail: String) -> HvError {
+    let reason =
+        if log_tail.is_empty() { "QEMU has ended without a message".into() } else { log_tail };
+    HvError::NotArrived { instance, why: reason }
 }
 
 impl LiveMigration for KvmHypervisor {
@@ -538,10 +538,10 @@ impl LiveMigration for KvmHypervisor {
 
     fn migrate<'a>(
         &'a self,
-        departure: Departure,
-        passage: &'a dyn Passage,
+        migration: Departure,
+        channel: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.migrate_guest(departure, passage))
+        Box::pin(self.migrate_guest(migration, channel))
     }
 
     fn resume(

@@ -118,11 +118,11 @@ impl QmpClient {
         path: &Path,
         timeout: Duration,
     ) -> Result<(Self, mpsc::Receiver<QmpEvent>), QmpError> {
-        let refused = |error: std::io::Error| QmpError::Connect {
+        let connect_error = |error: std::io::Error| QmpError::Connect {
             path: path.to_owned(),
             reason: error.to_string(),
         };
-        let mut wire = Wire::new(UnixStream::connect(path).await.map_err(refused)?);
+        let mut wire = Wire::new(UnixStream::connect(path).await.map_err(connect_error)?);
         let greeting = wire.next().await?;
         if greeting.get("QMP").is_none() {
             return Err(QmpError::Garbage { reason: "no greeting".into() });
@@ -159,8 +159,8 @@ impl QmpClient {
         timeout: Duration,
     ) -> Result<C::Answer, QmpError> {
         let arguments = command.arguments();
-        let answer = self.send(C::NAME, arguments, file, timeout).await?;
-        C::parse(answer).map_err(|error| QmpError::Garbage {
+        let reply = self.send(C::NAME, arguments, file, timeout).await?;
+        C::parse(reply).map_err(|error| QmpError::Garbage {
             reason: format!("the answer to {}: {error}", C::NAME),
         })
     }
@@ -173,11 +173,11 @@ impl QmpClient {
         timeout: Duration,
     ) -> Answer {
         tracing::debug!(command, "qmp command");
-        let (answer, answered) = oneshot::channel();
-        let request = Box::new(Request { command, arguments, file, answer });
+        let (reply_sender, reply) = oneshot::channel();
+        let request = Box::new(Request { command, arguments, file, answer: reply_sender });
         let exchange = async {
             self.requests.send(request).await.map_err(|_| self.why_ended())?;
-            answered.await.map_err(|_| self.why_ended())?
+            reply.await.map_err(|_| self.why_ended())?
         };
         let what = command.to_owned();
         let span = tracing::debug_span!(target: "gantry_trace", "qmp", name = command);
@@ -191,8 +191,8 @@ impl QmpClient {
     }
 
     fn why_ended(&self) -> QmpError {
-        let unsaid = || QmpError::Closed { reason: "its task is gone".into() };
-        self.ended.get().cloned().unwrap_or_else(unsaid)
+        let task_gone = || QmpError::Closed { reason: "its task is gone".into() };
+        self.ended.get().cloned().unwrap_or_else(task_gone)
     }
 }
 
@@ -213,8 +213,8 @@ impl Wire {
             if let Some(line) = self.lines.take()? {
                 return Ok(line);
             }
-            let keep = |piece: &[u8]| self.lines.received.extend_from_slice(piece);
-            if !crate::read_quietly(&mut self.socket, keep).await.map_err(closed)? {
+            let append = |bytes: &[u8]| self.lines.received.extend_from_slice(bytes);
+            if !crate::read_quietly(&mut self.socket, append).await.map_err(closed)? {
                 return Err(QmpError::Closed { reason: "qemu closed it".into() });
             }
         }
@@ -311,8 +311,8 @@ impl Task {
         };
         // Set this before the requests are dropped, because their callers then read it.
         ended.get_or_init(|| reason.clone());
-        for (_, answer) in std::mem::take(&mut self.pending) {
-            let _given_up = answer.send(Err(reason.clone()));
+        for (_, reply_sender) in std::mem::take(&mut self.pending) {
+            let _caller_gone = reply_sender.send(Err(reason.clone()));
         }
     }
 
@@ -324,7 +324,7 @@ impl Task {
             message["arguments"] = arguments;
         }
         // Abandoned requests would otherwise pile up if QEMU never answers.
-        self.pending.retain(|_, answer| !answer.is_closed());
+        self.pending.retain(|_, reply_sender| !reply_sender.is_closed());
         self.pending.insert(id, request.answer);
         self.wire.send(&message, request.file).await
     }
@@ -336,7 +336,7 @@ impl Task {
             return Ok(());
         }
         let id = line.get("id").and_then(Value::as_u64);
-        let answer = if line.get("return").is_some() {
+        let reply = if line.get("return").is_some() {
             Ok(line["return"].take())
         } else if let Some(error) = line.get("error") {
             Err(refusal(error))
@@ -344,9 +344,9 @@ impl Task {
             // Neither an event nor a reply, so it must come from a newer QEMU.
             return Ok(());
         };
-        match (id.and_then(|id| self.pending.remove(&id)), answer) {
-            (Some(waiting), answer) => {
-                let _given_up = waiting.send(answer);
+        match (id.and_then(|id| self.pending.remove(&id)), reply) {
+            (Some(reply_sender), reply) => {
+                let _caller_gone = reply_sender.send(reply);
                 Ok(())
             }
             // QEMU replies without an id if it could not parse the request.

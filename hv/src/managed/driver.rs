@@ -94,7 +94,11 @@ pub(crate) trait Driver: Send + Sync + 'static {
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Returns once the guest has this much memory. On failure, the guest keeps its old size.
-    fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>>;
+    fn set_memory<'a>(
+        &'a self,
+        guest: &'a Guest,
+        memory: MiB,
+    ) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Connects to the console of a created guest. Returns `None` if it has no console.
     fn attach<'a>(
@@ -123,15 +127,15 @@ pub(crate) trait Mover: Send + Sync {
     fn send<'a>(
         &'a self,
         guest: &'a Guest,
-        departure: Departure,
-        to: UnixStream,
+        migration: Departure,
+        stream: UnixStream,
     ) -> BoxFuture<'a, Result<Sent, HvError>>;
 
     /// Like [`Driver::create`], but from a migration stream.
     fn receive<'a>(
         &'a self,
         guest: &'a Guest,
-        from: UnixStream,
+        stream: UnixStream,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 }
 
@@ -144,7 +148,8 @@ pub(crate) async fn facts_of(driver: &dyn Driver) -> HvFacts {
 }
 
 /// Forwards I/O between a terminal and a console hub until the terminal's other end is closed.
-pub(crate) async fn pump_terminal(Terminal { mut output, mut input }: Terminal, hub: &ConsoleHub) {
+pub(crate) async fn pump_terminal(terminal: Terminal, hub: &ConsoleHub) {
+    let Terminal { mut output, mut input } = terminal;
     let reading = async {
         while let Ok(true) = read_quietly(&mut output, |bytes| hub.push_output(bytes)).await {}
     };

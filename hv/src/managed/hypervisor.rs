@@ -54,30 +54,33 @@ impl Managed {
         paused: bool,
     ) -> Result<Started, HvError> {
         let instance = spec.instance;
-        let (mut locked, found) = self.core.lock(instance).await?;
-        let found = match found {
+        let (mut locked, current) = self.core.lock(instance).await?;
+        let current = match current {
             None => {
                 locked.start(self.core.plan(spec, disks, Phase::Creating).await?, paused).await?
             }
-            Some((guest, seen)) => match (same_epoch(&guest, spec.epoch)?, seen) {
+            Some((guest, state)) => match (same_epoch(&guest, spec.epoch)?, state) {
                 (Phase::Arriving, _) => return Err(HvError::Incoming { instance }),
                 (Phase::Moved, _) => return Err(HvError::MovedOrEnded { instance }),
                 (Phase::Created, _) if !paused => locked.run(&guest, GuestChange::Started).await?,
                 (_, Seen::Paused) if !paused => locked.run(&guest, GuestChange::Resumed).await?,
-                _ => Some((guest, seen)),
+                _ => Some((guest, state)),
             },
         };
-        let (guest, seen) = found.ok_or(HvError::NotRunning { instance })?;
-        Ok(Started { report: self.core.report(&guest, seen), notes: Vec::new() })
+        let (guest, state) = current.ok_or(HvError::NotRunning { instance })?;
+        Ok(Started { report: self.core.report(&guest, state), notes: Vec::new() })
     }
 
     /// Locks a guest, and fails unless it is running.
-    pub(super) async fn running(&self, id: InstanceUuid) -> Result<(Locked, Arc<Guest>), HvError> {
-        match self.core.lock(id).await? {
+    pub(super) async fn running(
+        &self,
+        instance: InstanceUuid,
+    ) -> Result<(Locked, Arc<Guest>), HvError> {
+        match self.core.lock(instance).await? {
             (locked, Some((guest, Seen::Running))) if guest.phase == Phase::Executing => {
                 Ok((locked, guest))
             }
-            _ => Err(HvError::NotRunning { instance: id }),
+            _ => Err(HvError::NotRunning { instance }),
         }
     }
 
@@ -85,20 +88,23 @@ impl Managed {
         let instances = self.core.instances().await?;
         let guests = self.core.guests();
         let mut listing = Listing::default();
-        let mut seen = BTreeMap::new();
+        let mut states = BTreeMap::new();
         if !guests.is_empty() {
             match self.core.driver.observe(&guests).await {
-                Ok(all) => seen.extend(guests.iter().map(|guest| guest.instance()).zip(all)),
+                Ok(observed) => {
+                    states.extend(guests.iter().map(|guest| guest.instance()).zip(observed))
+                }
                 Err(error) => {
-                    let failed =
-                        |id| (id, HvError::Unexpected { why: ErrorChain(&error).to_string() });
-                    listing.unreadable.extend(instances.into_iter().map(failed));
+                    let unreadable = |instance| {
+                        (instance, HvError::Unexpected { why: ErrorChain(&error).to_string() })
+                    };
+                    listing.unreadable.extend(instances.into_iter().map(unreadable));
                     return Ok(listing);
                 }
             }
         }
         for instance in instances {
-            match self.core.query(instance, seen.get(&instance).copied()).await {
+            match self.core.query(instance, states.get(&instance).copied()).await {
                 Ok(report) => listing.guests.extend(report),
                 Err(error) => drop(listing.unreadable.insert(instance, error)),
             }
@@ -129,15 +135,15 @@ impl Managed {
     async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
         let instance = start.spec.instance;
         let epoch = start.spec.epoch;
-        let (mut locked, found) = self.core.lock(instance).await?;
-        let Some((guest, seen)) = found else {
+        let (mut locked, current) = self.core.lock(instance).await?;
+        let Some((guest, state)) = current else {
             let ended = record::read_end(&self.core.dir(instance)).await?;
             return Ok(without_guest(epoch, ended.map(|ended| (ended.epoch, ended.executed))));
         };
         if guest.spec.epoch != epoch {
             return Ok(other_epoch(epoch, guest.spec.epoch));
         }
-        if start.paused || seen != Seen::Paused {
+        if start.paused || state != Seen::Paused {
             return Ok(Recovery::Done(CallOutcome::default()));
         }
         if guest.phase == Phase::Created {
@@ -153,16 +159,16 @@ impl Managed {
         }
         let marked = Guest { phase: Phase::Restarting, reset: Some(mark), ..Guest::clone(&guest) };
         let guest = locked.save(marked).await?;
-        let mut patience = Patience::from(REBOOT_TIME_MAX);
-        self.core.ask(&guest, &mut patience).await;
+        let mut timeout = Patience::from(REBOOT_TIME_MAX);
+        self.core.ask(&guest, &mut timeout).await;
         let has_ended =
             || async { Ok((self.core.observe(&guest).await? != Seen::Running).then_some(())) };
-        patience.wait(Duration::MAX, until(REBOOT_TIME_MAX, has_ended)).await;
+        timeout.wait(Duration::MAX, until(REBOOT_TIME_MAX, has_ended)).await;
         if locked.restart(&guest).await?.is_some() {
             return Ok(());
         }
-        let why = record::read_end(&guest.dir).await?.map(|ended| ended.detail);
-        Err(HvError::Unexpected { why: why.unwrap_or_default() })
+        let detail = record::read_end(&guest.dir).await?.map(|ended| ended.detail);
+        Err(HvError::Unexpected { why: detail.unwrap_or_default() })
     }
 }
 
@@ -234,9 +240,9 @@ impl Hypervisor for Managed {
     fn stop(
         &self,
         instance: InstanceUuid,
-        patience: Patience,
+        timeout: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
-        Box::pin(self.core.stop(instance, patience))
+        Box::pin(self.core.stop(instance, timeout))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
@@ -265,8 +271,8 @@ impl SerialConsole for Managed {
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
         Box::pin(async move {
-            let (mut locked, found) = self.core.lock(instance).await?;
-            found.ok_or(HvError::NotRunning { instance })?;
+            let (mut locked, current) = self.core.lock(instance).await?;
+            current.ok_or(HvError::NotRunning { instance })?;
             // An incoming guest gets its terminal later.
             let hub = locked.live.hub.get_or_insert_default();
             Ok(Box::new(hub.open()) as Box<dyn ConsoleStream>)
@@ -287,8 +293,8 @@ impl SerialConsole for Managed {
 impl GraphicalConsole for Managed {
     fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
         Box::pin(async move {
-            let (_locked, found) = self.core.lock(instance).await?;
-            let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
+            let (_locked, current) = self.core.lock(instance).await?;
+            let (guest, _) = current.ok_or(HvError::NotRunning { instance })?;
             let hvparams = guest.spec.hvparams.clone();
             let port = guest.spec.network_port;
             let is_private =
@@ -339,11 +345,11 @@ impl DiskResize for Managed {
     fn resize_disk<'a>(&'a self, disk: &'a Volume, _: u64) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
             let instance = disk.instance;
-            let (_locked, found) = self.core.lock(instance).await?;
-            let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
+            let (_locked, current) = self.core.lock(instance).await?;
+            let (guest, _) = current.ok_or(HvError::NotRunning { instance })?;
             let mut disks = guest.spec.disks.iter().zip(&guest.disks);
-            let found = disks.find(|(known, _)| known.uuid == disk.uuid);
-            let (_, path) = found.ok_or(HvError::NoSuchDisk { instance, disk: disk.uuid })?;
+            let attached = disks.find(|(volume, _)| volume.uuid == disk.uuid);
+            let (_, path) = attached.ok_or(HvError::NoSuchDisk { instance, disk: disk.uuid })?;
             self.core.config.on_loops(path, "--set-capacity").await
         })
     }

@@ -69,9 +69,15 @@ pub(super) type Found = Option<(Arc<Guest>, Seen)>;
 
 impl Core {
     pub(super) fn new(driver: Arc<dyn Driver>, config: ManagedConfig) -> Arc<Self> {
-        let events = broadcast::Sender::new(EVENTS_KEPT);
-        let (slots, boot_id, had_directory, watcher) = Default::default();
-        Arc::new(Self { driver, config, events, slots, boot_id, had_directory, watcher })
+        Arc::new(Self {
+            driver,
+            config,
+            events: broadcast::Sender::new(EVENTS_KEPT),
+            slots: Mutex::default(),
+            boot_id: OnceCell::new(),
+            had_directory: OnceCell::new(),
+            watcher: Mutex::default(),
+        })
     }
 
     fn root(&self) -> PathBuf {
@@ -89,9 +95,9 @@ impl Core {
     /// Reads the records once and returns the boot id. Later queries then cost nothing on a node
     /// without such guests.
     async fn load(&self) -> Result<&String, HvError> {
-        let loading = || async {
-            let forget = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
-            if let Err(error) = on_path("clean up", self.root(), forget).await {
+        let load_once = || async {
+            let prune = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
+            if let Err(error) = on_path("clean up", self.root(), prune).await {
                 tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
             }
             for instance in record::witnessed(&self.root()).await? {
@@ -101,19 +107,21 @@ impl Core {
                 self.slots().entry(instance).or_default().guest = guest.map(Arc::new);
             }
             on_path("read", "/proc/self".into(), |_| {
-                let own = ProcessIdentity::of(std::process::id()).map_err(std::io::Error::other)?;
-                Ok(own.ok_or(std::io::ErrorKind::NotFound)?.boot_id)
+                let daemon =
+                    ProcessIdentity::of(std::process::id()).map_err(std::io::Error::other)?;
+                Ok(daemon.ok_or(std::io::ErrorKind::NotFound)?.boot_id)
             })
             .await
         };
-        self.boot_id.get_or_try_init(loading).await
+        self.boot_id.get_or_try_init(load_once).await
     }
 
     /// Returns false if this hypervisor has never been used on this node.
     pub(super) async fn has_had_guests(&self) -> bool {
         let is_watching = !self.watcher.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
-        let looking = || on_path("look for", self.root(), std::path::Path::try_exists);
-        is_watching || self.had_directory.get_or_try_init(looking).await.is_ok_and(|had| *had)
+        let root_exists = || on_path("look for", self.root(), std::path::Path::try_exists);
+        is_watching
+            || self.had_directory.get_or_try_init(root_exists).await.is_ok_and(|exists| *exists)
     }
 
     pub(super) fn guest(&self, instance: InstanceUuid) -> Option<Arc<Guest>> {
@@ -139,8 +147,8 @@ impl Core {
         let core = Arc::clone(self);
         let live = live.lock_owned().await;
         let mut locked = Locked { core, instance, live, has_no_record: false };
-        let found = locked.settle().await?;
-        Ok((locked, found))
+        let current = locked.settle().await?;
+        Ok((locked, current))
     }
 
     /// Reports a guest. `observed` is its state if the caller already knows it, which saves asking
@@ -148,7 +156,7 @@ impl Core {
     pub(super) async fn query(
         self: &Arc<Self>,
         instance: InstanceUuid,
-        seen: Option<Seen>,
+        observed: Option<Seen>,
     ) -> Result<Option<GuestReport>, HvError> {
         self.load().await?;
         let Some(slot) = self.slots().get(&instance).cloned() else { return Ok(None) };
@@ -158,29 +166,31 @@ impl Core {
                 // These phases are slow, so a query does not wait for the lock.
                 (Phase::Creating | Phase::Arriving, Err(_)) => Some(Seen::Paused),
                 (Phase::Restarting, Err(_)) => Some(Seen::Running),
-                (Phase::Executing, Ok(true) | Err(_)) => match seen {
-                    Some(seen) => Some(seen),
-                    None => Some(self.observe(guest).await?),
+                (Phase::Executing, Ok(true) | Err(_)) => {
+                    let state = match observed {
+                        Some(state) => state,
+                        None => self.observe(guest).await?,
+                    };
+                    (state == Seen::Running).then_some(state)
                 }
-                .filter(|seen| *seen == Seen::Running),
                 _ => None,
             };
-            if let Some(seen) = known {
-                return Ok(Some(self.report(guest, seen)));
+            if let Some(state) = known {
+                return Ok(Some(self.report(guest, state)));
             }
         }
         drop(slot);
-        let (_locked, found) = self.lock(instance).await?;
-        Ok(found.map(|(guest, seen)| self.report(&guest, seen)))
+        let (_locked, current) = self.lock(instance).await?;
+        Ok(current.map(|(guest, state)| self.report(&guest, state)))
     }
 
     pub(super) async fn observe(&self, guest: &Arc<Guest>) -> Result<Seen, HvError> {
-        let seen = self.driver.observe(std::slice::from_ref(guest)).await?;
-        Ok(seen[0])
+        let states = self.driver.observe(std::slice::from_ref(guest)).await?;
+        Ok(states[0])
     }
 
-    pub(super) fn report(&self, guest: &Guest, seen: Seen) -> GuestReport {
-        let state = match (guest.phase, seen) {
+    pub(super) fn report(&self, guest: &Guest, driver_state: Seen) -> GuestReport {
+        let state = match (guest.phase, driver_state) {
             (Phase::Arriving, _) => GuestState::Arriving,
             (Phase::Moved, _) => GuestState::Moved,
             (_, Seen::Running) => GuestState::Running,
@@ -247,47 +257,50 @@ impl Core {
     pub(super) async fn stop(
         self: &Arc<Self>,
         instance: InstanceUuid,
-        mut patience: Patience,
+        mut timeout: Patience,
     ) -> Result<StoppedBy, HvError> {
-        let mut asked_at: Option<Instant> = None;
+        let mut requested_at: Option<Instant> = None;
         loop {
-            let (mut locked, found) = self.lock(instance).await?;
-            let Some((guest, seen)) = found else {
-                return Ok(asked_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
+            let (mut locked, current) = self.lock(instance).await?;
+            let Some((guest, state)) = current else {
+                return Ok(requested_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
             };
-            match patience.left() {
+            match timeout.left() {
                 Left::GivenUp => {
                     locked.live.was_asked = false;
-                    return Err(HvError::StillRuns { asked: asked_at.is_some() });
+                    return Err(HvError::StillRuns { asked: requested_at.is_some() });
                 }
-                Left::Time(_) if seen == Seen::Running => {}
+                Left::Time(_) if state == Seen::Running => {}
                 Left::Time(_) | Left::Nothing => {
                     locked.end(&guest, Seen::Absent, "").await?;
-                    let was_asked = asked_at.map(|_| StoppedBy::KilledAfterTimeout);
-                    return Ok(was_asked.unwrap_or(StoppedBy::KilledUnasked));
+                    return Ok(if requested_at.is_some() {
+                        StoppedBy::KilledAfterTimeout
+                    } else {
+                        StoppedBy::KilledUnasked
+                    });
                 }
             }
             locked.live.was_asked = true;
-            if asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
-                self.ask(&guest, &mut patience).await;
-                asked_at = Some(Instant::now());
+            if requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN) {
+                self.ask(&guest, &mut timeout).await;
+                requested_at = Some(Instant::now());
             }
             drop(locked);
-            patience.wait(LOOK_PAUSE * 2, std::future::pending::<()>()).await;
+            timeout.wait(LOOK_PAUSE * 2, std::future::pending::<()>()).await;
         }
     }
 
     /// Asks a guest to shut down. A failure is only logged: the guest may still be booting, and it
     /// keeps its full timeout.
-    pub(super) async fn ask(&self, guest: &Guest, patience: &mut Patience) {
-        let asking = async {
+    pub(super) async fn ask(&self, guest: &Guest, timeout: &mut Patience) {
+        let request = async {
             if let Err(error) = self.driver.ask_to_stop(guest).await {
                 let instance = &guest.spec.name;
                 let error = ErrorChain(&error);
                 tracing::warn!(%instance, %error, "could not ask a guest to shut down");
             }
         };
-        patience.wait(Duration::MAX, asking).await;
+        timeout.wait(Duration::MAX, request).await;
     }
 
     fn watch(self: &Arc<Self>) {
@@ -300,28 +313,28 @@ impl Core {
 
 /// Polls for guests that have exited or rebooted. Errors are left for `list` to report.
 async fn watch(core: Weak<Core>) {
-    let mut settling = JoinSet::new();
+    let mut reconciliations = JoinSet::new();
     loop {
         tokio::time::sleep(WATCH_PAUSE).await;
-        while settling.try_join_next().is_some() {}
+        while reconciliations.try_join_next().is_some() {}
         let Some(core) = core.upgrade() else { return };
         let guests = core.guests();
         if guests.is_empty() {
             continue;
         }
-        let Ok(all_seen) = core.driver.observe(&guests).await else { continue };
-        for (guest, seen) in guests.iter().zip(all_seen) {
+        let Ok(states) = core.driver.observe(&guests).await else { continue };
+        for (guest, state) in guests.iter().zip(states) {
             let is_steady = match guest.phase {
                 Phase::Creating | Phase::Restarting => false,
                 Phase::Arriving => true,
-                _ => matches!(seen, Seen::Running | Seen::Paused | Seen::Suspended),
+                _ => matches!(state, Seen::Running | Seen::Paused | Seen::Suspended),
             };
             let core = Arc::clone(&core);
             let instance = guest.instance();
-            let is_free =
-                || core.slots().get(&instance).is_some_and(|it| it.live.try_lock().is_ok());
-            if !is_steady && is_free() {
-                settling.spawn(async move {
+            let is_unlocked =
+                || core.slots().get(&instance).is_some_and(|slot| slot.live.try_lock().is_ok());
+            if !is_steady && is_unlocked() {
+                reconciliations.spawn(async move {
                     if let Err(error) = core.lock(instance).await {
                         let error = ErrorChain(&error);
                         tracing::warn!(%instance, %error, "could not clean up after a guest");
@@ -349,8 +362,8 @@ impl Drop for Locked {
     fn drop(&mut self) {
         let mut slots = self.core.slots();
         // With only the slot's reference and this guard's, nobody is waiting for the lock.
-        let is_alone = Arc::strong_count(OwnedMutexGuard::mutex(&self.live)) == 2;
-        if self.has_no_record && is_alone {
+        let is_uncontended = Arc::strong_count(OwnedMutexGuard::mutex(&self.live)) == 2;
+        if self.has_no_record && is_uncontended {
             slots.remove(&self.instance);
         }
     }
@@ -392,8 +405,8 @@ impl Locked {
         if guest.boot_id != *core.load().await? {
             return self.end(&guest, Seen::Absent, "its node has restarted").await;
         }
-        let seen = core.observe(&guest).await?;
-        let guest = match (guest.phase, seen) {
+        let state = core.observe(&guest).await?;
+        let guest = match (guest.phase, state) {
             // Somebody has unpaused the guest with the hypervisor's own tools.
             (Phase::Created, Seen::Running) => self.enter(&guest, Phase::Executing).await?,
             _ => guest,
@@ -401,9 +414,9 @@ impl Locked {
         // While no daemon ran, the instance may have been started elsewhere; only the master knows.
         let is_adopted = self.live.hub.is_some();
         let may_reboot = is_adopted && !self.live.was_asked && !ends_on_reboot(&guest);
-        match (guest.phase, seen) {
+        match (guest.phase, state) {
             (Phase::Arriving, _) => match self.live.arrival.as_ref().and_then(Arrival::failure) {
-                Some(why) => self.end(&guest, Seen::Absent, &why).await,
+                Some(reason) => self.end(&guest, Seen::Absent, &reason).await,
                 None => Ok(Some((guest, Seen::Paused))),
             },
             (Phase::Creating, _) => self.end(&guest, Seen::Absent, "").await,
@@ -413,7 +426,7 @@ impl Locked {
             }
             (_, Seen::NeverRan) => {
                 let guest = Guest { phase: Phase::Creating, ..Guest::clone(&guest) };
-                self.end(&guest, seen, "").await
+                self.end(&guest, state, "").await
             }
             (Phase::Executing, Seen::Rebooted) if may_reboot => {
                 let guest = self.enter(&guest, Phase::Restarting).await?;
@@ -424,11 +437,11 @@ impl Locked {
                     self.attach(&guest).await;
                     core.tell(&guest, GuestChange::Started);
                 }
-                Ok(Some((guest, seen)))
+                Ok(Some((guest, state)))
             }
-            (_, Seen::Crashed) => self.end(&guest, seen, "the guest has crashed").await,
+            (_, Seen::Crashed) => self.end(&guest, state, "the guest has crashed").await,
             (_, Seen::Absent | Seen::PoweredOff | Seen::Rebooted) => {
-                self.end(&guest, seen, "").await
+                self.end(&guest, state, "").await
             }
         }
     }
@@ -449,20 +462,23 @@ impl Locked {
     }
 
     fn unrecorded(&self, guest: &Guest) -> HvError {
-        let why = format!(
+        let reason = format!(
             "{} has instance {}, but Gantry has no record of its start; shut it down from inside \
              or with the hypervisor's own tools",
             self.core.driver.kind(),
             guest.spec.name
         );
-        HvError::Unexpected { why }
+        HvError::Unexpected { why: reason }
     }
 
     /// Connects the console. A failure is only logged, because the guest can run without one.
     pub(super) async fn attach(&mut self, guest: &Arc<Guest>) {
         let hub = self.live.hub.clone().unwrap_or_default();
         match self.core.driver.attach(guest, Arc::clone(&hub)).await {
-            Ok(pump) => drop(pump.map(|pump| self.live.pump.spawn(pump))),
+            Ok(Some(pump)) => {
+                self.live.pump.spawn(pump);
+            }
+            Ok(None) => {}
             Err(error) => {
                 let instance = &guest.spec.name;
                 let error = ErrorChain(&error);
@@ -473,11 +489,11 @@ impl Locked {
     }
 
     async fn destroy(&mut self, guest: &Guest) -> Result<(), HvError> {
-        if let Some(arrival) = self.live.arrival.take() {
-            arrival.cancel().await;
+        if let Some(incoming) = self.live.arrival.take() {
+            incoming.cancel().await;
         }
         self.core.driver.destroy(guest).await?;
-        let _cut = tokio::time::timeout(DRAIN_TIME_MAX, self.live.pump.join_next()).await;
+        let _timed_out = tokio::time::timeout(DRAIN_TIME_MAX, self.live.pump.join_next()).await;
         self.live.pump.shutdown().await;
         Ok(())
     }
@@ -486,7 +502,7 @@ impl Locked {
     pub(super) async fn end(
         &mut self,
         guest: &Guest,
-        seen: Seen,
+        state: Seen,
         detail: &str,
     ) -> Result<Found, HvError> {
         self.destroy(guest).await?;
@@ -496,7 +512,7 @@ impl Locked {
         live.hub.inspect(|hub| hub.close());
         self.remember(None);
         self.has_no_record = true;
-        if seen == Seen::PoweredOff {
+        if state == Seen::PoweredOff {
             self.core.tell(guest, GuestChange::Shutdown { guest: true, requested: live.was_asked });
         }
         self.core.tell(guest, GuestChange::Exited { detail: detail.to_owned(), signal: None });
@@ -527,7 +543,7 @@ impl Locked {
     pub(super) async fn begin(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
         let instance = self.instance;
         let asked = guest.spec.epoch;
-        if let Some(ended) = record::read_end(&guest.dir).await?.filter(|it| it.epoch > asked) {
+        if let Some(ended) = record::read_end(&guest.dir).await?.filter(|exit| exit.epoch > asked) {
             return Err(HvError::StaleEpoch { instance, asked, seen: ended.epoch });
         }
         // Reject a guest that exists without a record: rolling back our start would destroy it.
@@ -553,7 +569,7 @@ impl Locked {
             }
         };
         let error = match started.await {
-            Ok(found) => return Ok(found),
+            Ok(current) => return Ok(current),
             Err(error) => error,
         };
         let detail = ErrorChain(&error).to_string();
@@ -561,10 +577,14 @@ impl Locked {
         Err(error)
     }
 
-    pub(super) async fn run(&mut self, guest: &Guest, told: GuestChange) -> Result<Found, HvError> {
+    pub(super) async fn run(
+        &mut self,
+        guest: &Guest,
+        change: GuestChange,
+    ) -> Result<Found, HvError> {
         let guest = self.enter(guest, Phase::Executing).await?;
         self.core.driver.run(&guest).await?;
-        self.core.tell(&guest, told);
+        self.core.tell(&guest, change);
         Ok(Some((guest, Seen::Running)))
     }
 }

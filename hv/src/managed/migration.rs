@@ -66,7 +66,7 @@ pub(super) struct Arrival {
 
 impl Arrival {
     fn begin(driver: Arc<dyn Driver>, guest: Arc<Guest>, listener: UnixListener) -> Self {
-        let (tell, stage) = watch::channel(Stage::Waiting);
+        let (stage_sender, stage) = watch::channel(Stage::Waiting);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let received = async {
@@ -78,12 +78,12 @@ impl Arrival {
                     source,
                 })?;
                 drop(listener);
-                tell.send_replace(Stage::Receiving);
+                stage_sender.send_replace(Stage::Receiving);
                 mover(&*driver)?.receive(&guest, stream).await?;
                 on_path("write", guest.dir.join(ARRIVED), |path| std::fs::write(path, "")).await
             };
             let result = received.await.map_err(|error| ArrivalError::NotReceived(Arc::new(error)));
-            tell.send_replace(Stage::Over(result));
+            stage_sender.send_replace(Stage::Over(result));
         });
         Self { task, stage }
     }
@@ -105,8 +105,13 @@ impl Arrival {
         if tokio::time::timeout(CONNECT_TIME_MAX, connected).await.is_err() {
             return Err(ArrivalError::NothingSent);
         }
-        let over = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_)));
-        match tokio::time::timeout(LOAD_TIME_MAX, over).await.ok().and_then(Result::ok).as_deref() {
+        let finished = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_)));
+        match tokio::time::timeout(LOAD_TIME_MAX, finished)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .as_deref()
+        {
             Some(Stage::Over(result)) => result.clone(),
             _ => Err(ArrivalError::NotLoaded),
         }
@@ -121,8 +126,8 @@ fn mover(driver: &dyn Driver) -> Result<&dyn Mover, HvError> {
 impl Managed {
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
         let socket = self.core.dir(spec.instance).join(SOCKET);
-        let (mut locked, found) = self.core.lock(spec.instance).await?;
-        if let Some((guest, _)) = found {
+        let (mut locked, current) = self.core.lock(spec.instance).await?;
+        if let Some((guest, _)) = current {
             return same_epoch(&guest, spec.epoch).map(|_| Endpoint::Socket(socket));
         }
         let guest = locked.begin(self.core.plan(spec, disks, Phase::Arriving).await?).await?;
@@ -143,30 +148,31 @@ impl Managed {
 
     async fn migrate_guest(
         &self,
-        mut departure: Departure,
-        passage: &dyn Passage,
+        mut migration: Departure,
+        channel: &dyn Passage,
     ) -> Result<(), HvError> {
-        let instance = departure.instance;
+        let instance = migration.instance;
         let guest = match self.core.lock(instance).await?.1 {
             Some((guest, _)) if guest.phase == Phase::Moved => return Ok(()),
             Some((guest, Seen::Running)) => guest,
             Some(_) => {
-                let why = "it is paused, or an interrupted migration has suspended it".to_owned();
-                return Err(HvError::NotSent { instance, why });
+                let reason =
+                    "it is paused, or an interrupted migration has suspended it".to_owned();
+                return Err(HvError::NotSent { instance, why: reason });
             }
             None => return Err(HvError::NotRunning { instance }),
         };
-        if departure.patience.left() == Left::GivenUp {
+        if migration.patience.left() == Left::GivenUp {
             return Err(HvError::Stays { instance });
         }
-        let to = passage.open().await?;
-        let sent = mover(&*self.core.driver)?.send(&guest, departure, to).await;
-        let (mut locked, found) = self.core.lock(instance).await?;
-        let Some((guest, seen)) = found else {
+        let stream = channel.open().await?;
+        let sent = mover(&*self.core.driver)?.send(&guest, migration, stream).await;
+        let (mut locked, current) = self.core.lock(instance).await?;
+        let Some((guest, state)) = current else {
             return sent.and(Err(HvError::NotRunning { instance }));
         };
         match sent {
-            Ok(sent) if seen != Seen::Running => {
+            Ok(sent) if state != Seen::Running => {
                 locked.enter(&guest, Phase::Moved).await?;
                 locked.live.sent = Some(sent);
                 Ok(())
@@ -183,8 +189,8 @@ impl Managed {
     }
 
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let (mut locked, found) = self.core.lock(instance).await?;
-        let Some((guest, seen)) = found else {
+        let (mut locked, current) = self.core.lock(instance).await?;
+        let Some((guest, state)) = current else {
             return match record::read_end(&self.core.dir(instance)).await? {
                 Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
                 Some(ended) if ended.epoch == epoch => {
@@ -195,7 +201,7 @@ impl Managed {
         };
         match same_epoch(&guest, epoch)? {
             Phase::Arriving => self.let_arrive(&mut locked, &guest).await,
-            Phase::Executing if seen == Seen::Running => Ok(()),
+            Phase::Executing if state == Seen::Running => Ok(()),
             _ => {
                 locked.live.sent = None;
                 locked.run(&guest, GuestChange::Resumed).await.map(drop)
@@ -205,20 +211,20 @@ impl Managed {
 
     async fn let_arrive(&self, locked: &mut Locked, guest: &Arc<Guest>) -> Result<(), HvError> {
         let instance = guest.instance();
-        let mut arrived = match &mut locked.live.arrival {
-            Some(arrival) => arrival.wait().await,
+        let mut received = match &mut locked.live.arrival {
+            Some(incoming) => incoming.wait().await,
             None => match on_path("read", guest.dir.join(ARRIVED), durable::read).await? {
                 Some(_) => Ok(()),
                 None => Err(ArrivalError::DaemonRestarted),
             },
         };
-        if arrived.is_ok() && self.core.observe(guest).await? != Seen::Paused {
-            arrived = Err(ArrivalError::Disappeared);
+        if received.is_ok() && self.core.observe(guest).await? != Seen::Paused {
+            received = Err(ArrivalError::Disappeared);
         }
-        if let Err(error) = arrived {
-            let why = ErrorChain(&error).to_string();
-            locked.end(guest, Seen::Absent, &why).await?;
-            return Err(HvError::NotArrived { instance, why });
+        if let Err(error) = received {
+            let reason = ErrorChain(&error).to_string();
+            locked.end(guest, Seen::Absent, &reason).await?;
+            return Err(HvError::NotArrived { instance, why: reason });
         }
         locked.live.arrival = None;
         locked.attach(guest).await;
@@ -251,12 +257,12 @@ impl LiveMigration for Managed {
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {
         Box::pin(async move {
-            let found = self.core.lock(configured.instance).await?.1;
-            let Some((guest, seen)) = found else { return Ok(None) };
+            let current = self.core.lock(configured.instance).await?.1;
+            let Some((guest, state)) = current else { return Ok(None) };
             let (fits, not_live) = mover(&*self.core.driver)?.fits(&guest, configured).await?;
             Ok(Some(MovableGuest {
                 cpu_level: 0,
-                report: self.core.report(&guest, seen),
+                report: self.core.report(&guest, state),
                 machine: None,
                 version: self.core.driver.version().await?,
                 fits,
@@ -277,10 +283,10 @@ impl LiveMigration for Managed {
 
     fn migrate<'a>(
         &'a self,
-        departure: Departure,
-        passage: &'a dyn Passage,
+        migration: Departure,
+        channel: &'a dyn Passage,
     ) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.migrate_guest(departure, passage))
+        Box::pin(self.migrate_guest(migration, channel))
     }
 
     fn resume(

@@ -47,8 +47,12 @@ impl ManagedConfig {
         Self { base: base.into(), runner: Arc::new(RealRunner) }
     }
 
-    pub(crate) async fn run(&self, attempt: &'static str, it: Command) -> Result<Output, HvError> {
-        let output = self.runner.run(it).await;
+    pub(crate) async fn run(
+        &self,
+        attempt: &'static str,
+        command: Command,
+    ) -> Result<Output, HvError> {
+        let output = self.runner.run(command).await;
         output.map_err(|source| HvError::Tool { attempt, source: Box::new(source) })
     }
 
@@ -68,19 +72,22 @@ impl ManagedConfig {
 }
 
 /// Polls `check` until it returns a value. Returns `None` after `timeout`.
-pub(crate) async fn until<T, F>(time: Duration, look: impl Fn() -> F) -> Result<Option<T>, HvError>
+pub(crate) async fn until<T, F>(
+    timeout: Duration,
+    check: impl Fn() -> F,
+) -> Result<Option<T>, HvError>
 where
     F: Future<Output = Result<Option<T>, HvError>>,
 {
-    let began = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     loop {
-        match look().await? {
+        match check().await? {
             // Each check may run a program, so back off during a long wait.
-            None if began.elapsed() < time => {
-                let pause = (began.elapsed() / 8).clamp(LOOK_PAUSE / 10, LOOK_PAUSE * 5);
-                tokio::time::sleep(pause).await;
+            None if started.elapsed() < timeout => {
+                let delay = (started.elapsed() / 8).clamp(LOOK_PAUSE / 10, LOOK_PAUSE * 5);
+                tokio::time::sleep(delay).await;
             }
-            found => return Ok(found),
+            result => return Ok(result),
         }
     }
 }

@@ -149,7 +149,8 @@ pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError>
 /// Removes the directories of exited guests, except the `n_kept` most recent ones.
 pub(super) fn forget_oldest(root: &Path, n_kept: usize) -> io::Result<()> {
     let dirs = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
-    let ended_at = |dir: &Path| dir.join(ENDED).metadata().and_then(|it| it.modified()).ok();
+    let ended_at =
+        |dir: &Path| dir.join(ENDED).metadata().and_then(|metadata| metadata.modified()).ok();
     let mut ended: Vec<_> = dirs
         .filter(|dir| dir.join(RECORD).try_exists().is_ok_and(|exists| !exists))
         .filter_map(|dir| Some((ended_at(&dir)?, dir)))
@@ -187,20 +188,20 @@ pub(super) async fn read_all(
     root: PathBuf,
 ) -> Result<BTreeMap<InstanceUuid, Option<Guest>>, HvError> {
     on_path("list", root, |root| {
-        let mut all = BTreeMap::new();
+        let mut guests = BTreeMap::new();
         let entries = match std::fs::read_dir(root) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(all),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(guests),
             entries => entries?,
         };
         for entry in entries {
             let dir = entry?.path();
             let id = dir.file_name().and_then(|name| name.to_str()?.parse().ok());
-            let found = read::<Guest>(&dir.join(RECORD)).transpose();
-            if let Some((id, found)) = id.zip(found) {
-                all.insert(InstanceUuid(id), found.ok().map(|guest| Guest { dir, ..guest }));
+            let record = read::<Guest>(&dir.join(RECORD)).transpose();
+            if let Some((id, record)) = id.zip(record) {
+                guests.insert(InstanceUuid(id), record.ok().map(|guest| Guest { dir, ..guest }));
             }
         }
-        Ok(all)
+        Ok(guests)
     })
     .await
 }
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_oldest_ended_guests_are_forgotten() {
+    fn only_the_oldest_exited_guests_are_pruned() {
         let root = tempfile::tempdir().expect("tempdir");
         let guests = [("runs", RECORD), ("mounted", "root/file"), ("old", "log"), ("new", "log")];
         for ((name, file), second) in guests.into_iter().zip(1..) {
@@ -223,7 +224,7 @@ mod tests {
             ended.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).expect("set");
         }
         forget_oldest(root.path(), 1).expect("removes");
-        let is_left = guests.map(|(name, _)| root.path().join(name).exists());
-        assert_eq!(is_left, [true, true, false, true]);
+        let exists = guests.map(|(name, _)| root.path().join(name).exists());
+        assert_eq!(exists, [true, true, false, true]);
     }
 }

@@ -21,10 +21,10 @@ fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a 
 
 pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     let name = link_of(nic);
-    let failed = refused("inspect", name);
-    let netlink = Netlink::open().map_err(&failed)?;
-    let found = netlink.link(name).await.map_err(&failed)?;
-    let Some(bridge @ Link { kind: LinkKind::Bridge { filters_vlans }, .. }) = found else {
+    let to_error = refused("inspect", name);
+    let netlink = Netlink::open().map_err(&to_error)?;
+    let link = netlink.link(name).await.map_err(&to_error)?;
+    let Some(bridge @ Link { kind: LinkKind::Bridge { filters_vlans }, .. }) = link else {
         let accepted = format!(
             "a bridge of this node, for interface {nic_idx}. Create the bridge, or choose \
              another link"
@@ -44,7 +44,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
             ),
         );
     }
-    let links = netlink.links().await.map_err(&failed)?;
+    let links = netlink.links().await.map_err(&to_error)?;
     let takes_frames = |link: &&Link| {
         vlans.all().any(|id| link.kind == LinkKind::Vlan(id))
             && uplinks(&links, &bridge).any(|uplink| link.parent == Some(uplink.index))
@@ -92,15 +92,15 @@ pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
     if vlans.is_empty() {
         return Ok(());
     }
-    let failed = refused("add VLANs to the uplinks of", link_of(nic));
-    let netlink = Netlink::open().map_err(&failed)?;
+    let to_error = refused("add VLANs to the uplinks of", link_of(nic));
+    let netlink = Netlink::open().map_err(&to_error)?;
     let bridge = existing(&netlink, link_of(nic)).await?;
-    let links = netlink.links().await.map_err(&failed)?;
-    let mut present = netlink.bridge_vlans().await.map_err(&failed)?;
+    let links = netlink.links().await.map_err(&to_error)?;
+    let mut vlans_by_port = netlink.bridge_vlans().await.map_err(&to_error)?;
     for uplink in uplinks(&links, &bridge).collect::<Vec<_>>() {
-        let own = present.remove(&uplink.index).unwrap_or_default();
-        for id in vlans.all().filter(|id| !own.contains(id)).collect::<Vec<_>>() {
-            netlink.add_tagged_vlan(uplink, id).await.map_err(&failed)?;
+        let uplink_vlans = vlans_by_port.remove(&uplink.index).unwrap_or_default();
+        for id in vlans.all().filter(|id| !uplink_vlans.contains(id)).collect::<Vec<_>>() {
+            netlink.add_tagged_vlan(uplink, id).await.map_err(&to_error)?;
         }
     }
     Ok(())

@@ -36,11 +36,11 @@ pub(crate) struct Wiring<'a> {
 /// Returns the first of `candidates` that is installed. The error tells to install `package`.
 pub(crate) fn program(
     runner: &dyn CommandRunner,
-    places: &[&str],
+    candidates: &[&str],
     package: &'static str,
 ) -> Result<PathBuf, HvError> {
-    let found = places.iter().map(PathBuf::from).find(|path| runner.has_program(path));
-    found.ok_or_else(|| HvError::ProgramMissing { program: places[0].into(), package })
+    let found = candidates.iter().map(PathBuf::from).find(|path| runner.has_program(path));
+    found.ok_or_else(|| HvError::ProgramMissing { program: candidates[0].into(), package })
 }
 
 pub(crate) fn failed(attempt: &'static str, tap: &str) -> impl FnOnce(CommandError) -> HvError {
@@ -62,10 +62,10 @@ pub(crate) fn vlans_of(nic: &Nic) -> Result<Vlans, HvError> {
 }
 
 /// Rejects a NIC with a VLAN if the guest cannot use one. `reason` follows the word "because".
-pub(crate) fn refuse_vlans(nic: &Nic, why: &str) -> Result<(), HvError> {
+pub(crate) fn refuse_vlans(nic: &Nic, reason: &str) -> Result<(), HvError> {
     match nic.nicparams.vlan.as_deref().unwrap_or_default() {
         "" => Ok(()),
-        vlan => Err(invalid("vlan", vlan, &format!("empty, because {why}"))),
+        vlan => Err(invalid("vlan", vlan, &format!("empty, because {reason}"))),
     }
 }
 
@@ -77,9 +77,8 @@ fn tap_address(nic: &Nic) -> [u8; 6] {
 }
 
 async fn existing(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
-    let found =
-        netlink.link(name).await.and_then(|found| found.ok_or(io::ErrorKind::NotFound.into()));
-    found.map_err(refused("find", name))
+    let link = netlink.link(name).await.and_then(|link| link.ok_or(io::ErrorKind::NotFound.into()));
+    link.map_err(refused("find", name))
 }
 
 impl Wiring<'_> {
@@ -107,7 +106,8 @@ impl Wiring<'_> {
         &self,
         tap: &str,
         spec: &GuestSpec,
-        (nic_idx, nic): (usize, &Nic),
+        nic_idx: usize,
+        nic: &Nic,
     ) -> Result<(), HvError> {
         if nic.is_for_communication() {
             isolate(tap).await?;
@@ -168,20 +168,20 @@ impl Wiring<'_> {
         nic: &Nic,
     ) -> Result<(), HvError> {
         let mut command = Command::new(script).arg(tap).timeout(NETWORK_TIME_MAX);
-        for (name, value) in script_environment(spec, (nic_idx, nic), tap) {
+        for (name, value) in script_environment(spec, nic_idx, nic, tap) {
             command = command.env(name, value);
         }
-        let ran = self.runner.run(command).await;
-        ran.map(|_| ()).map_err(failed("connect", tap))
+        let result = self.runner.run(command).await;
+        result.map(|_| ()).map_err(failed("connect", tap))
     }
 
     /// Runs `ip`. The outer error means that it is not installed, the inner one that it failed.
     pub(crate) async fn ip<'w>(
         &self,
-        words: impl IntoIterator<Item = &'w str>,
+        args: impl IntoIterator<Item = &'w str>,
     ) -> Result<Result<(), CommandError>, HvError> {
         let command = Command::new(program(self.runner, &IP_PROGRAMS, "iproute2")?)
-            .args(words)
+            .args(args)
             .timeout(NETWORK_TIME_MAX);
         Ok(self.runner.run(command).await.map(|_| ()))
     }
@@ -199,7 +199,8 @@ async fn isolate(tap: &str) -> Result<(), HvError> {
 /// The environment of a network script, with Ganeti's names.
 pub(crate) fn script_environment<'a>(
     spec: &'a GuestSpec,
-    (nic_idx, nic): (usize, &Nic),
+    nic_idx: usize,
+    nic: &Nic,
     interface: &str,
 ) -> Vec<(&'a str, String)> {
     let mode = nic.nicparams.mode.map_or("", NicMode::as_str);
@@ -229,13 +230,13 @@ pub(crate) fn script_environment<'a>(
 
 /// The VLAN arguments for `ovs-vsctl add-port`.
 fn ovs_vlan(vlans: &Vlans) -> Vec<String> {
-    let mut words = Vec::from_iter(vlans.untagged.map(|id| format!("tag={id}")));
+    let mut args = Vec::from_iter(vlans.untagged.map(|id| format!("tag={id}")));
     if !vlans.tagged.is_empty() {
         let ids: Vec<_> = vlans.tagged.iter().map(u16::to_string).collect();
-        words.push(format!("trunks={}", ids.join(",")));
-        words.extend(vlans.untagged.map(|_| "vlan_mode=native-untagged".to_owned()));
+        args.push(format!("trunks={}", ids.join(",")));
+        args.extend(vlans.untagged.map(|_| "vlan_mode=native-untagged".to_owned()));
     }
-    words
+    args
 }
 
 #[cfg(test)]
@@ -245,11 +246,11 @@ mod tests {
     // covers: C221
     #[test]
     fn vlans_become_tags_and_trunks() {
-        let words = |vlan: &str| ovs_vlan(&vlan.parse().expect("valid")).join(" ");
-        assert_eq!(words(""), "");
-        assert_eq!(words(".10"), "tag=10");
-        assert_eq!(words("10"), "tag=10");
-        assert_eq!(words(":20:30"), "trunks=20,30");
-        assert_eq!(words(".10:20"), "tag=10 trunks=20 vlan_mode=native-untagged");
+        let args = |vlan: &str| ovs_vlan(&vlan.parse().expect("valid")).join(" ");
+        assert_eq!(args(""), "");
+        assert_eq!(args(".10"), "tag=10");
+        assert_eq!(args("10"), "tag=10");
+        assert_eq!(args(":20:30"), "trunks=20,30");
+        assert_eq!(args(".10:20"), "tag=10 trunks=20 vlan_mode=native-untagged");
     }
 }

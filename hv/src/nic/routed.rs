@@ -50,17 +50,17 @@ pub(super) async fn connect(
     let Some(ip) = nic.ip else { return Ok(()) };
     let tap = &port.name;
     let table = table_of(nic)?;
-    let failed = refused("route to", tap);
-    netlink.set_up(port).await.map_err(&failed)?;
-    netlink.route_host(ip, port, table).await.map_err(&failed)?;
+    let to_error = refused("route to", tap);
+    netlink.set_up(port).await.map_err(&to_error)?;
+    netlink.route_host(ip, port, table).await.map_err(&to_error)?;
     // The communication NIC only talks to the metadata service.
     if nic.is_for_communication() {
         return Ok(());
     }
 
-    netlink.remove_rules(tap, ip).await.map_err(&failed)?;
+    netlink.remove_rules(tap, ip).await.map_err(&to_error)?;
     if table != MAIN_TABLE {
-        netlink.add_rule(tap, ip, table).await.map_err(&failed)?;
+        netlink.add_rule(tap, ip, table).await.map_err(&to_error)?;
     }
     for [group, name, value] in if ip.is_ipv4() { IPV4_SETTINGS } else { IPV6_SETTINGS } {
         let path = PathBuf::from(format!("/proc/sys/net/{group}/{tap}/{name}"));
@@ -71,13 +71,13 @@ pub(super) async fn connect(
         nic.network.and_then(|network| spec.networks.get(&network)).filter(|_| ip.is_ipv6());
     if let Some(gateway) = network.and_then(|network| network.get("NETWORK_GATEWAY6")?.parse().ok())
     {
-        netlink.proxy_neighbour(gateway, port).await.map_err(&failed)?;
+        netlink.proxy_neighbour(gateway, port).await.map_err(&to_error)?;
     }
     Ok(())
 }
 
 pub(super) async fn forget(tap: &str, nic: &Nic) -> Result<(), HvError> {
     let Some(ip) = nic.ip else { return Ok(()) };
-    let failed = refused("remove the routing rule of", tap);
-    Netlink::open().map_err(&failed)?.remove_rules(tap, ip).await.map_err(&failed)
+    let to_error = refused("remove the routing rule of", tap);
+    Netlink::open().map_err(&to_error)?.remove_rules(tap, ip).await.map_err(&to_error)
 }

@@ -71,12 +71,12 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
-pub(super) fn file(plan: &Plan<'_>) -> String {
-    let spec = plan.spec;
+pub(super) fn file(inputs: &Plan<'_>) -> String {
+    let spec = inputs.spec;
     let mut file = File::default();
     file.text("name", spec.name.as_str());
     file.text("uuid", &spec.instance.to_string());
-    file.raw("memory", &plan.memory.0);
+    file.raw("memory", &inputs.memory.0);
     file.raw("maxmem", &spec.memory.0);
     file.raw("vcpus", &spec.vcpus);
     let cpus = |set: &CpuSet| set.list().unwrap_or_else(|| "all".to_owned());
@@ -95,11 +95,11 @@ pub(super) fn file(plan: &Plan<'_>) -> String {
     file.text("tsc_mode", text(spec, "tsc_mode"));
     let devices = text(spec, "pci_pass").split_terminator(';').map(str::to_owned);
     file.list("pci", &devices.collect::<Vec<_>>());
-    file.list("disk", &disks(plan));
-    file.list("vif", &spec.nics.iter().map(|nic| vif(plan, nic)).collect::<Vec<_>>());
+    file.list("disk", &disks(inputs));
+    file.list("vif", &spec.nics.iter().map(|nic| vif(inputs, nic)).collect::<Vec<_>>());
     match &spec.hvparams {
         HvParams::XenPvm(params) => with_pvm(&mut file, params),
-        HvParams::XenHvm(params) => with_hvm(&mut file, params, plan),
+        HvParams::XenHvm(params) => with_hvm(&mut file, params, inputs),
         _ => {}
     }
     file.0
@@ -119,7 +119,7 @@ fn with_pvm(file: &mut File, params: &XenPvmParams) {
     file.text("extra", &params.kernel_args);
 }
 
-fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
+fn with_hvm(file: &mut File, params: &XenHvmParams, inputs: &Plan<'_>) {
     file.text("type", "hvm");
     file.text("firmware", &params.kernel_path);
     if !params.device_model.is_empty() {
@@ -137,46 +137,49 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
 
     file.flag("usb", true);
     file.list("usbdevice", &["tablet".to_owned()]);
-    let display = plan.spec.network_port.and_then(|port| port.checked_sub(VNC_PORT_FIRST));
+    let display = inputs.spec.network_port.and_then(|port| port.checked_sub(VNC_PORT_FIRST));
     let display = display.filter(|_| !params.vnc_bind_address.is_empty());
     file.flag("vnc", true);
     file.flag("vncunused", false);
     if let Some(display) = display {
         file.text("vnclisten", &params.vnc_bind_address);
         file.raw("vncdisplay", &display);
-        file.text("vncpasswd", plan.vnc_password.unwrap_or_default());
+        file.text("vncpasswd", inputs.vnc_password.unwrap_or_default());
     } else {
-        file.text("vnclisten", &format!("unix:{}", plan.display_socket.display()));
+        file.text("vnclisten", &format!("unix:{}", inputs.display_socket.display()));
     }
 }
 
 /// The disk specifications. `target` comes last, because it takes the rest of the text, including
 /// commas.
-fn disks(plan: &Plan<'_>) -> Vec<String> {
-    let (prefix, cdrom) = match &plan.spec.hvparams {
+fn disks(inputs: &Plan<'_>) -> Vec<String> {
+    let (prefix, cdrom) = match &inputs.spec.hvparams {
         HvParams::XenPvm(params) => (params.blockdev_prefix, ""),
         HvParams::XenHvm(params) => (params.blockdev_prefix, params.cdrom_image_path.as_str()),
         _ => return Vec::new(),
     };
     // The CD drive is the third IDE device, as in Ganeti.
     let letters = ('a'..='z').filter(|letter| *letter != 'c' || cdrom.is_empty());
-    let all = plan.spec.disks.iter().zip(plan.disks).zip(letters).map(|((disk, path), letter)| {
-        let fits = match prefix {
-            BlockdevPrefix::Hd => letter <= 'd',
-            _ => letter <= 'p',
-        };
-        let prefix = if fits { prefix } else { BlockdevPrefix::Xvd };
-        let access = if disk.mode == DiskMode::Ro { "ro" } else { "rw" };
-        let script = plan.block_script.display();
-        let path = path.display();
-        format!("format=raw,vdev={prefix}{letter},access={access},script={script},target={path}")
-    });
+    let disk_specs =
+        inputs.spec.disks.iter().zip(inputs.disks).zip(letters).map(|((disk, path), letter)| {
+            let fits = match prefix {
+                BlockdevPrefix::Hd => letter <= 'd',
+                _ => letter <= 'p',
+            };
+            let prefix = if fits { prefix } else { BlockdevPrefix::Xvd };
+            let access = if disk.mode == DiskMode::Ro { "ro" } else { "rw" };
+            let script = inputs.block_script.display();
+            let path = path.display();
+            format!(
+                "format=raw,vdev={prefix}{letter},access={access},script={script},target={path}"
+            )
+        });
     let drive = format!("format=raw,vdev=hdc,devtype=cdrom,backendtype=qdisk,target={cdrom}");
-    all.chain((!cdrom.is_empty()).then_some(drive)).collect()
+    disk_specs.chain((!cdrom.is_empty()).then_some(drive)).collect()
 }
 
-fn vif(plan: &Plan<'_>, nic: &Nic) -> String {
-    let mut vif = format!("mac={},script={}", nic.mac, plan.vif_script.unwrap_or(NO_SCRIPT));
+fn vif(inputs: &Plan<'_>, nic: &Nic) -> String {
+    let mut vif = format!("mac={},script={}", nic.mac, inputs.vif_script.unwrap_or(NO_SCRIPT));
     if let Some(ip) = nic.ip {
         vif.push_str(&format!(",ip={ip}"));
     }
@@ -185,12 +188,12 @@ fn vif(plan: &Plan<'_>, nic: &Nic) -> String {
         (Some(NicMode::Bridged), _) => vif.push_str(&format!(",bridge={link}")),
         // Xen's script wants a dot before the untagged VLAN, which is optional in Ganeti.
         (Some(NicMode::Openvswitch), vlan) => {
-            let dot = if vlan.starts_with(|it: char| it.is_ascii_digit()) { "." } else { "" };
+            let dot = if vlan.starts_with(|first: char| first.is_ascii_digit()) { "." } else { "" };
             vif.push_str(&format!(",bridge={link}{dot}{vlan}"));
         }
         (Some(NicMode::Routed) | None, _) => {}
     }
-    match &plan.spec.hvparams {
+    match &inputs.spec.hvparams {
         HvParams::XenHvm(params) if params.emulates_nics() => {
             format!("{vif},type=ioemu,model={}", params.nic_type)
         }

@@ -195,7 +195,7 @@ impl Xen {
         let id = self.domain(guest).await?.id;
         for (index, nic) in spec.nics.iter().enumerate() {
             for name in interfaces(spec, id, index) {
-                self.wiring().connect(&name, spec, (index, nic)).await?;
+                self.wiring().connect(&name, spec, index, nic).await?;
             }
             let status = format!("/local/domain/0/backend/vif/{id}/{index}/hotplug-status");
             self.xenstore(&["write", &status, "connected"]).await?;
@@ -231,17 +231,20 @@ impl Xen {
             return Ok(());
         }
         // An `xl` left over from an earlier daemon could create the domain after the check below.
-        let kill_makers = || async {
-            let n_makers = on_path("end the users of", config_path(guest), |path| {
-                let makers =
+        let kill_creators = || async {
+            let n_creators = on_path("end the users of", config_path(guest), |path| {
+                let creators =
                     find_by_arguments(&[&path.to_string_lossy()]).map_err(io::Error::other)?;
-                makers.iter().try_for_each(|it| it.kill().map(drop)).map_err(io::Error::other)?;
-                Ok(makers.len())
+                for process in &creators {
+                    process.kill().map_err(io::Error::other)?;
+                }
+                Ok(creators.len())
             });
-            Ok((n_makers.await? == 0).then_some(()))
+            Ok((n_creators.await? == 0).then_some(()))
         };
-        let why = "an `xl` that creates the guest does not end".to_owned();
-        until(FOLLOW_TIME_MAX, kill_makers).await?.ok_or(HvError::Unexpected { why })?;
+        until(FOLLOW_TIME_MAX, kill_creators).await?.ok_or_else(|| HvError::Unexpected {
+            why: "an `xl` that creates the guest does not end".to_owned(),
+        })?;
         if let Some(domain) = self.find(guest).await? {
             let destroyed = self.xl("destroy a domain", &["destroy", &domain.id.to_string()]).await;
             // `xl destroy` also fails if just a script or the device model was already gone.
@@ -263,7 +266,7 @@ impl Xen {
 
     async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {
         // Pauses are counted, and only the `xl` that has suspended a domain ends its suspension.
-        let look = || async {
+        let poll = || async {
             let domain = self.domain(guest).await?;
             match domain.seen {
                 Seen::Suspended => Ok(None),
@@ -274,8 +277,9 @@ impl Xen {
                 _ => Ok(Some(())),
             }
         };
-        let why = "the domain stays suspended; shut the instance down and start it again".into();
-        until(FOLLOW_TIME_MAX, look).await?.ok_or(HvError::Unexpected { why })
+        until(FOLLOW_TIME_MAX, poll).await?.ok_or_else(|| HvError::Unexpected {
+            why: "the domain stays suspended; shut the instance down and start it again".into(),
+        })
     }
 
     async fn balloon(&self, guest: &Guest, wanted: MiB) -> Result<(), HvError> {
@@ -286,11 +290,11 @@ impl Xen {
                 .await
         };
         set(wanted).await?;
-        let look = || async {
-            let has = self.domain(guest).await?.memory;
-            Ok((has.0.abs_diff(wanted.0) <= BALLOON_SLACK).then_some(()))
+        let poll = || async {
+            let current = self.domain(guest).await?.memory;
+            Ok((current.0.abs_diff(wanted.0) <= BALLOON_SLACK).then_some(()))
         };
-        if until(FOLLOW_TIME_MAX, look).await?.is_some() {
+        if until(FOLLOW_TIME_MAX, poll).await?.is_some() {
             return Ok(());
         }
         let has = self.domain(guest).await?.memory;
@@ -301,28 +305,34 @@ impl Xen {
     async fn terminal(&self, guest: &Guest) -> Result<Terminal, HvError> {
         let device = if self.kind == HypervisorKind::XenHvm { "serial/0" } else { "console" };
         let key = format!("/local/domain/{}/{device}/tty", self.domain(guest).await?.id);
-        let look =
-            || async { Ok(self.xenstore(&["read", &key]).await.ok().filter(|it| !it.is_empty())) };
-        let why = "Xen offers no terminal for it; check that xenconsoled runs".to_owned();
-        let path = until(FOLLOW_TIME_MAX / 12, look).await?.ok_or(HvError::Unexpected { why })?;
+        let poll = || async {
+            Ok(self.xenstore(&["read", &key]).await.ok().filter(|path| !path.is_empty()))
+        };
+        let path = until(FOLLOW_TIME_MAX / 12, poll).await?.ok_or_else(|| HvError::Unexpected {
+            why: "Xen offers no terminal for it; check that xenconsoled runs".to_owned(),
+        })?;
         on_path("open", path.into(), Terminal::open).await
     }
 
     async fn machine(&self, kernel: &KernelView) -> Result<Resources, HvError> {
         let info = self.fresh_info().await?;
         let domains = self.domains().await?;
-        let memory_of =
-            |uuid| domains.iter().find(|it| it.uuid == uuid).map_or(0, |it| it.memory.0);
+        let memory_of = |uuid| {
+            domains.iter().find(|domain| domain.uuid == uuid).map_or(0, |domain| domain.memory.0)
+        };
         let memory_guests = kernel.resources().memory_guests;
         // A guest that is migrating in or being built has only part of its memory so far.
-        let promised: u64 =
-            memory_guests.iter().map(|(id, all)| all.0.saturating_sub(memory_of(id.0))).sum();
+        let reserved: u64 =
+            memory_guests.iter().map(|(id, memory)| memory.0.saturating_sub(memory_of(id.0))).sum();
         let cpus = info.number("nr_cpus")?;
         let per_socket = info.number("cores_per_socket")? * info.number("threads_per_core")?;
         Ok(Resources {
             memory_total: MiB(info.number("total_memory")?.into()),
-            memory_free: MiB(u64::from(info.number("free_memory")?).saturating_sub(promised)),
-            memory_node: domains.iter().find(|it| it.id == 0).map_or(MiB(0), |it| it.memory),
+            memory_free: MiB(u64::from(info.number("free_memory")?).saturating_sub(reserved)),
+            memory_node: domains
+                .iter()
+                .find(|domain| domain.id == 0)
+                .map_or(MiB(0), |domain| domain.memory),
             memory_guests,
             cpus,
             cpu_sockets: cpus.checked_div(per_socket).unwrap_or_default(),
@@ -334,12 +344,14 @@ impl Xen {
 /// The host-side interfaces of a NIC. A route can only lead to the last of them, so the interface
 /// that the guest finally uses comes last.
 fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
-    let own = format!("vif{domain}.{index}");
+    let paravirtual = format!("vif{domain}.{index}");
     let emulated = format!("vif{domain}.{index}-emu");
     match &spec.hvparams {
-        HvParams::XenHvm(params) if params.disk_type == XenDiskType::Ioemu => vec![own, emulated],
-        HvParams::XenHvm(params) if params.emulates_nics() => vec![emulated, own],
-        _ => vec![own],
+        HvParams::XenHvm(params) if params.disk_type == XenDiskType::Ioemu => {
+            vec![paravirtual, emulated]
+        }
+        HvParams::XenHvm(params) if params.emulates_nics() => vec![emulated, paravirtual],
+        _ => vec![paravirtual],
     }
 }
 
@@ -355,11 +367,11 @@ fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
 
 /// Parameters must not let a user run arbitrary programs as root or read the node's files.
 fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
-    let boots: &[&'static str] = match &spec.hvparams {
+    let fields: &[&'static str] = match &spec.hvparams {
         HvParams::XenPvm(params) if params.use_bootloader => &["bootloader_path"],
         _ => &["kernel_path", "initrd_path", "cdrom_image_path", "device_model"],
     };
-    for field in boots.iter().copied().chain(["vif_script"]) {
+    for field in fields.iter().copied().chain(["vif_script"]) {
         let path = text(spec, field);
         if path.is_empty() {
             continue;
@@ -370,19 +382,13 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
         if field == "vif_script" && path.contains(',') {
             return Err(invalid(field, path, "a path without commas"));
         }
-        if OWN_FILES.iter().any(|own| path.starts_with(own)) {
+        if OWN_FILES.iter().any(|prefix| path.starts_with(prefix)) {
             continue;
         }
         if matches!(field, "bootloader_path" | "device_model" | "vif_script") {
             let list = PathList::new(base.join(PROGRAMS_FILE));
-            if !list
-                .read()
-                .ok()
-                .flatten()
-                .unwrap_or_default()
-                .iter()
-                .any(|it| it == Path::new(path))
-            {
+            let allowed = list.read().ok().flatten().unwrap_or_default();
+            if !allowed.iter().any(|entry| entry == Path::new(path)) {
                 let accepted = format!("one of Xen's own, or listed in {}", list.file().display());
                 return Err(invalid(field, path, &accepted));
             }
@@ -436,7 +442,7 @@ impl Driver for Xen {
         Box::pin(async {
             let domains = self.domains().await.unwrap_or_default();
             let meter = |guest: &Arc<Guest>| {
-                let domain = domains.iter().find(|it| it.uuid == guest.instance().0)?;
+                let domain = domains.iter().find(|domain| domain.uuid == guest.instance().0)?;
                 let Domain { id, cpu_us, memory, .. } = *domain;
                 Some(Meter::Domain { id, cpu_us, memory_bytes: memory.bytes() })
             };
@@ -450,8 +456,13 @@ impl Driver for Xen {
     ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
         Box::pin(async {
             let domains = self.domains().await?;
-            let find = |guest: &Arc<Guest>| domains.iter().find(|it| it.uuid == guest.instance().0);
-            Ok(guests.iter().map(|guest| find(guest).map_or(Seen::Absent, |it| it.seen)).collect())
+            let find = |guest: &Arc<Guest>| {
+                domains.iter().find(|domain| domain.uuid == guest.instance().0)
+            };
+            Ok(guests
+                .iter()
+                .map(|guest| find(guest).map_or(Seen::Absent, |domain| domain.seen))
+                .collect())
         })
     }
 
@@ -461,10 +472,11 @@ impl Driver for Xen {
             // -F presses the power button of a guest without Xen's drivers. Otherwise `xl` waits a
             // minute for the guest to acknowledge, and the guest's lock must not be held that long.
             let args = ["shutdown", "-F", &id];
-            let asking = self.xl("ask a domain to shut down", &args);
-            tokio::time::timeout(FOLLOW_TIME_MAX / 12, asking)
-                .await
-                .map_or(Ok(()), |it| it.map(drop))
+            let request = self.xl("ask a domain to shut down", &args);
+            match tokio::time::timeout(FOLLOW_TIME_MAX / 12, request).await {
+                Ok(result) => result.map(drop),
+                Err(_elapsed) => Ok(()),
+            }
         })
     }
 
@@ -472,8 +484,12 @@ impl Driver for Xen {
         Box::pin(self.remove(guest))
     }
 
-    fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.balloon(guest, to))
+    fn set_memory<'a>(
+        &'a self,
+        guest: &'a Guest,
+        target: MiB,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.balloon(guest, target))
     }
 
     fn attach<'a>(

@@ -71,19 +71,20 @@ fn is_same_machine(old: &GuestSpec, new: &GuestSpec) -> bool {
 fn start(
     script: &str,
     argument: &str,
-    end: UnixStream,
+    socket: UnixStream,
     guest: &Guest,
 ) -> Result<Connected, HvError> {
     let log = guest.dir.join(LOG);
-    let end =
-        end.into_std().and_then(|end| end.set_nonblocking(false).map(|()| OwnedFd::from(end)));
-    let end =
-        end.map_err(|source| HvError::Io { attempt: "connect", path: log.clone(), source })?;
+    let socket = socket
+        .into_std()
+        .and_then(|socket| socket.set_nonblocking(false).map(|()| OwnedFd::from(socket)));
+    let socket =
+        socket.map_err(|source| HvError::Io { attempt: "connect", path: log.clone(), source })?;
     let command = Command::new(SHELL)
         .args(["-c", script])
         .arg(xl_program(&gantry_host::RealRunner)?)
         .arg(argument);
-    Connected::start(&command, end, &log)
+    Connected::start(&command, socket, &log)
         .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
 }
 
@@ -106,25 +107,25 @@ enum SendError {
 async fn carry(
     from: &mut UnixStream,
     to: &mut UnixStream,
-    tell: impl Fn(u64),
+    report_progress: impl Fn(u64),
 ) -> Result<(), SendError> {
     let mut image = Image::default();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; PIECE_BYTES];
     let mut n_sent = 0;
     loop {
-        let passing = async {
-            let n_bytes = from.read(&mut piece).await.unwrap_or_default();
-            to.write_all(&piece[..n_bytes]).await.map(|()| n_bytes)
+        let copy_chunk = async {
+            let n_bytes = from.read(&mut chunk).await.unwrap_or_default();
+            to.write_all(&chunk[..n_bytes]).await.map(|()| n_bytes)
         };
-        let n_bytes = match tokio::time::timeout(STALLED_MAX, passing).await {
+        let n_bytes = match tokio::time::timeout(STALLED_MAX, copy_chunk).await {
             Err(_) => return Err(SendError::Stalled),
             Ok(Err(error)) => return Err(SendError::Write(error)),
             Ok(Ok(0)) => return Err(SendError::XlStopped),
             Ok(Ok(n_bytes)) => n_bytes,
         };
         n_sent += n_bytes as u64;
-        tell(n_sent);
-        if image.follow(&piece[..n_bytes]).map_err(|_| SendError::UnknownFormat)? {
+        report_progress(n_sent);
+        if image.follow(&chunk[..n_bytes]).map_err(|_| SendError::UnknownFormat)? {
             return to.shutdown().await.map_err(SendError::Write);
         }
     }
@@ -134,38 +135,41 @@ impl Xen {
     async fn send_domain(
         &self,
         guest: &Guest,
-        departure: Departure,
+        outgoing: Departure,
         mut to: UnixStream,
     ) -> Result<Sent, HvError> {
-        let Departure { instance, live, mut patience, progress, .. } = departure;
-        let failed = |why: String| HvError::NotSent { instance, why };
+        let Departure { instance, live, progress, .. } = outgoing;
+        let mut deadline = outgoing.patience;
+        let failed = |reason: String| HvError::NotSent { instance, why: reason };
         let id = self.domain(guest).await?.id.to_string();
-        let (mut ours, theirs) = UnixStream::pair().map_err(|error| failed(error.to_string()))?;
-        let mut xl = start(if live { SEND_LIVE } else { SEND_PAUSED }, &id, theirs, guest)?;
+        let (mut daemon_end, xl_end) =
+            UnixStream::pair().map_err(|error| failed(error.to_string()))?;
+        let mut xl = start(if live { SEND_LIVE } else { SEND_PAUSED }, &id, xl_end, guest)?;
         if live {
-            ours.write_all(GREETING).await.map_err(|error| failed(error.to_string()))?;
+            daemon_end.write_all(GREETING).await.map_err(|error| failed(error.to_string()))?;
         }
         let total_bytes = guest.memory.bytes();
-        let tell = |sent_bytes| {
-            progress.send_modify(|it| *it = Progress { sent_bytes, total_bytes, ..*it });
+        let report_progress = |sent_bytes| {
+            progress
+                .send_modify(|current| *current = Progress { sent_bytes, total_bytes, ..*current });
         };
         let canceled = async {
-            while patience.left() != Left::GivenUp {
-                patience.wait(STALLED_MAX, std::future::pending::<()>()).await;
+            while deadline.left() != Left::GivenUp {
+                deadline.wait(STALLED_MAX, std::future::pending::<()>()).await;
                 // Without time left, `wait` returns at once.
                 tokio::time::sleep(crate::managed::LOOK_PAUSE).await;
             }
         };
-        let carried = tokio::select! {
+        let copied = tokio::select! {
             biased;
-            carried = carry(&mut ours, &mut to, tell) => carried,
+            copied = carry(&mut daemon_end, &mut to, report_progress) => copied,
             // `xl`'s transport command may keep the socket open after `xl` has exited.
             Err(error) = xl.ended() => return Err(failed(error.to_string())),
             () = canceled => Err(SendError::Canceled),
         };
-        if let Err(error) = carried {
-            drop(ours);
-            let _it_resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
+        if let Err(error) = copied {
+            drop(daemon_end);
+            let _resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
             return Err(match error {
                 SendError::XlStopped => {
                     let log =
@@ -184,7 +188,7 @@ impl Xen {
             ended.map_err(|error| failed(error.to_string()))?;
         }
         if self.domain(guest).await?.is_paused {
-            Ok(Box::new(ours))
+            Ok(Box::new(daemon_end))
         } else {
             Err(failed("xl has resumed it".to_owned()))
         }
@@ -211,9 +215,9 @@ impl Mover for Xen {
             let minor = info.number("xen_minor")?;
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
             let is_untracked = is_pv(&guest.spec) && !info.can("shadow");
-            let why = "this Xen was built without shadow paging, which PV guests need for that and \
-                       PVH guests (guest_type=pvh) do not";
-            let not_live = is_untracked.then(|| why.to_owned());
+            let reason = "this Xen was built without shadow paging, which PV guests need for that \
+                          and PVH guests (guest_type=pvh) do not";
+            let not_live = is_untracked.then(|| reason.to_owned());
             Ok((FittingVersions::Among(versions.into()), not_live))
         })
     }
@@ -221,10 +225,10 @@ impl Mover for Xen {
     fn send<'a>(
         &'a self,
         guest: &'a Guest,
-        departure: Departure,
+        outgoing: Departure,
         to: UnixStream,
     ) -> BoxFuture<'a, Result<Sent, HvError>> {
-        Box::pin(self.send_domain(guest, departure, to))
+        Box::pin(self.send_domain(guest, outgoing, to))
     }
 
     fn receive<'a>(

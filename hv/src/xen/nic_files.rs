@@ -19,13 +19,14 @@ pub(super) fn dir(spec: &GuestSpec) -> PathBuf {
 /// Writes one file per NIC, named after its index.
 pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    spec.nics.iter().enumerate().try_for_each(|(index, nic)| {
-        // The interface has no name yet; the script has it in `$vif`.
-        let facts = script_environment(spec, (index, nic), "");
-        let facts = facts.iter().filter(|(name, _)| *name != "INTERFACE");
-        let text: String = facts.map(|(name, value)| assignment(name, value)).collect();
-        std::fs::write(dir.join(index.to_string()), text)
-    })
+    for (index, nic) in spec.nics.iter().enumerate() {
+        // The interface has no name yet; the script gets it in `$vif`.
+        let environment = script_environment(spec, index, nic, "");
+        let variables = environment.iter().filter(|(name, _)| *name != "INTERFACE");
+        let text: String = variables.map(|(name, value)| assignment(name, value)).collect();
+        std::fs::write(dir.join(index.to_string()), text)?;
+    }
+    Ok(())
 }
 
 fn assignment(name: &str, value: &str) -> String {

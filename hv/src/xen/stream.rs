@@ -60,7 +60,7 @@ impl Image {
 
     fn read_header(&mut self) -> Result<(), NotAnImage> {
         let word =
-            |bytes: Option<&[u8; 4]>| bytes.map(|it| u32::from_le_bytes(*it)).ok_or(NotAnImage);
+            |bytes: Option<&[u8; 4]>| bytes.map(|word| u32::from_le_bytes(*word)).ok_or(NotAnImage);
         let kind = word(self.header.first_chunk())?;
         let length = word(self.header.last_chunk())?;
         let length = u64::from(length);
@@ -96,11 +96,11 @@ mod tests {
     }
 
     #[test]
-    fn the_last_byte_is_the_end_however_the_stream_is_cut() {
+    fn the_end_is_found_with_any_chunk_size() {
         for size in [1, 3, 8, 47, 4_096, 9_999] {
             let bytes = image();
             let mut image = Image::default();
-            let mut ends: Vec<_> = bytes.chunks(size).map(|piece| image.follow(piece)).collect();
+            let mut ends: Vec<_> = bytes.chunks(size).map(|chunk| image.follow(chunk)).collect();
             assert_eq!(ends.pop(), Some(Ok(true)), "{size}");
             assert!(ends.iter().all(|end| *end == Ok(false)), "{size}");
         }

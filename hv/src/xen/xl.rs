@@ -22,14 +22,14 @@ pub(super) struct Domain {
 }
 
 /// Parses `xl list -v`. Omits destroyed domains that only wait for a backend to release pages.
-pub(super) fn domains(listed: &str) -> Result<Vec<Domain>, HvError> {
-    let read = |line| domain(line).ok_or_else(|| unexpected("xl list", line));
-    let all: Vec<Domain> = listed.lines().skip(1).map(read).collect::<Result<_, _>>()?;
+pub(super) fn domains(output: &str) -> Result<Vec<Domain>, HvError> {
+    let parse = |line| domain(line).ok_or_else(|| unexpected("xl list", line));
+    let parsed: Vec<Domain> = output.lines().skip(1).map(parse).collect::<Result<_, _>>()?;
     // A list without dom0 must not be taken for a node whose guests have ended.
-    if all.is_empty() {
-        return Err(unexpected("xl list", listed));
+    if parsed.is_empty() {
+        return Err(unexpected("xl list", output));
     }
-    Ok(all.into_iter().filter(|domain| domain.seen != Seen::Absent).collect())
+    Ok(parsed.into_iter().filter(|domain| domain.seen != Seen::Absent).collect())
 }
 
 fn unexpected(program: &str, text: &str) -> HvError {
@@ -67,8 +67,8 @@ fn domain(line: &str) -> Option<Domain> {
 pub(super) struct Info(BTreeMap<String, String>);
 
 impl Info {
-    pub(super) fn new(printed: &str) -> Self {
-        let pairs = printed.lines().filter_map(|line| line.split_once(':'));
+    pub(super) fn new(output: &str) -> Self {
+        let pairs = output.lines().filter_map(|line| line.split_once(':'));
         Self(pairs.map(|(key, value)| (key.trim().into(), value.trim().into())).collect())
     }
 
@@ -78,8 +78,8 @@ impl Info {
     }
 
     /// Whether Xen and the machine both support a capability: `pv`, `hvm` or `shadow`.
-    pub(super) fn can(&self, what: &str) -> bool {
-        self.0.get("virt_caps").is_some_and(|all| all.split(' ').any(|it| it == what))
+    pub(super) fn can(&self, capability: &str) -> bool {
+        self.0.get("virt_caps").is_some_and(|caps| caps.split(' ').any(|cap| cap == capability))
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
 
     // covers: H185
     #[test]
-    fn the_reason_of_a_shutdown_decides() {
+    fn the_shutdown_reason_determines_the_state() {
         for (state, reason, seen) in [
             ("------", "-", Some(Seen::Running)),
             ("-b----", "-", Some(Seen::Running)),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_not_understood_is_not_an_empty_one() {
+    fn unparsable_output_is_an_error() {
         assert!(listed("running", "-").is_err());
         assert!(domains("").is_err());
     }

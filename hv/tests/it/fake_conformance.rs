@@ -25,9 +25,9 @@ struct FakeBench {
 impl FakeBench {
     fn new(world: Box<dyn Fn() -> FakeWorld + Send>) -> Self {
         let now = world();
-        let mut bench = Self { world, now, hypervisor: None, n_guests: 0 };
-        bench.restart();
-        bench
+        let mut fixture = Self { world, now, hypervisor: None, n_guests: 0 };
+        fixture.restart();
+        fixture
     }
 }
 
@@ -92,24 +92,24 @@ impl Bench for FakeBench {
 mod in_memory {
     use super::*;
 
-    fn bench() -> FakeBench {
+    fn fixture() -> FakeBench {
         let world = FakeWorld::in_memory();
         FakeBench::new(Box::new(move || world.clone()))
     }
 
-    gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);
+    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
 }
 
 mod in_a_directory {
     use super::*;
 
     /// Each restart reopens the world, as a new process would.
-    fn bench() -> FakeBench {
+    fn fixture() -> FakeBench {
         let dir = tempfile::tempdir().expect("tempdir");
         FakeBench::new(Box::new(move || {
             FakeWorld::in_directory(dir.path(), Arc::new(Pool)).expect("made")
         }))
     }
 
-    gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);
+    gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
 }

@@ -68,11 +68,11 @@ gantry_hv::migration_conformance_tests!(FakePair::new);
 /// Starts a guest on the first node in epoch 1 and has the second node accept it in epoch 2.
 async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     let world = FakeWorld::in_memory();
-    let one = FakeHypervisor::new(&world, "node1");
-    let two = FakeHypervisor::new(&world, "node2");
-    one.start(&spec(1), NO_DISKS).await.expect("starts");
-    two.accept(&spec(2), NO_DISKS).await.expect("accepted");
-    (world, one, two)
+    let source = FakeHypervisor::new(&world, "node1");
+    let target = FakeHypervisor::new(&world, "node2");
+    source.start(&spec(1), NO_DISKS).await.expect("starts");
+    target.accept(&spec(2), NO_DISKS).await.expect("accepted");
+    (world, source, target)
 }
 
 fn departure() -> Departure {
@@ -89,27 +89,28 @@ fn departure() -> Departure {
 
 #[tokio::test]
 async fn the_world_notices_a_guest_that_executes_twice() {
-    let (world, one, two) = accepted().await;
-    one.migrate(departure(), &Endpoint::SharedWorld).await.expect("sent");
-    two.resume(spec(1).instance, RunEpoch(2)).await.expect("arrived");
+    let (world, source, target) = accepted().await;
+    source.migrate(departure(), &Endpoint::SharedWorld).await.expect("sent");
+    target.resume(spec(1).instance, RunEpoch(2)).await.expect("arrived");
     assert_eq!(world.violations().await.expect("reads"), [""; 0]);
-    one.resume(spec(1).instance, RunEpoch(1)).await.expect("the world lets it happen");
+    source.resume(spec(1).instance, RunEpoch(1)).await.expect("the world lets it happen");
     assert!(!world.violations().await.expect("reads").is_empty());
 }
 
 #[tokio::test]
-async fn a_guest_leaves_only_if_somebody_waits_for_it() {
-    let (_, one, two) = accepted().await;
-    two.kill(spec(1).instance).await.expect("taken back");
-    let error = one.migrate(departure(), &Endpoint::SharedWorld).await.expect_err("nobody waits");
+async fn a_migration_fails_if_the_target_no_longer_waits() {
+    let (_, source, target) = accepted().await;
+    target.kill(spec(1).instance).await.expect("taken back");
+    let error =
+        source.migrate(departure(), &Endpoint::SharedWorld).await.expect_err("nobody waits");
     assert!(matches!(error, HvError::NotAccepted { .. }), "{error}");
-    let found = one.query(spec(1).instance).await.expect("asks").expect("it is there");
-    assert_eq!(found.state, GuestState::Running);
+    let report = source.query(spec(1).instance).await.expect("asks").expect("it is there");
+    assert_eq!(report.state, GuestState::Running);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_whose_agent_died_is_resolved() {
-    let (world, one, _two) = accepted().await;
+    let (world, source, _target) = accepted().await;
     let migrate = InstanceMigrate {
         instance: spec(1).instance,
         hypervisor: HypervisorKind::Fake,
@@ -124,13 +125,13 @@ async fn a_migration_whose_agent_died_is_resolved() {
     };
     let intent = MigrationIntent::Migrate(&migrate);
     world.injector().set_crash_hook(Some(Arc::new(|effect, point| {
-        let here = (effect, point) == (FakeEffect::Transfer, CrashPoint::AfterEffect);
-        if here { Verdict::Hang } else { Verdict::Go }
+        let is_crash_point = (effect, point) == (FakeEffect::Transfer, CrashPoint::AfterEffect);
+        if is_crash_point { Verdict::Hang } else { Verdict::Go }
     })));
-    let lost = one.migrate(departure(), &Endpoint::SharedWorld);
-    let soon = std::time::Duration::from_millis(50);
-    tokio::time::timeout(soon, lost).await.expect_err("its agent dies");
+    let migration = source.migrate(departure(), &Endpoint::SharedWorld);
+    let timeout = std::time::Duration::from_millis(50);
+    tokio::time::timeout(timeout, migration).await.expect_err("its agent dies");
     world.injector().set_crash_hook(None);
     let done = Recovery::Done(CallOutcome::default());
-    assert_eq!(LiveMigration::recover(&one, intent).await, done);
+    assert_eq!(LiveMigration::recover(&source, intent).await, done);
 }

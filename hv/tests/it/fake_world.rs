@@ -47,8 +47,8 @@ async fn violations(world: &FakeWorld) -> Vec<String> {
 }
 
 fn die_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
-    world.injector().set_crash_hook(Some(Arc::new(move |here, at| {
-        if (here, at) == (effect, point) { Verdict::Hang } else { Verdict::Go }
+    world.injector().set_crash_hook(Some(Arc::new(move |current_effect, current_point| {
+        if (current_effect, current_point) == (effect, point) { Verdict::Hang } else { Verdict::Go }
     })));
 }
 
@@ -57,8 +57,8 @@ async fn recovered_after_death(effect: FakeEffect, point: CrashPoint) -> (Recove
     let world = FakeWorld::in_memory();
     die_at(&world, effect, point);
     let hv = FakeHypervisor::new(&world, "node1");
-    let dying = tokio::time::timeout(Duration::from_secs(60), start(&hv, 1)).await;
-    assert!(dying.is_err(), "it does not come back");
+    let interrupted = tokio::time::timeout(Duration::from_secs(60), start(&hv, 1)).await;
+    assert!(interrupted.is_err(), "it does not come back");
     drop(hv);
     world.injector().set_crash_hook(None);
     let hv = FakeHypervisor::new(&world, "node1");
@@ -70,15 +70,15 @@ async fn recovered_after_death(effect: FakeEffect, point: CrashPoint) -> (Recove
 #[tokio::test(start_paused = true)]
 async fn the_same_guest_on_two_nodes_is_a_violation() {
     let world = FakeWorld::in_memory();
-    let one = FakeHypervisor::new(&world, "node1");
-    let two = FakeHypervisor::new(&world, "node2");
-    start(&one, 1).await.expect("starts");
-    start(&one, 1).await.expect("runs already");
+    let node1 = FakeHypervisor::new(&world, "node1");
+    let node2 = FakeHypervisor::new(&world, "node2");
+    start(&node1, 1).await.expect("starts");
+    start(&node1, 1).await.expect("runs already");
     assert_eq!(violations(&world).await, Vec::<String>::new());
-    start(&two, 2).await.expect("the world lets it happen");
-    let found = violations(&world).await;
-    assert_eq!(found.len(), 1);
-    assert!(found[0].ends_with("made on node2 while it exists on node1"), "{found:?}");
+    start(&node2, 2).await.expect("the world lets it happen");
+    let detected = violations(&world).await;
+    assert_eq!(detected.len(), 1);
+    assert!(detected[0].ends_with("made on node2 while it exists on node1"), "{detected:?}");
     assert_eq!(world.running().await.expect("reads").len(), 2);
 }
 
@@ -90,25 +90,25 @@ async fn an_epoch_that_executes_twice_or_too_late_is_a_violation() {
         start(&hv, epoch).await.expect("this node cannot know");
         hv.kill(guest(epoch).instance).await.expect("killed");
     }
-    let found = violations(&world).await;
-    assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].ends_with("began epoch 5 on node2 after epoch 5 on node1"), "{found:?}");
-    assert!(found[1].ends_with("began epoch 4 on node3 after epoch 5 on node1"), "{found:?}");
+    let detected = violations(&world).await;
+    assert_eq!(detected.len(), 2, "{detected:?}");
+    assert!(detected[0].ends_with("began epoch 5 on node2 after epoch 5 on node1"), "{detected:?}");
+    assert!(detected[1].ends_with("began epoch 4 on node3 after epoch 5 on node1"), "{detected:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_proper_move_is_no_violation() {
+async fn a_stop_before_the_next_start_is_no_violation() {
     let world = FakeWorld::in_memory();
-    let one = FakeHypervisor::new(&world, "node1");
-    let two = FakeHypervisor::new(&world, "node2");
-    start(&one, 1).await.expect("starts");
-    one.stop(guest(1).instance, Duration::from_secs(1).into()).await.expect("stops");
-    start(&two, 2).await.expect("starts");
+    let node1 = FakeHypervisor::new(&world, "node1");
+    let node2 = FakeHypervisor::new(&world, "node2");
+    start(&node1, 1).await.expect("starts");
+    node1.stop(guest(1).instance, Duration::from_secs(1).into()).await.expect("stops");
+    start(&node2, 2).await.expect("starts");
     assert_eq!(violations(&world).await, Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn death_before_any_effect_leaves_nothing() {
+async fn a_crash_before_any_effect_leaves_nothing() {
     let (recovered, world) =
         recovered_after_death(FakeEffect::Create, CrashPoint::BeforeEffect).await;
     assert_eq!(recovered, Recovery::NotStarted);
@@ -116,7 +116,7 @@ async fn death_before_any_effect_leaves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn death_between_making_and_beginning_is_taken_back() {
+async fn a_crash_between_create_and_run_is_rolled_back() {
     for (effect, point) in [
         (FakeEffect::Create, CrashPoint::AfterEffect),
         (FakeEffect::Begin, CrashPoint::BeforeEffect),
@@ -128,7 +128,7 @@ async fn death_between_making_and_beginning_is_taken_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn death_after_the_effect_and_before_the_reply_is_done() {
+async fn a_crash_between_the_effect_and_the_reply_recovers_as_done() {
     let (recovered, world) =
         recovered_after_death(FakeEffect::Begin, CrashPoint::AfterEffect).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
@@ -150,39 +150,39 @@ async fn injected_failures_of_a_start_leave_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deaf_guest_takes_the_whole_time_of_a_stop() {
+async fn an_unresponsive_guest_is_killed_after_the_full_timeout() {
     let world = FakeWorld::in_memory();
     let hv = FakeHypervisor::new(&world, "node1");
     start(&hv, 1).await.expect("starts");
     world.set_deaf(guest(1).instance, true).await.expect("changed");
-    let begin = tokio::time::Instant::now();
+    let start_time = tokio::time::Instant::now();
     let stopped = hv.stop(guest(1).instance, Duration::from_secs(120).into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledAfterTimeout);
-    assert_eq!(begin.elapsed(), Duration::from_secs(120));
+    assert_eq!(start_time.elapsed(), Duration::from_secs(120));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_cut_takes_only_the_guests_of_its_node() {
+async fn a_power_cut_ends_only_the_guests_of_its_node() {
     let world = FakeWorld::in_memory();
-    let one = FakeHypervisor::new(&world, "node1");
-    let two = FakeHypervisor::new(&world, "node2");
+    let node1 = FakeHypervisor::new(&world, "node1");
+    let node2 = FakeHypervisor::new(&world, "node2");
     let other = GuestSpec { instance: InstanceUuid(Uuid::from_u128(2)), ..guest(1) };
-    start(&one, 1).await.expect("starts");
-    two.start(&other, &[]).await.expect("starts");
-    let mut events = one.events();
+    start(&node1, 1).await.expect("starts");
+    node2.start(&other, &[]).await.expect("starts");
+    let mut events = node1.events();
     world.power_cut("node1").await.expect("cut");
     assert!(events.try_recv().is_err(), "nobody there is told");
-    let left = world.running().await.expect("reads");
-    assert_eq!(left.iter().map(|guest| guest.instance).collect::<Vec<_>>(), [other.instance]);
-    let again = FakeHypervisor::new(&world, "node1");
-    let mut events = again.events();
-    assert_eq!(again.list().await.expect("lists").guests, []);
-    let told = events.try_recv().expect("told at the first look");
-    assert!(matches!(told.change, GuestChange::Exited { .. }));
+    let remaining = world.running().await.expect("reads");
+    assert_eq!(remaining.iter().map(|guest| guest.instance).collect::<Vec<_>>(), [other.instance]);
+    let restarted = FakeHypervisor::new(&world, "node1");
+    let mut events = restarted.events();
+    assert_eq!(restarted.list().await.expect("lists").guests, []);
+    let event = events.try_recv().expect("told at the first look");
+    assert!(matches!(event.change, GuestChange::Exited { .. }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_users_shutdown_is_pushed_while_somebody_watches() {
+async fn a_user_shutdown_is_sent_to_subscribers() {
     let world = FakeWorld::in_memory();
     let hv = FakeHypervisor::new(&world, "node1");
     let mut events = hv.events();
@@ -198,12 +198,12 @@ async fn a_users_shutdown_is_pushed_while_somebody_watches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn latency_is_waited_for_and_a_dropped_start_has_no_effect_then() {
+async fn a_start_that_is_dropped_during_the_latency_has_no_effect() {
     let world = FakeWorld::in_memory();
     let hv = FakeHypervisor::new(&world, "node1");
     world.injector().set_latency(Duration::from_secs(10));
-    let given_up = tokio::time::timeout(Duration::from_secs(5), start(&hv, 1)).await;
-    assert!(given_up.is_err());
+    let timed_out = tokio::time::timeout(Duration::from_secs(5), start(&hv, 1)).await;
+    assert!(timed_out.is_err());
     assert_eq!(world.running().await.expect("reads"), []);
     start(&hv, 1).await.expect("starts");
     let report = hv.query(guest(1).instance).await.expect("asks").expect("runs");
@@ -211,7 +211,7 @@ async fn latency_is_waited_for_and_a_dropped_start_has_no_effect_then() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_it_does_not_understand_is_refused_by_name() {
+async fn parameters_of_another_hypervisor_are_rejected() {
     let hv = FakeHypervisor::new(&FakeWorld::in_memory(), "node1");
     let kvm = GuestSpec { hvparams: KvmParams::default().into(), ..guest(1) };
     let error = hv.validate(&kvm).await.expect_err("not ours");

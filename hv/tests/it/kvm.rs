@@ -21,17 +21,17 @@ use uuid::Uuid;
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{PATIENCE, boot, with};
 
-fn run_dir(bench: &KvmBench, instance: InstanceUuid) -> PathBuf {
-    bench.base().join("run/kvm").join(instance.to_string())
+fn run_dir(fixture: &KvmBench, instance: InstanceUuid) -> PathBuf {
+    fixture.base().join("run/kvm").join(instance.to_string())
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn qemus_own_words_tell_why_a_start_failed_and_nothing_is_left() {
-    let mut bench = KvmBench::new();
-    let (good, disks) = bench.guest();
+async fn a_failed_start_reports_qemus_error_and_leaves_nothing() {
+    let mut fixture = KvmBench::new();
+    let (good, disks) = fixture.guest();
     let bad = with(good.clone(), |params| params.kvm_extra = "-device nosuch".into());
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let mut events = hv.events();
     let error = hv.start(&bad, &disks).await.expect_err("no such device");
     assert!(error.to_string().contains("not a valid device model"), "{error}");
@@ -44,25 +44,25 @@ async fn qemus_own_words_tell_why_a_start_failed_and_nothing_is_left() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn two_guests_cannot_have_the_same_disk() {
-    let mut bench = KvmBench::new();
-    let (one, disks) = bench.guest();
-    let (two, _) = bench.guest();
-    boot(&bench, &one, &disks).await;
-    let hv = bench.hypervisor();
-    let error = hv.start(&two, &disks).await.expect_err("qemu locks its images");
+    let mut fixture = KvmBench::new();
+    let (first, disks) = fixture.guest();
+    let (second, _) = fixture.guest();
+    boot(&fixture, &first, &disks).await;
+    let hv = fixture.hypervisor();
+    let error = hv.start(&second, &disks).await.expect_err("qemu locks its images");
     assert!(error.to_string().contains("lock"), "{error}");
     assert_eq!(hv.list().await.expect("lists").guests.len(), 1);
-    hv.kill(one.instance).await.expect("killed");
+    hv.kill(first.instance).await.expect("killed");
 }
 
 /// Makes `path` the only program that may run guests.
-fn allow_program(bench: &KvmBench, path: &str) {
-    std::fs::write(bench.base().join("guest-programs"), path).expect("writes");
+fn allow_program(fixture: &KvmBench, path: &str) {
+    std::fs::write(fixture.base().join("guest-programs"), path).expect("writes");
 }
 
 /// Writes an executable shell script and returns its path.
-fn program(bench: &KvmBench, name: &str, script: &str) -> String {
-    let path = bench.base().join(name);
+fn program(fixture: &KvmBench, name: &str, script: &str) -> String {
+    let path = fixture.base().join(name);
     std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("writes");
     let executable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&path, executable).expect("permitted");
@@ -72,11 +72,11 @@ fn program(bench: &KvmBench, name: &str, script: &str) -> String {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_missing_program_names_its_package() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.kvm_path = "/nonexistent/qemu".into());
-    allow_program(&bench, "/nonexistent/qemu");
-    let hv = bench.hypervisor();
+    allow_program(&fixture, "/nonexistent/qemu");
+    let hv = fixture.hypervisor();
     let started = hv.start(&spec, &disks).await.err();
     let validated = hv.validate(&spec).await.err();
     for error in [started, validated] {
@@ -90,16 +90,16 @@ async fn a_missing_program_names_its_package() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_program_that_the_node_does_not_allow_is_never_executed() {
-    let mut bench = KvmBench::new();
-    let trace = bench.base().join("executed");
-    let program = program(&bench, "qemu", &format!("touch {}", trace.display()));
-    let (spec, disks) = bench.guest();
+    let mut fixture = KvmBench::new();
+    let trace = fixture.base().join("executed");
+    let program = program(&fixture, "qemu", &format!("touch {}", trace.display()));
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.kvm_path.clone_from(&program));
     for list in [None, Some("/usr/bin/kvm"), Some("")] {
         if let Some(list) = list {
-            allow_program(&bench, list);
+            allow_program(&fixture, list);
         }
-        let hv = bench.hypervisor();
+        let hv = fixture.hypervisor();
         let started = hv.start(&spec, &disks).await.err();
         for error in [started, hv.validate(&spec).await.err()] {
             let error = error.expect("refused");
@@ -109,18 +109,18 @@ async fn a_program_that_the_node_does_not_allow_is_never_executed() {
         }
     }
     assert!(!trace.exists());
-    allow_program(&bench, &program);
-    bench.hypervisor().validate(&spec).await.expect("allowed, and says nothing of a version");
+    allow_program(&fixture, &program);
+    fixture.hypervisor().validate(&spec).await.expect("allowed, and says nothing of a version");
     assert!(trace.exists(), "the same program, once it is allowed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    let base = bench.base().join("d".repeat(60));
-    let hv = KvmHypervisor::new(KvmConfig { base: base.clone(), ..bench.config() });
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    let base = fixture.base().join("d".repeat(60));
+    let hv = KvmHypervisor::new(KvmConfig { base: base.clone(), ..fixture.config() });
     let error = hv.start(&spec, &disks).await.expect_err("too long");
     assert!(matches!(error, HvError::SocketPathTooLong { .. }), "{error}");
     assert!(!base.exists());
@@ -130,26 +130,26 @@ async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_disk_that_is_not_there_is_refused_before_anything_happens() {
-    let mut bench = KvmBench::new();
-    let (spec, _) = bench.guest();
-    let disks = [gantry_hv::Device::Path(bench.base().join("missing"))];
-    let error = bench.hypervisor().start(&spec, &disks).await.expect_err("missing");
+async fn a_missing_disk_is_rejected_before_anything_happens() {
+    let mut fixture = KvmBench::new();
+    let (spec, _) = fixture.guest();
+    let disks = [gantry_hv::Device::Path(fixture.base().join("missing"))];
+    let error = fixture.hypervisor().start(&spec, &disks).await.expect_err("missing");
     assert!(error.to_string().contains("missing"), "{error}");
     let record = [gantry_hv::Device::Record];
-    let error = bench.hypervisor().start(&spec, &record).await.expect_err("a fake disk");
+    let error = fixture.hypervisor().start(&spec, &record).await.expect_err("a fake disk");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
-    assert!(!run_dir(&bench, spec.instance).exists());
+    assert!(!run_dir(&fixture, spec.instance).exists());
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn without_acpi_a_guest_is_not_asked() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+async fn a_guest_without_acpi_is_killed_without_a_shutdown_request() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.acpi = false);
-    boot(&bench, &spec, &disks).await;
-    let stopped = bench.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
+    boot(&fixture, &spec, &disks).await;
+    let stopped = fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledUnasked);
 }
 
@@ -157,11 +157,11 @@ async fn without_acpi_a_guest_is_not_asked() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_that_a_reset_would_end_is_not_reset() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.reboot_behavior = RebootBehavior::Exit);
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
     let error = hv.reset(spec.instance, Uuid::nil()).await.expect_err("it would end");
     assert!(error.to_string().contains("reboot_behavior=exit"), "{error}");
     let report = hv.query(spec.instance).await.expect("asks").expect("runs on");
@@ -171,11 +171,11 @@ async fn a_guest_that_a_reset_would_end_is_not_reset() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn without_a_serial_console_there_is_none() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+async fn there_is_no_console_without_serial_console() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.serial_console = false);
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     hv.start(&spec, &disks).await.expect("starts");
     let error = hv.console(spec.instance).await.err().expect("none");
     assert!(matches!(error, HvError::NoConsole { .. }), "{error}");
@@ -185,7 +185,7 @@ async fn without_a_serial_console_there_is_none() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn other_disks_machines_and_interfaces_boot_too() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     let changes: [fn(&mut KvmParams); 3] = [
         |params| params.disk_type = DiskType::Ide,
         |params| params.machine_version = "q35".into(),
@@ -195,7 +195,7 @@ async fn other_disks_machines_and_interfaces_boot_too() {
         },
     ];
     for change in changes {
-        let (spec, disks) = bench.guest();
+        let (spec, disks) = fixture.guest();
         let mut spec = with(spec, change);
         let uuid = gantry_model::ids::NicUuid(Uuid::from_u128(3));
         spec.nics = vec![Nic {
@@ -206,22 +206,23 @@ async fn other_disks_machines_and_interfaces_boot_too() {
             name: None,
             nicparams: NicOverrides::default(),
         }];
-        boot(&bench, &spec, &disks).await;
-        let stopped = bench.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
+        boot(&fixture, &spec, &disks).await;
+        let stopped =
+            fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
         assert_eq!(stopped, StoppedBy::Guest, "acpi works there too");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_qemu_that_dies_while_watched_is_told() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
+async fn the_death_of_qemu_emits_an_event() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
     let mut events = hv.events();
     let report = hv.query(spec.instance).await.expect("asks").expect("runs");
-    bench.kill_behind(&report).await;
+    fixture.kill_behind(&report).await;
     let exited = async {
         loop {
             if let GuestChange::Exited { .. } = events.recv().await.expect("goes on").change {
@@ -236,35 +237,35 @@ async fn a_qemu_that_dies_while_watched_is_told() {
 /// Any user can read QEMU's command line and start a process with the same arguments.
 #[tokio::test]
 #[ignore = "needs QEMU"]
-#[expect(clippy::disallowed_methods, reason = "it runs beside the test until that is over")]
+#[expect(clippy::disallowed_methods, reason = "the process must run until the test ends")]
 async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    let pid_file = run_dir(&bench, spec.instance).join("pid");
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    let pid_file = run_dir(&fixture, spec.instance).join("pid");
     let mut impostor = std::process::Command::new("/bin/sh")
         .args(["-c", "read _", "sh", "-pidfile", &pid_file.to_string_lossy()])
         .stdin(std::process::Stdio::piped())
         .spawn()
         .expect("runs");
-    let report = bench.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
-    bench.crash();
+    let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
+    fixture.crash();
     let guest = ProcessIdentity::of(report.pid.expect("has one")).expect("proc").expect("runs");
     guest.kill().expect("killed");
     guest.wait_gone(PATIENCE).await.expect("proc");
-    bench.restart();
-    assert_eq!(bench.hypervisor().query(spec.instance).await.expect("asks"), None);
+    fixture.restart();
+    assert_eq!(fixture.hypervisor().query(spec.instance).await.expect("asks"), None);
     drop(impostor.stdin.take());
     impostor.wait().expect("ends");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_qemu_that_hangs_is_still_there_and_can_be_killed() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
+async fn a_hung_qemu_is_still_reported_and_can_be_killed() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
     let pid = hv.query(spec.instance).await.expect("asks").expect("runs").pid.expect("has one");
     let hang = Command::new("/bin/kill").args(["-STOP", &pid.to_string()]);
     RealRunner.run(hang).await.expect("stopped");
@@ -277,11 +278,11 @@ async fn a_qemu_that_hangs_is_still_there_and_can_be_killed() {
 /// The node may be swapping or waiting for a disk. A failed shutdown request must not kill QEMU.
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
+async fn a_guest_whose_qemu_does_not_answer_gets_the_full_timeout() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
     let pid = hv.query(spec.instance).await.expect("asks").expect("runs").pid.expect("has one");
     let signal = |name: &str| Command::new("/bin/kill").args([name, &pid.to_string()]);
     RealRunner.run(signal("-STOP")).await.expect("stopped");
@@ -296,45 +297,45 @@ async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
 /// QEMU is in this state for a moment before it exits, and forever with `-no-shutdown`.
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_that_is_off_while_its_qemu_is_there_has_shut_down() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+async fn a_powered_off_guest_whose_qemu_still_runs_has_shut_down() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.kvm_extra = "-no-shutdown".into());
-    boot(&bench, &spec, &disks).await;
-    let stopped = bench.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
+    boot(&fixture, &spec, &disks).await;
+    let stopped = fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::Guest);
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    bench.crash();
-    std::fs::remove_file(run_dir(&bench, spec.instance).join("process")).expect("was there");
-    bench.restart();
-    let hv = bench.hypervisor();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    fixture.crash();
+    std::fs::remove_file(run_dir(&fixture, spec.instance).join("process")).expect("was there");
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let intent = InstanceStart { spec: spec.clone(), paused: false };
     let recovered = hv.recover(GuestIntent::Start(&intent)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "it executes: {recovered:?}");
     hv.start(&spec, &disks).await.expect("runs already");
-    let pid_file = run_dir(&bench, spec.instance).join("pid");
-    let found = find_by_arguments(&["-pidfile", &pid_file.to_string_lossy()]).expect("proc");
-    assert_eq!(found.len(), 1);
+    let pid_file = run_dir(&fixture, spec.instance).join("pid");
+    let processes = find_by_arguments(&["-pidfile", &pid_file.to_string_lossy()]).expect("proc");
+    assert_eq!(processes.len(), 1);
     hv.kill(spec.instance).await.expect("killed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    bench.crash();
-    std::fs::write(run_dir(&bench, spec.instance).join("spec"), b"\xc1").expect("writes");
-    bench.restart();
-    let hv = bench.hypervisor();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    fixture.crash();
+    std::fs::write(run_dir(&fixture, spec.instance).join("spec"), b"\xc1").expect("writes");
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let error = hv.start(&spec, &disks).await.expect_err("something runs");
     assert!(matches!(error, HvError::Unrecorded { .. }), "{error}");
     let intent = InstanceStart { spec, paused: false };
@@ -344,27 +345,27 @@ async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn the_directory_of_a_guest_is_closed_to_others_and_emptied_at_its_end() {
+async fn the_run_directory_is_private_and_is_cleaned_when_the_guest_ends() {
     use std::os::unix::fs::PermissionsExt;
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    let dir = run_dir(&bench, spec.instance);
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    let dir = run_dir(&fixture, spec.instance);
     let mode = std::fs::metadata(&dir).expect("is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
     let entries = std::fs::read_dir(&dir).expect("lists");
-    let mut left: Vec<_> = entries.map(|entry| entry.expect("lists").file_name()).collect();
-    left.sort();
-    assert_eq!(left, ["console", "ended", "spec"]);
+    let mut remaining: Vec<_> = entries.map(|entry| entry.expect("lists").file_name()).collect();
+    remaining.sort();
+    assert_eq!(remaining, ["console", "ended", "spec"]);
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn what_guests_get_is_said_aloud() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    let hv = bench.hypervisor();
+async fn emulation_is_reported_in_facts_warnings_and_notes() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    let hv = fixture.hypervisor();
     let facts = hv.node_facts().await;
     assert!(facts.usable && facts.version.contains("QEMU"), "{facts:?}");
     assert_eq!(facts.accelerator, "tcg");
@@ -378,11 +379,11 @@ async fn what_guests_get_is_said_aloud() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn kvm_counts_only_where_a_guest_executes_under_it() {
-    let bench = KvmBench::new();
+async fn kvm_is_chosen_only_if_the_probe_guest_runs() {
+    let fixture = KvmBench::new();
     let accelerator = AcceleratorChoice::Probe;
     let hv: Arc<dyn Hypervisor> =
-        Arc::new(KvmHypervisor::new(KvmConfig { accelerator, ..bench.config() }));
+        Arc::new(KvmHypervisor::new(KvmConfig { accelerator, ..fixture.config() }));
     let facts = hv.node_facts().await;
     if facts.accelerator == "kvm" {
         assert_eq!(facts.notes, Vec::<String>::new());
@@ -392,31 +393,31 @@ async fn kvm_counts_only_where_a_guest_executes_under_it() {
         assert!(facts.notes[0].contains("kvm is not usable here"), "{:?}", facts.notes);
     }
     assert_eq!(hv.node_facts().await, facts);
-    let scratch = bench.base().join("run/kvm-probe");
+    let scratch = fixture.base().join("run/kvm-probe");
     assert!(!scratch.exists(), "cleaned up");
     let serial = format!("file:{}", scratch.join("serial").display());
-    let trial = find_by_arguments(&["-serial", &serial]).expect("proc");
+    let probes = find_by_arguments(&["-serial", &serial]).expect("proc");
     let gone = async {
-        for process in trial {
+        for process in probes {
             process.wait_gone(PATIENCE).await.expect("proc");
         }
     };
-    tokio::time::timeout(PATIENCE, gone).await.expect("no trial guest is left");
+    tokio::time::timeout(PATIENCE, gone).await.expect("no probe guest is left");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_program_without_kvm_is_noticed_by_the_probe() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     // This program prints a version like QEMU, but exits when it is asked to run a guest.
     let script = "[ \"$1\" = --version ] && echo 'QEMU emulator 0' && exit 0\n\
                   echo 'no kvm in here' >&2; exit 1";
-    let program = program(&bench, "qemu", script);
-    allow_program(&bench, &program);
-    let (spec, disks) = bench.guest();
+    let program = program(&fixture, "qemu", script);
+    allow_program(&fixture, &program);
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.kvm_path = program);
     let accelerator = AcceleratorChoice::Probe;
-    let hv = KvmHypervisor::new(KvmConfig { accelerator, ..bench.config() });
+    let hv = KvmHypervisor::new(KvmConfig { accelerator, ..fixture.config() });
     let warnings = hv.validate(&spec).await.expect("it might run");
     let warning = warnings.last().expect("one");
     assert!(warning.starts_with("emulated by tcg: kvm is not usable here"), "{warning}");
@@ -428,7 +429,7 @@ async fn a_program_without_kvm_is_noticed_by_the_probe() {
     assert!(chain.contains("no kvm in here"), "{chain}");
     assert_eq!(hv.list().await.expect("lists").guests, []);
     let fixed = AcceleratorChoice::Fixed(Accelerator::Kvm);
-    let hv = KvmHypervisor::new(KvmConfig { accelerator: fixed, ..bench.config() });
+    let hv = KvmHypervisor::new(KvmConfig { accelerator: fixed, ..fixture.config() });
     assert_eq!(hv.validate(&spec).await.expect("as told"), Vec::<String>::new());
 }
 
@@ -442,41 +443,41 @@ fn uid_of(pid: u32) -> u32 {
 // covers: H45 H46
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
-    let mut bench = KvmBench::new();
+async fn a_guest_runs_as_its_configured_user() {
+    let mut fixture = KvmBench::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     let nobody = gantry_host::accounts::account_named("nobody").expect("looked up");
     let nobody = nobody.expect("every machine has it").uid;
-    let (spec, disks) = bench.guest();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| {
         params.security_model = SecurityModel::User;
         params.security_domain = "nobody".into();
     });
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
     let report = hv.list().await.expect("lists").guests.remove(0);
     assert_eq!(uid_of(report.pid.expect("a process")), nobody);
     // The guest can be killed like any other, and restarted despite the files that it left.
     hv.kill(spec.instance).await.expect("killed");
-    boot(&bench, &spec, &disks).await;
+    boot(&fixture, &spec, &disks).await;
     hv.kill(spec.instance).await.expect("killed");
 }
 
 // covers: H45
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn guests_of_a_pool_run_as_users_of_their_own() {
-    let mut bench = KvmBench::new();
+async fn each_guest_gets_a_different_user_from_the_pool() {
+    let mut fixture = KvmBench::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     // Every machine has accounts with low uids, although their names differ.
     let pool = vec![(1, 20)];
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     let mut users = Vec::new();
     for _ in 0..2 {
-        let (spec, disks) = bench.guest();
+        let (spec, disks) = fixture.guest();
         let spec = GuestSpec { uid_pool: pool.clone(), ..spec };
         let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
-        boot(&bench, &spec, &disks).await;
+        boot(&fixture, &spec, &disks).await;
         let guests = hv.list().await.expect("lists").guests;
         let report = guests.into_iter().find(|guest| guest.instance == spec.instance);
         users.push(uid_of(report.and_then(|report| report.pid).expect("a process")));
@@ -484,12 +485,12 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
     assert!(users.iter().all(|uid| (1..=20).contains(uid)), "{users:?}");
     assert_ne!(users[0], users[1]);
     // If the pool is exhausted, the start fails before anything happens.
-    let (spec, disks) = bench.guest();
+    let (spec, disks) = fixture.guest();
     let spec = GuestSpec { uid_pool: users.iter().map(|uid| (*uid, *uid)).collect(), ..spec };
     let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
     let error = hv.start(&spec, &disks).await.expect_err("refused");
     assert!(error.to_string().contains("no account of the pool is free"), "{error}");
-    assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");
+    assert!(!run_dir(&fixture, spec.instance).exists(), "nothing has happened");
     for guest in hv.list().await.expect("lists").guests {
         hv.kill(guest.instance).await.expect("killed");
     }
@@ -498,34 +499,34 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
 // covers: H45 H46
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
-    let mut bench = KvmBench::new();
+async fn a_missing_user_does_not_fall_back_to_root() {
+    let mut fixture = KvmBench::new();
     for (model, domain, named) in [
         (SecurityModel::User, "gantry-no-such-user", "gantry-no-such-user"),
         (SecurityModel::Pool, "", "pool"),
     ] {
-        let (spec, disks) = bench.guest();
+        let (spec, disks) = fixture.guest();
         let spec = with(spec, |params| {
             params.security_model = model;
             params.security_domain = domain.into();
         });
-        let error = bench.hypervisor().start(&spec, &disks).await.expect_err("refused");
+        let error = fixture.hypervisor().start(&spec, &disks).await.expect_err("refused");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
         assert!(error.to_string().contains(named) || !domain.is_empty(), "{error}");
-        assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");
+        assert!(!run_dir(&fixture, spec.instance).exists(), "nothing has happened");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_last_output_of_a_guest_survives_the_daemon() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    boot(&bench, &spec, &disks).await;
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
-    bench.crash();
-    bench.restart();
-    let hv = bench.hypervisor();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    boot(&fixture, &spec, &disks).await;
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.crash();
+    fixture.restart();
+    let hv = fixture.hypervisor();
     let output = hv.capabilities().console.expect("has one").last_output(spec.instance).await;
     assert!(output.starts_with(gantry_hv::test_guest::TINY_GUEST_UP.as_bytes()), "{output:?}");
 }

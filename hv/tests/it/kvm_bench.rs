@@ -30,9 +30,9 @@ impl KvmBench {
         let program = KvmParams::default().kvm_path;
         assert!(Path::new(&program).exists(), "install the Debian package qemu-system-x86");
         let dir = tempfile::Builder::new().prefix("gh").tempdir_in("/tmp").expect("tempdir");
-        let mut bench = Self { dir, hypervisor: None, n_guests: 0 };
-        bench.restart();
-        bench
+        let mut fixture = Self { dir, hypervisor: None, n_guests: 0 };
+        fixture.restart();
+        fixture
     }
 
     /// The state directory.
@@ -113,8 +113,8 @@ impl Bench for KvmBench {
         Box::pin(async move {
             let process = ProcessIdentity::of(pid).expect("proc").expect("alive");
             process.kill().expect("killed");
-            let patience = std::time::Duration::from_secs(180);
-            assert!(process.wait_gone(patience).await.expect("proc"));
+            let timeout = std::time::Duration::from_secs(180);
+            assert!(process.wait_gone(timeout).await.expect("proc"));
         })
     }
 }
@@ -125,8 +125,8 @@ impl Drop for KvmBench {
         let kvm = self.base().join("run/kvm");
         for entry in std::fs::read_dir(kvm).into_iter().flatten().flatten() {
             let pid_file = entry.path().join("pid");
-            let wanted = ["-pidfile", &pid_file.to_string_lossy()];
-            for process in gantry_host::find_by_arguments(&wanted).expect("proc") {
+            let arguments = ["-pidfile", &pid_file.to_string_lossy()];
+            for process in gantry_host::find_by_arguments(&arguments).expect("proc") {
                 process.kill().expect("ours");
             }
         }

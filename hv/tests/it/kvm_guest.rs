@@ -22,14 +22,14 @@ pub(crate) fn with(spec: GuestSpec, change: impl FnOnce(&mut KvmParams)) -> Gues
 }
 
 /// Starts the guest and waits until it reports on its console that it is up.
-pub(crate) async fn boot(bench: &KvmBench, spec: &GuestSpec, disks: &[Device]) {
-    let hv = bench.hypervisor();
+pub(crate) async fn boot(fixture: &KvmBench, spec: &GuestSpec, disks: &[Device]) {
+    let hv = fixture.hypervisor();
     hv.start(spec, disks).await.expect("starts");
     let mut console = hv.console(spec.instance).await.expect("has a console");
-    let mut said = String::new();
+    let mut output = String::new();
     let up = async {
-        while !said.contains(TINY_GUEST_UP) {
-            said.push(char::from(console.read_u8().await.expect("goes on")));
+        while !output.contains(TINY_GUEST_UP) {
+            output.push(char::from(console.read_u8().await.expect("goes on")));
         }
     };
     tokio::time::timeout(PATIENCE, up).await.expect("boots");

@@ -19,57 +19,59 @@ use serde_json::json;
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{PATIENCE, boot, with};
 
-fn bench() -> KvmBench {
+fn fixture() -> KvmBench {
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can isolate a guest");
     KvmBench::new()
 }
 
-async fn booted(bench: &mut KvmBench, change: impl FnOnce(&mut KvmParams)) -> (GuestSpec, u32) {
-    let (spec, disks) = bench.guest();
+async fn booted(fixture: &mut KvmBench, change: impl FnOnce(&mut KvmParams)) -> (GuestSpec, u32) {
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, change);
-    boot(bench, &spec, &disks).await;
-    let report = bench.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
+    boot(fixture, &spec, &disks).await;
+    let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
     (spec, report.pid.expect("a process"))
 }
 
 /// The values of a field of `/proc/PID/status` in all threads, without consecutive duplicates.
 fn status(pid: u32, field: &str) -> Vec<String> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("runs").flatten();
-    let texts = threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
-    let line =
-        |text: String| text.lines().find_map(|it| Some(it.strip_prefix(field)?.trim().to_owned()));
-    let mut values: Vec<_> = texts.filter_map(line).collect();
+    let texts =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+    let value_in = |text: String| {
+        text.lines().find_map(|line| Some(line.strip_prefix(field)?.trim().to_owned()))
+    };
+    let mut values: Vec<_> = texts.filter_map(value_in).collect();
     values.dedup();
     values
 }
 
 /// Returns the files that QEMU can read. Stop the daemon first: the monitor allows one client.
-async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) -> Vec<&'a Path> {
-    let socket = RunDir::new(bench.base(), spec.instance).qmp();
+async fn readable<'a>(fixture: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) -> Vec<&'a Path> {
+    let socket = RunDir::new(fixture.base(), spec.instance).qmp();
     let (monitor, _) = QmpClient::connect(&socket, PATIENCE).await.expect("connects");
-    let mut found = Vec::new();
-    for (n, file) in files.iter().enumerate() {
-        let secret = json!({ "qom-type": "secret", "id": format!("s{n}"), "file": file });
+    let mut opened = Vec::new();
+    for (index, file) in files.iter().enumerate() {
+        let secret = json!({ "qom-type": "secret", "id": format!("s{index}"), "file": file });
         if monitor.execute_raw("object-add", Some(secret), PATIENCE).await.is_ok() {
-            found.push(*file);
+            opened.push(*file);
         }
     }
-    found
+    opened
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
-    let mut bench = bench();
-    let one = booted(&mut bench, |_| {}).await.1;
-    let other = booted(&mut bench, |_| {}).await.1;
+async fn by_default_each_guest_has_its_own_unprivileged_user() {
+    let mut fixture = fixture();
+    let first = booted(&mut fixture, |_| {}).await.1;
+    let second = booted(&mut fixture, |_| {}).await.1;
     for field in ["Uid:", "Gid:"] {
-        let ids = status(one, field).join(" ");
+        let ids = status(first, field).join(" ");
         assert!(
             ids.split_whitespace().all(|id| id.parse::<u32>().expect("an id") >= 0x7000_0000),
             "{ids}"
         );
-        assert_ne!(status(one, field), status(other, field));
+        assert_ne!(status(first, field), status(second, field));
     }
     for (field, expected) in [
         ("CapPrm:", "0000000000000000"),
@@ -77,19 +79,19 @@ async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
         ("NoNewPrivs:", "1"),
         ("Seccomp:", "2"),
     ] {
-        assert_eq!(status(one, field), [expected], "{field}");
+        assert_eq!(status(first, field), [expected], "{field}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
-    let mut bench = bench();
-    let pid = booted(&mut bench, |_| {}).await.1;
-    for place in ["root", "cwd"].map(|link| format!("/proc/{pid}/{link}/")) {
-        assert_eq!(std::fs::read_dir(&place).expect("reads").count(), 0, "{place}");
-        let about = std::fs::metadata(&place).expect("is there");
-        assert_eq!((about.uid(), about.mode() & 0o022), (0, 0), "{place}");
+async fn the_root_directory_of_qemu_is_empty_and_read_only() {
+    let mut fixture = fixture();
+    let pid = booted(&mut fixture, |_| {}).await.1;
+    for dir in ["root", "cwd"].map(|link| format!("/proc/{pid}/{link}/")) {
+        assert_eq!(std::fs::read_dir(&dir).expect("reads").count(), 0, "{dir}");
+        let metadata = std::fs::metadata(&dir).expect("is there");
+        assert_eq!((metadata.uid(), metadata.mode() & 0o022), (0, 0), "{dir}");
     }
     let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("reads").flatten();
     assert!(open.all(|file| !file.path().is_dir()), "an open directory leads out of it");
@@ -97,10 +99,10 @@ async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
 
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
-    let mut bench = bench();
+async fn each_security_model_can_read_only_the_expected_files() {
+    let mut fixture = fixture();
     let public = Path::new("/etc/passwd");
-    let private = bench.base().join("private");
+    let private = fixture.base().join("private");
     std::fs::write(&private, "of another guest").expect("written");
     std::fs::set_permissions(&private, PermissionsExt::from_mode(0o600)).expect("set");
     let cases: [(_, _, _, &[&Path]); 5] = [
@@ -111,29 +113,29 @@ async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
         (SecurityModel::Auto, "", false, &[]),
     ];
     for (model, user, use_chroot, expected) in cases {
-        let change = |it: &mut KvmParams| {
-            it.security_model = model;
-            it.security_domain = user.into();
-            it.use_chroot = use_chroot;
+        let change = |params: &mut KvmParams| {
+            params.security_model = model;
+            params.security_domain = user.into();
+            params.use_chroot = use_chroot;
         };
-        let spec = booted(&mut bench, change).await.0;
-        bench.crash();
+        let spec = booted(&mut fixture, change).await.0;
+        fixture.crash();
         assert_eq!(
-            readable(&bench, &spec, &[public, &private]).await,
+            readable(&fixture, &spec, &[public, &private]).await,
             expected,
             "{model} {use_chroot}"
         );
-        bench.restart();
+        fixture.restart();
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
-async fn a_disk_that_is_taken_from_an_isolated_guest_is_closed() {
-    let mut bench = bench();
-    let (spec, pid) = booted(&mut bench, |_| {}).await;
-    let (mut other, devices) = bench.guest();
-    let hv = bench.hypervisor();
+async fn a_disk_that_is_unplugged_from_an_isolated_guest_is_closed() {
+    let mut fixture = fixture();
+    let (spec, pid) = booted(&mut fixture, |_| {}).await;
+    let (mut other, devices) = fixture.guest();
+    let hv = fixture.hypervisor();
     let Device::Path(path) = &devices[0] else { panic!("a file") };
     let is_open = || {
         let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("reads").flatten();

@@ -20,55 +20,55 @@ use crate::kvm_guest::{boot, with};
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_grows_up_to_its_limits_and_stays_the_machine_that_its_configuration_describes() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+async fn a_guest_grows_up_to_its_limits_and_still_matches_its_configuration() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| (params.max_vcpus, params.max_memory) = (4, 300));
-    boot(&bench, &spec, &disks).await;
+    boot(&fixture, &spec, &disks).await;
     let instance = spec.instance;
     for _ in 0..2 {
-        let hv = bench.hypervisor();
+        let hv = fixture.hypervisor();
         let enlarge = hv.enlarge().expect("can");
         enlarge.add_vcpus(instance, 3).await.expect("added");
         enlarge.add_memory(instance, MiB(144)).await.expect("added");
         for memory in [16, 150, 400] {
-            let refused = enlarge.add_memory(instance, MiB(memory)).await;
-            assert!(matches!(refused, Err(HvError::NoHotplug { .. })), "{memory}: {refused:?}");
+            let result = enlarge.add_memory(instance, MiB(memory)).await;
+            assert!(matches!(result, Err(HvError::NoHotplug { .. })), "{memory}: {result:?}");
         }
         for vcpus in [2, 5] {
-            let refused = enlarge.add_vcpus(instance, vcpus).await;
-            assert!(matches!(refused, Err(HvError::NoHotplug { .. })), "{vcpus}: {refused:?}");
+            let result = enlarge.add_vcpus(instance, vcpus).await;
+            assert!(matches!(result, Err(HvError::NoHotplug { .. })), "{vcpus}: {result:?}");
         }
         let report = hv.query(instance).await.expect("asks").expect("runs");
         assert_eq!((report.vcpus, report.memory), (3, MiB(144)));
         drop(hv);
-        bench.crash();
-        bench.restart();
+        fixture.crash();
+        fixture.restart();
     }
-    let hv = bench.hypervisor();
-    let moves = hv.capabilities().live_migration.expect("migrates");
+    let hv = fixture.hypervisor();
+    let migration = hv.capabilities().live_migration.expect("migrates");
     let grown = GuestSpec { vcpus: 3, memory: MiB(144), ..spec.clone() };
-    assert_eq!(moves.movable(&grown).await.expect("the same").expect("runs").dimms, [MiB(128)]);
-    assert!(matches!(moves.movable(&spec).await, Err(HvError::Changed { .. })));
+    assert_eq!(migration.movable(&grown).await.expect("the same").expect("runs").dimms, [MiB(128)]);
+    assert!(matches!(migration.movable(&spec).await, Err(HvError::Changed { .. })));
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = GuestSpec { balloon: Some(MiB(8)), ..spec };
-    boot(&bench, &spec, &disks).await;
-    let hv = bench.hypervisor();
-    let refused = hv.balloon().expect("has one").set_memory(spec.instance, MiB(12)).await;
-    assert!(matches!(refused, Err(HvError::NotResized { has: MiB(16), .. })), "{refused:?}");
+    boot(&fixture, &spec, &disks).await;
+    let hv = fixture.hypervisor();
+    let result = hv.balloon().expect("has one").set_memory(spec.instance, MiB(12)).await;
+    assert!(matches!(result, Err(HvError::NotResized { has: MiB(16), .. })), "{result:?}");
     assert_eq!(hv.query(spec.instance).await.expect("asks").expect("runs").memory, MiB(16));
 }
 
 /// Returns a guest with UEFI, its disks, and the path of its variable store.
-fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
-    let (mut spec, mut disks) = bench.guest();
-    let (mut other, mut more) = bench.guest();
+fn with_uefi(fixture: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
+    let (mut spec, mut disks) = fixture.guest();
+    let (mut other, mut other_disks) = fixture.guest();
     let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
     spec.disks.push(Volume {
         uuid,
@@ -76,17 +76,17 @@ fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
         firmware: Some(FirmwareDisk::Variables),
         ..other.disks.remove(0)
     });
-    let Device::Path(store) = more[0].clone() else { panic!("a file") };
-    disks.append(&mut more);
+    let Device::Path(store) = other_disks[0].clone() else { panic!("a file") };
+    disks.append(&mut other_disks);
     (with(spec, |params| params.firmware = Firmware::Uefi), disks, store)
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn variables_are_made_once_and_a_store_without_keys_is_named() {
-    let mut bench = KvmBench::new();
-    let (spec, disks, store) = with_uefi(&mut bench);
-    let hv = bench.hypervisor();
+async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks, store) = with_uefi(&mut fixture);
+    let hv = fixture.hypervisor();
     hv.start_paused(&spec, &disks).await.expect("starts");
     hv.kill(spec.instance).await.expect("killed");
     let file = std::fs::File::options().write(true).open(&store).expect("opens");
@@ -95,23 +95,23 @@ async fn variables_are_made_once_and_a_store_without_keys_is_named() {
     assert_eq!(&before[0x28..0x2c], b"_FVH");
     let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
-    assert!(notes.iter().any(|it| it.starts_with("secure boot is not enforced")), "{notes:?}");
+    assert!(notes.iter().any(|note| note.starts_with("secure boot is not enforced")), "{notes:?}");
     assert!(std::fs::read(&store).expect("reads") == before);
 
-    let (spec, disks, _) = with_uefi(&mut bench);
+    let (spec, disks, _) = with_uefi(&mut fixture);
     let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
-    assert!(!notes.iter().any(|it| it.contains("secure boot")), "{notes:?}");
+    assert!(!notes.iter().any(|note| note.contains("secure boot")), "{notes:?}");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_large_disk_is_never_overwritten_with_variables() {
-    let mut bench = KvmBench::new();
-    let (mut spec, disks, store) = with_uefi(&mut bench);
+    let mut fixture = KvmBench::new();
+    let (mut spec, disks, store) = with_uefi(&mut fixture);
     spec.disks[1].size = MiB(1_024);
     let before = std::fs::read(&store).expect("reads");
-    let error = bench.hypervisor().start(&spec, &disks).await.expect_err("refused").to_string();
+    let error = fixture.hypervisor().start(&spec, &disks).await.expect_err("refused").to_string();
     assert!(error.contains("must not be larger"), "{error}");
     assert!(std::fs::read(&store).expect("reads") == before);
 }
@@ -119,8 +119,9 @@ async fn a_large_disk_is_never_overwritten_with_variables() {
 /// VNC encrypts its challenge with DES, whose key is the password with each byte reversed.
 async fn vnc_response(password: &str, challenge: &[u8], scratch: PathBuf) -> Vec<u8> {
     use gantry_host::{Command, CommandRunner, RealRunner};
-    let key =
-        password.bytes().fold(String::new(), |key, it| format!("{key}{:02x}", it.reverse_bits()));
+    let key = password
+        .bytes()
+        .fold(String::new(), |key, byte| format!("{key}{:02x}", byte.reverse_bits()));
     std::fs::write(&scratch, challenge).expect("written");
     let command = Command::new("/usr/bin/openssl")
         .args(["enc", "-des-ecb", "-provider", "legacy", "-provider", "default", "-nopad"])
@@ -130,15 +131,15 @@ async fn vnc_response(password: &str, challenge: &[u8], scratch: PathBuf) -> Vec
 }
 
 /// Connects to the guest's VNC display. Returns `None` if the password is rejected.
-async fn log_in(bench: &KvmBench, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
-    let socket = bench.base().join(format!("{}.vnc", spec.name));
+async fn log_in(fixture: &KvmBench, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
+    let socket = fixture.base().join(format!("{}.vnc", spec.name));
     let mut viewer = UnixStream::connect(socket).await.expect("listens");
-    let mut said = [0; 16];
-    viewer.read_exact(&mut said[..12]).await.expect("greets");
+    let mut buffer = [0; 16];
+    viewer.read_exact(&mut buffer[..12]).await.expect("greets");
     viewer.write_all(b"RFB 003.008\n\x02").await.expect("asks for a password");
-    viewer.read_exact(&mut said[..2]).await.expect("names its methods");
-    viewer.read_exact(&mut said).await.expect("challenges");
-    let response = vnc_response(password, &said, bench.base().join("challenge")).await;
+    viewer.read_exact(&mut buffer[..2]).await.expect("names its methods");
+    viewer.read_exact(&mut buffer).await.expect("challenges");
+    let response = vnc_response(password, &buffer, fixture.base().join("challenge")).await;
     viewer.write_all(&response).await.expect("responds");
     if viewer.read_u32().await.expect("decides") != 0 {
         return None;
@@ -151,53 +152,56 @@ async fn log_in(bench: &KvmBench, spec: &GuestSpec, password: &str) -> Option<Un
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_one_time_password_opens_the_display_once() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    let directory = bench.base().to_string_lossy().into_owned();
-    let spec = with(spec, |it| (it.vnc_bind_address, it.one_time_password) = (directory, true));
-    boot(&bench, &spec, &disks).await;
-    assert!(log_in(&bench, &spec, "\0\0\0\0\0\0\0\0").await.is_none(), "locked at first");
-    let hv = bench.hypervisor();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    let directory = fixture.base().to_string_lossy().into_owned();
+    let spec = with(spec, |params| {
+        (params.vnc_bind_address, params.one_time_password) = (directory, true)
+    });
+    boot(&fixture, &spec, &disks).await;
+    assert!(log_in(&fixture, &spec, "\0\0\0\0\0\0\0\0").await.is_none(), "locked at first");
+    let hv = fixture.hypervisor();
     let ticket = async || {
         let opened = hv.display().expect("has").open(spec.instance).await.expect("runs");
         opened.ticket.expect("made").password
     };
     let old = ticket().await;
     let new = ticket().await;
-    assert!(log_in(&bench, &spec, &old).await.is_none());
-    let _viewer = log_in(&bench, &spec, &new).await.expect("let in");
+    assert!(log_in(&fixture, &spec, &old).await.is_none());
+    let _viewer = log_in(&fixture, &spec, &new).await.expect("let in");
     // The daemon learns of the viewer a moment later and revokes the password, which would
     // otherwise be valid for a minute.
-    let used_up = async { while log_in(&bench, &spec, &new).await.is_some() {} };
+    let used_up = async { while log_in(&fixture, &spec, &new).await.is_some() {} };
     tokio::time::timeout(std::time::Duration::from_secs(40), used_up).await.expect("used up");
-    assert!(log_in(&bench, &spec, &ticket().await).await.is_some(), "a second viewer");
+    assert!(log_in(&fixture, &spec, &ticket().await).await.is_some(), "a second viewer");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     for wants_tickets in [false, true] {
-        let (spec, disks) = bench.guest();
-        let directory = bench.base().to_string_lossy().into_owned();
-        let spec =
-            with(spec, |it| (it.spice_bind, it.one_time_password) = (directory, wants_tickets));
-        boot(&bench, &spec, &disks).await;
-        let socket = bench.base().join(format!("{}.spice", spec.name));
+        let (spec, disks) = fixture.guest();
+        let directory = fixture.base().to_string_lossy().into_owned();
+        let spec = with(spec, |params| {
+            (params.spice_bind, params.one_time_password) = (directory, wants_tickets)
+        });
+        boot(&fixture, &spec, &disks).await;
+        let socket = fixture.base().join(format!("{}.spice", spec.name));
         let mut viewer = UnixStream::connect(socket).await.expect("listens");
         // Version 2.2 and 18 more bytes: no session yet, the main channel, no capabilities.
-        let numbers: [&[u8]; 5] = [
+        let handshake: [&[u8]; 5] = [
             b"REDQ",
             &[2, 0, 0, 0, 2, 0, 0, 0, 18, 0, 0, 0],
             &[0, 0, 0, 0, 1, 0],
             &[0; 8],
             &[18, 0, 0, 0],
         ];
-        viewer.write_all(&numbers.concat()).await.expect("greets");
+        viewer.write_all(&handshake.concat()).await.expect("greets");
         let mut answer = [0; 20];
         viewer.read_exact(&mut answer).await.expect("answers");
         assert_eq!((&answer[..4], &answer[16..]), (&b"REDQ"[..], &[0; 4][..]));
-        let opened = bench.hypervisor().display().expect("has").open(spec.instance).await;
+        let opened = fixture.hypervisor().display().expect("has").open(spec.instance).await;
         assert_eq!(opened.expect("runs").ticket.is_some(), wants_tickets);
     }
 }

@@ -79,7 +79,7 @@ struct Media {
 }
 
 struct Matrix {
-    bench: KvmBench,
+    fixture: KvmBench,
     media: Media,
     n_started: usize,
     refused: BTreeSet<String>,
@@ -87,25 +87,25 @@ struct Matrix {
 
 impl Matrix {
     fn new() -> Self {
-        let bench = KvmBench::new();
-        let place = bench.base();
+        let fixture = KvmBench::new();
+        let dir = fixture.base();
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let media = Media {
-            cd: text(kvm_media::cd(place)),
-            floppy: text(kvm_media::floppy(place)),
-            kernel: text(kvm_media::kernel(place)),
-            initrd: text(kvm_media::text(place, "initrd", "a RAM disk")),
-            password: text(kvm_media::text(place, "password", "secret7\n")),
-            certificates: text(kvm_media::certificates(place)),
-            directory: text(place.to_owned()),
+            cd: text(kvm_media::cd(dir)),
+            floppy: text(kvm_media::floppy(dir)),
+            kernel: text(kvm_media::kernel(dir)),
+            initrd: text(kvm_media::text(dir, "initrd", "a RAM disk")),
+            password: text(kvm_media::text(dir, "password", "secret7\n")),
+            certificates: text(kvm_media::certificates(dir)),
+            directory: text(dir.to_owned()),
         };
-        Self { bench, media, n_started: 0, refused: BTreeSet::new() }
+        Self { fixture, media, n_started: 0, refused: BTreeSet::new() }
     }
 
     /// The values to try for a parameter: all of them if it is an enumeration, otherwise a sample.
     fn values(&self, spec: &ParamSpec) -> Vec<String> {
         let media = &self.media;
-        let some: &[&str] = match (spec.kind, spec.name) {
+        let samples: &[&str] = match (spec.kind, spec.name) {
             (ParamKind::Flag, _) => &["true", "false"],
             (ParamKind::Word(words), _) => words,
             (ParamKind::NumberOf(numbers), _) => {
@@ -117,8 +117,8 @@ impl Matrix {
             // The guests here have two disks.
             (ParamKind::Number(..), "kvm_pci_reservations") => &["12", "26"],
             (ParamKind::Number(..), "migration_port") => &["8102"],
-            (ParamKind::Number(least, most), _) => {
-                return vec![least.to_string(), most.to_string()];
+            (ParamKind::Number(min, max), _) => {
+                return vec![min.to_string(), max.to_string()];
             }
             (_, "cdrom_image_path" | "cdrom2_image_path") => &["", &media.cd],
             (_, "cpu_mask") => &["all", "0"],
@@ -152,7 +152,7 @@ impl Matrix {
             (_, "vnc_x509_path" | "spice_x509_path") => &["", &media.certificates],
             (kind, name) => panic!("say which values of {name} ({kind:?}) are to be tried"),
         };
-        some.iter().map(|value| (*value).to_owned()).collect()
+        samples.iter().map(|value| (*value).to_owned()).collect()
     }
 
     /// Builds parameters from `values` and adds the other settings that they require.
@@ -161,54 +161,59 @@ impl Matrix {
         for (name, value) in values {
             overrides.set(name, value).unwrap_or_else(|error| panic!("{name}={value}: {error}"));
         }
-        let mut p = overrides.over(&KvmParams::default());
+        let mut params = overrides.over(&KvmParams::default());
         let fill = |field: &mut String, value: &str| {
             if field.is_empty() {
                 value.clone_into(field);
             }
         };
-        match p.boot_order {
-            BootDevice::Cdrom => fill(&mut p.cdrom_image_path, &self.media.cd),
-            BootDevice::Floppy => fill(&mut p.floppy_image_path, &self.media.floppy),
+        match params.boot_order {
+            BootDevice::Cdrom => fill(&mut params.cdrom_image_path, &self.media.cd),
+            BootDevice::Floppy => fill(&mut params.floppy_image_path, &self.media.floppy),
             _ => {}
         }
-        if !p.initrd_path.is_empty() {
-            fill(&mut p.kernel_path, &self.media.kernel);
+        if !params.initrd_path.is_empty() {
+            fill(&mut params.kernel_path, &self.media.kernel);
         }
-        if p.disk_aio == DiskAio::Native {
-            p.disk_cache = DiskCache::None;
+        if params.disk_aio == DiskAio::Native {
+            params.disk_cache = DiskCache::None;
         }
-        if p.vnc_x509_verify {
-            fill(&mut p.vnc_x509_path, &self.media.certificates);
+        if params.vnc_x509_verify {
+            fill(&mut params.vnc_x509_path, &self.media.certificates);
         }
-        p.vnc_tls |= !p.vnc_x509_path.is_empty();
-        if p.vnc_tls || !p.vnc_password_file.is_empty() || !p.keymap.is_empty() {
-            fill(&mut p.vnc_bind_address, "127.0.0.1");
+        params.vnc_tls |= !params.vnc_x509_path.is_empty();
+        if params.vnc_tls || !params.vnc_password_file.is_empty() || !params.keymap.is_empty() {
+            fill(&mut params.vnc_bind_address, "127.0.0.1");
         }
         if values.iter().any(|(name, _)| name.starts_with("spice_") && *name != "spice_bind") {
-            fill(&mut p.spice_bind, if p.spice_ip_version == 6 { "::1" } else { "127.0.0.1" });
-            p.spice_use_tls |= values.iter().any(|(name, _)| *name == "spice_tls_ciphers");
-            fill(&mut p.spice_x509_path, &self.media.certificates);
+            fill(
+                &mut params.spice_bind,
+                if params.spice_ip_version == 6 { "::1" } else { "127.0.0.1" },
+            );
+            params.spice_use_tls |= values.iter().any(|(name, _)| *name == "spice_tls_ciphers");
+            fill(&mut params.spice_x509_path, &self.media.certificates);
         }
-        if p.security_model == SecurityModel::User {
-            fill(&mut p.security_domain, "nobody");
-        } else if !p.security_domain.is_empty() {
-            p.security_model = SecurityModel::User;
+        if params.security_model == SecurityModel::User {
+            fill(&mut params.security_domain, "nobody");
+        } else if !params.security_domain.is_empty() {
+            params.security_model = SecurityModel::User;
         }
-        p
+        params
     }
 
     /// Builds a guest with `n_disks` disks and `n_nics` NICs.
     fn guest(&mut self, params: KvmParams, n_disks: u32, n_nics: u32) -> (GuestSpec, Vec<Device>) {
-        let (mut spec, mut sources) = self.bench.guest();
+        let (mut spec, mut sources) = self.fixture.guest();
         let first = spec.disks[0].clone();
         for index in 1..n_disks {
-            let path = self.bench.base().join(format!("{}-{index}", spec.instance));
+            let path = self.fixture.base().join(format!("{}-{index}", spec.instance));
             std::fs::File::create(&path).and_then(|file| file.set_len(1 << 20)).expect("a disk");
             spec.disks.push(Volume {
                 uuid: DiskUuid(Uuid::from_u128((u128::from(index) << 96) + 0xd15c)),
                 index,
-                firmware: FirmwareDisk::ALL.into_iter().find(|it| params.uses(*it) && index == 1),
+                firmware: FirmwareDisk::ALL
+                    .into_iter()
+                    .find(|kind| params.uses(*kind) && index == 1),
                 location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
                 ..first.clone()
             });
@@ -234,19 +239,19 @@ impl Matrix {
     }
 
     /// Starts a guest unless the node rejects it. Panics if an accepted guest does not start.
-    async fn try_guest(&mut self, what: &str, guest: (GuestSpec, Vec<Device>)) {
-        let hv = self.bench.hypervisor();
+    async fn try_guest(&mut self, case: &str, guest: (GuestSpec, Vec<Device>)) {
+        let hv = self.fixture.hypervisor();
         let (spec, disks) = guest;
         match hv.validate(&spec).await {
             Ok(_) => {}
             Err(HvError::Invalid { .. }) => {
-                self.refused.insert(what.to_owned());
+                self.refused.insert(case.to_owned());
                 return;
             }
-            Err(error) => panic!("{what}: {error}"),
+            Err(error) => panic!("{case}: {error}"),
         }
         if let Err(error) = hv.start_paused(&spec, &disks).await {
-            panic!("{what} is accepted and does not start: {error:#?}");
+            panic!("{case} is accepted and does not start: {error:#?}");
         }
         hv.kill(spec.instance).await.expect("killed");
         self.n_started += 1;
@@ -260,7 +265,7 @@ impl Matrix {
         self.try_guest(&words.join(" "), guest).await;
     }
 
-    #[expect(clippy::print_stderr, reason = "says what a long test has done")]
+    #[expect(clippy::print_stderr, reason = "prints a summary of a long test")]
     fn say(&self) {
         eprintln!("{} guests started, {} refused", self.n_started, self.refused.len());
     }
@@ -277,17 +282,19 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
     }
     matrix.say();
     // Only root can isolate a guest or give it a TPM, and not every QEMU has SPICE and QXL.
-    let varies = |what: &str| {
-        what.starts_with("security_") || matches!(what, "tpm=true" | "use_chroot=true" | "vga=qxl")
+    let depends_on_host = |case: &str| {
+        case.starts_with("security_") || matches!(case, "tpm=true" | "use_chroot=true" | "vga=qxl")
     };
     let lacks_spice = matrix.refused.contains("vga=qxl");
-    matrix.refused.retain(|what| !(varies(what) || lacks_spice && what.starts_with("spice_")));
+    matrix
+        .refused
+        .retain(|case| !(depends_on_host(case) || lacks_spice && case.starts_with("spice_")));
     assert_eq!(matrix.refused, REFUSED.map(str::to_owned).into());
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_starts_with_as_much_as_is_accepted() {
+async fn a_guest_starts_with_the_maximum_number_of_devices() {
     let mut matrix = Matrix::new();
     let everything = [
         ("vnc_bind_address", "127.0.0.1"),
@@ -298,23 +305,25 @@ async fn a_guest_starts_with_as_much_as_is_accepted() {
     ];
     let controllers = ["lsi", "dc390", "megasas", "virtio-scsi-pci"];
     for machine in ["pc", "q35"] {
-        let with = |disk_type, controller| {
-            let of_this = [
+        let values_for = |disk_type, controller| {
+            let specific = [
                 ("machine_version", machine),
                 ("disk_type", disk_type),
                 ("scsi_controller_type", controller),
             ];
-            [&everything[..], &of_this].concat()
+            [&everything[..], &specific].concat()
         };
         let cd = matrix.media.cd.clone();
         let cd2 = matrix.media.cd.clone();
         let cds = [("cdrom_image_path", &*cd), ("cdrom2_image_path", &*cd2)];
-        let mut cases =
-            vec![(with("paravirtual", "lsi"), 16, 4), (with("paravirtual", "lsi"), 12, 8)];
-        cases.push((with("ide", "lsi"), 4, 8));
+        let mut cases = vec![
+            (values_for("paravirtual", "lsi"), 16, 4),
+            (values_for("paravirtual", "lsi"), 12, 8),
+        ];
+        cases.push((values_for("ide", "lsi"), 4, 8));
         for controller in controllers {
             let n_disks = if matches!(controller, "lsi" | "dc390") { 5 } else { 16 };
-            cases.push(([with("scsi-hd", controller), cds.to_vec()].concat(), n_disks, 4));
+            cases.push(([values_for("scsi-hd", controller), cds.to_vec()].concat(), n_disks, 4));
         }
         for (values, n_disks, n_nics) in cases {
             let guest = matrix.guest(matrix.params(&values), n_disks, n_nics);
@@ -334,42 +343,44 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
     assert_eq!(specs.len(), NEIGHBOURS.len());
     let step = if std::env::var_os(ALL_PAIRS).is_some() { 1 } else { SAMPLE };
     let mut n_pairs = 0;
-    for (nth, one) in specs.iter().enumerate() {
-        for other in &specs[nth + 1..] {
-            for value in matrix.values(one) {
-                for beside in matrix.values(other) {
+    for (index, first) in specs.iter().enumerate() {
+        for second in &specs[index + 1..] {
+            for first_value in matrix.values(first) {
+                for second_value in matrix.values(second) {
                     n_pairs += 1;
                     if n_pairs % step == 0 {
-                        matrix.try_values(&[(one.name, &value), (other.name, &beside)]).await;
+                        matrix
+                            .try_values(&[(first.name, &first_value), (second.name, &second_value)])
+                            .await;
                     }
                 }
             }
         }
     }
     matrix.say();
-    let known = |what: &String| {
-        REFUSED.iter().any(|refused| what.split(' ').any(|word| word == *refused))
+    let is_expected = |case: &String| {
+        REFUSED.iter().any(|refused| case.split(' ').any(|word| word == *refused))
             // The firmware cannot boot from this NIC.
-            || (what.contains("boot_order=network") && what.contains("nic_type=ne2k_isa"))
+            || (case.contains("boot_order=network") && case.contains("nic_type=ne2k_isa"))
     };
-    matrix.refused.retain(|what| !known(what));
+    matrix.refused.retain(|case| !is_expected(case));
     assert_eq!(matrix.refused, BTreeSet::new());
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_firmware_boots_from_what_the_boot_order_names() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
-    let cd = text(kvm_media::cd(bench.base()));
-    let floppy = text(kvm_media::floppy(bench.base()));
+    let cd = text(kvm_media::cd(fixture.base()));
+    let floppy = text(kvm_media::floppy(fixture.base()));
     for machine in ["pc", "q35"] {
         for (order, drive) in [
             (BootDevice::Floppy, None),
             (BootDevice::Cdrom, Some(DiskType::Ide)),
             (BootDevice::Cdrom, Some(DiskType::ScsiCd)),
         ] {
-            let (spec, disks) = bench.guest();
+            let (spec, disks) = fixture.guest();
             let Device::Path(disk) = &disks[0] else { panic!("a file") };
             std::fs::write(disk, vec![0; 1 << 20]).expect("nothing to boot from there");
             let spec = with(spec, |params| {
@@ -381,8 +392,8 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
                 params.cdrom2_image_path.clone_from(&cd);
                 params.cdrom_image_path.clone_from(&cd);
             });
-            boot(&bench, &spec, &disks).await;
-            bench.hypervisor().kill(spec.instance).await.expect("killed");
+            boot(&fixture, &spec, &disks).await;
+            fixture.hypervisor().kill(spec.instance).await.expect("killed");
         }
     }
 }
@@ -390,15 +401,15 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_display_without_a_password_in_its_file_is_refused() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     for text in ["", "\nsecret7\n", "  \n"] {
-        let file = kvm_media::text(bench.base(), "password", text);
-        let (spec, disks) = bench.guest();
+        let file = kvm_media::text(fixture.base(), "password", text);
+        let (spec, disks) = fixture.guest();
         let spec = with(spec, |params| {
             params.vnc_bind_address = "/tmp".into();
             params.vnc_password_file = file.to_string_lossy().into_owned();
         });
-        let hv = bench.hypervisor();
+        let hv = fixture.hypervisor();
         let started = hv.start(&spec, &disks).await.err();
         for error in [hv.validate(&spec).await.err(), started] {
             let error = error.expect("refused").to_string();

@@ -11,29 +11,29 @@ const FLOPPY_BYTES: usize = 1_474_560;
 /// The size of a CD sector in bytes.
 const SECTOR: usize = 2_048;
 
-fn write(place: &Path, name: &str, bytes: &[u8]) -> PathBuf {
-    let path = place.join(name);
+fn write(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
+    let path = dir.join(name);
     std::fs::write(&path, bytes).expect("writes");
     path
 }
 
 /// A floppy disk with the tiny guest.
-pub(crate) fn floppy(place: &Path) -> PathBuf {
+pub(crate) fn floppy(dir: &Path) -> PathBuf {
     let mut bytes = TINY_GUEST_IMAGE.to_vec();
     bytes.resize(FLOPPY_BYTES, 0);
-    write(place, "floppy.img", &bytes)
+    write(dir, "floppy.img", &bytes)
 }
 
 /// A CD that boots the tiny guest (El Torito, without emulation).
-pub(crate) fn cd(place: &Path) -> PathBuf {
+pub(crate) fn cd(dir: &Path) -> PathBuf {
     let record = 17;
     let end = 18;
     let catalog = 19;
     let image = 20;
     let mut bytes = vec![0; 64 * SECTOR];
-    let mut put = |sector: usize, offset: usize, what: &[u8]| {
+    let mut put = |sector: usize, offset: usize, data: &[u8]| {
         let at = sector * SECTOR + offset;
-        bytes[at..at + what.len()].copy_from_slice(what);
+        bytes[at..at + data.len()].copy_from_slice(data);
     };
     put(16, 0, b"\x01CD001\x01");
     put(record, 0, b"\x00CD001\x01EL TORITO SPECIFICATION");
@@ -43,11 +43,11 @@ pub(crate) fn cd(place: &Path) -> PathBuf {
     put(catalog, 0x1e, &[0x55, 0xaa, 0x88]);
     put(catalog, 0x26, &[4, 0, 20, 0, 0, 0]);
     put(image, 0, TINY_GUEST_IMAGE);
-    write(place, "cd.iso", &bytes)
+    write(dir, "cd.iso", &bytes)
 }
 
 /// A file that QEMU accepts as a Linux kernel with initrd support.
-pub(crate) fn kernel(place: &Path) -> PathBuf {
+pub(crate) fn kernel(dir: &Path) -> PathBuf {
     let mut bytes = vec![0; 64 * 1024];
     bytes[0x1f1] = 4;
     bytes[0x1fe..0x200].copy_from_slice(&[0x55, 0xaa]);
@@ -55,17 +55,17 @@ pub(crate) fn kernel(place: &Path) -> PathBuf {
     bytes[0x211] = 1;
     // The highest address that the initrd may have.
     bytes[0x22c..0x230].copy_from_slice(&0x7fff_ffff_u32.to_le_bytes());
-    write(place, "vmlinuz", &bytes)
+    write(dir, "vmlinuz", &bytes)
 }
 
 /// Writes a text file.
-pub(crate) fn text(place: &Path, name: &str, text: &str) -> PathBuf {
-    write(place, name, text.as_bytes())
+pub(crate) fn text(dir: &Path, name: &str, text: &str) -> PathBuf {
+    write(dir, name, text.as_bytes())
 }
 
 /// A directory with the certificates of a display.
-pub(crate) fn certificates(place: &Path) -> PathBuf {
-    let directory = place.join("x509");
+pub(crate) fn certificates(dir: &Path) -> PathBuf {
+    let directory = dir.join("x509");
     std::fs::create_dir(&directory).expect("makes a directory");
     let ca_key = KeyPair::generate().expect("a key");
     let key = KeyPair::generate().expect("a key");

@@ -53,49 +53,49 @@ fn departure(spec: &GuestSpec, live: bool) -> Departure {
 
 /// Migrates the guest to the second node, where it then runs in the next epoch.
 async fn migrate(nodes: [&dyn Hypervisor; 2], spec: &GuestSpec, disks: &[Device]) {
-    let [leaves, arrives] = nodes.map(|hv| hv.capabilities().live_migration);
-    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
-    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-    let endpoint = arrives.accept(&coming, disks).await.expect("accepted");
-    leaves.migrate(departure(spec, true), &endpoint).await.expect("sent");
-    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+    let [source, target] = nodes.map(|hv| hv.capabilities().live_migration);
+    let (source, target) = source.zip(target).expect("kvm moves guests");
+    let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = target.accept(&incoming, disks).await.expect("accepted");
+    source.migrate(departure(spec, true), &endpoint).await.expect("sent");
+    target.resume(spec.instance, incoming.epoch).await.expect("arrived");
 }
 
 async fn console_says(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> String {
     let mut console = hv.console(spec.instance).await.expect("has a console");
-    let mut said = String::new();
-    let says = async {
-        while !said.contains(text) {
-            said.push(char::from(console.read_u8().await.expect("goes on")));
+    let mut output = String::new();
+    let read = async {
+        while !output.contains(text) {
+            output.push(char::from(console.read_u8().await.expect("goes on")));
         }
     };
-    tokio::time::timeout(PATIENCE, says).await.expect("it says so");
-    said
+    tokio::time::timeout(PATIENCE, read).await.expect("the text appears");
+    output
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_guest_counts_on_where_it_was_without_a_boot() {
+async fn a_guest_continues_on_the_target_without_booting() {
     for live in [true, false] {
         let mut pair = KvmPair::new();
         let (spec, disks) = pair.guest();
         boot(&pair.0[0], &spec, &disks).await;
         let [old, new] = pair.hypervisors();
         console_says(&*old, &spec, "TICK 1").await;
-        let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
-        let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
-        let movable = leaves.movable(&spec).await.expect("asks").expect("it is there");
+        let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+        let (source, target) = source.zip(target).expect("kvm moves guests");
+        let movable = source.movable(&spec).await.expect("asks").expect("it is there");
         let machine = movable.machine.expect("a machine type");
         assert!(machine.starts_with("pc-i440fx-"), "{machine}");
-        let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-        let endpoint = arrives.accept(&coming, &disks).await.expect("accepted");
-        let leaving = departure(&spec, live);
-        let progress = leaving.progress.subscribe();
-        leaves.migrate(leaving, &endpoint).await.expect("sent");
+        let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+        let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
+        let outgoing = departure(&spec, live);
+        let progress = outgoing.progress.subscribe();
+        source.migrate(outgoing, &endpoint).await.expect("sent");
         assert!(progress.borrow().total_bytes >= MiB(16).bytes(), "live: {live}");
-        arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
-        let said = console_says(&*new, &spec, "TICK").await;
-        assert!(!said.contains("UP"), "it has not booted: {said}");
+        target.resume(spec.instance, incoming.epoch).await.expect("arrived");
+        let output = console_says(&*new, &spec, "TICK").await;
+        assert!(!output.contains("UP"), "it has not booted: {output}");
         old.kill(spec.instance).await.expect("killed");
         new.kill(spec.instance).await.expect("killed");
     }
@@ -111,7 +111,8 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
         std::fs::write(&path, vec![0; 1_474_560]).expect("written");
         path.to_string_lossy().into_owned()
     });
-    let spec = with(spec, |it| (it.floppy_image_path, it.cdrom_image_path) = (floppy, cd));
+    let spec =
+        with(spec, |params| (params.floppy_image_path, params.cdrom_image_path) = (floppy, cd));
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
     migrate([&*old, &*new], &spec, &disks).await;
@@ -121,44 +122,44 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
 // The source may not notice: it may have sent everything before the target finds the mismatch.
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
+async fn a_failed_incoming_migration_reports_qemus_error_and_the_source_resumes() {
     let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
-    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
-    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
+    let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (source, target) = source.zip(target).expect("kvm moves guests");
     // The target lacks the disk, whose state is sent last.
     let other = GuestSpec { epoch: spec.epoch.next(), disks: Vec::new(), ..spec.clone() };
-    let endpoint = arrives.accept(&other, &[]).await.expect("accepted");
-    if let Err(error) = leaves.migrate(departure(&spec, true), &endpoint).await {
+    let endpoint = target.accept(&other, &[]).await.expect("accepted");
+    if let Err(error) = source.migrate(departure(&spec, true), &endpoint).await {
         // The target's QEMU may have exited before the source had sent everything.
         assert!(matches!(error, HvError::NotSent { .. }), "{error}");
     }
-    let error = arrives.resume(spec.instance, other.epoch).await.expect_err("another machine");
+    let error = target.resume(spec.instance, other.epoch).await.expect_err("another machine");
     assert!(
         matches!(&error, HvError::NotArrived { why, .. } if !why.contains("without a message")),
         "{error}"
     );
     assert_eq!(new.query(spec.instance).await.expect("asks"), None);
-    leaves.resume(spec.instance, spec.epoch).await.expect("it stays");
-    let found = old.query(spec.instance).await.expect("asks").expect("it is there");
-    assert_eq!(found.state, GuestState::Running);
+    source.resume(spec.instance, spec.epoch).await.expect("it stays");
+    let report = old.query(spec.instance).await.expect("asks").expect("it is there");
+    assert_eq!(report.state, GuestState::Running);
     old.kill(spec.instance).await.expect("killed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn only_what_the_guest_sees_must_be_as_it_was_started() {
+async fn only_guest_visible_changes_prevent_a_migration() {
     let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
-    let leaves = old.capabilities().live_migration.expect("kvm moves guests");
-    let of_node = with(spec.clone(), |params| params.disk_cache = DiskCache::None);
-    assert!(leaves.movable(&of_node).await.expect("not refused").is_some());
-    let seen = with(spec.clone(), |params| params.disk_type = DiskType::Ide);
-    let error = leaves.movable(&seen).await.expect_err("it has a virtio disk");
+    let source = old.capabilities().live_migration.expect("kvm moves guests");
+    let host_only = with(spec.clone(), |params| params.disk_cache = DiskCache::None);
+    assert!(source.movable(&host_only).await.expect("not refused").is_some());
+    let guest_visible = with(spec.clone(), |params| params.disk_type = DiskType::Ide);
+    let error = source.movable(&guest_visible).await.expect_err("it has a virtio disk");
     assert!(matches!(error, HvError::Changed { .. }), "{error}");
     old.kill(spec.instance).await.expect("killed");
 }
@@ -170,23 +171,23 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
-    let leaves = old.capabilities().live_migration.expect("kvm moves guests");
+    let source = old.capabilities().live_migration.expect("kvm moves guests");
     let path = pair.0[1].base().join("silent");
     let listener = UnixListener::bind(&path).expect("a socket");
     let endpoint = Endpoint::Socket(path);
     for (live, cancels) in [(true, true), (false, true), (true, false), (false, false)] {
-        let urge = Urge::default();
-        let leaving = Departure { patience: urge.patience(), ..departure(&spec, live) };
+        let handle = Urge::default();
+        let outgoing = Departure { patience: handle.patience(), ..departure(&spec, live) };
         // The listener reads a single byte, so the migration cannot complete.
         let interrupt = async {
             let (mut connection, _) = listener.accept().await.expect("it connects");
             connection.read_u8().await.expect("it sends");
             if cancels {
-                urge.give_up();
+                handle.give_up();
                 std::future::pending::<()>().await;
             }
         };
-        let migrate = leaves.migrate(leaving, &endpoint);
+        let migrate = source.migrate(outgoing, &endpoint);
         let mut migrate = std::pin::pin!(migrate);
         let sent = tokio::select! {
             biased;
@@ -195,8 +196,8 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
         };
         let error = sent.expect_err("it cannot end");
         assert_eq!(matches!(error, HvError::Stays { .. }), cancels, "{error}");
-        let found = old.query(spec.instance).await.expect("asks").expect("it is there");
-        assert_eq!((found.state, found.epoch), (GuestState::Running, RunEpoch(5)));
+        let report = old.query(spec.instance).await.expect("asks").expect("it is there");
+        assert_eq!((report.state, report.epoch), (GuestState::Running, RunEpoch(5)));
     }
     old.kill(spec.instance).await.expect("killed");
 }
@@ -204,8 +205,8 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
 /// Stops the QEMU process of a guest, as a dead file server would.
 #[expect(clippy::disallowed_methods, reason = "it only sends a signal")]
 async fn hang(hv: &dyn Hypervisor, spec: &GuestSpec) {
-    let found = hv.query(spec.instance).await.expect("asks").expect("it is there");
-    let pid = found.pid.expect("a process").to_string();
+    let report = hv.query(spec.instance).await.expect("asks").expect("it is there");
+    let pid = report.pid.expect("a process").to_string();
     let stopped = std::process::Command::new("/bin/kill").args(["-STOP", &pid]).status();
     assert!(stopped.expect("kill runs").success());
 }
@@ -217,21 +218,21 @@ async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
-    let leaves = old.capabilities().live_migration.expect("kvm moves guests");
+    let source = old.capabilities().live_migration.expect("kvm moves guests");
     let path = pair.0[1].base().join("silent");
     let listener = UnixListener::bind(&path).expect("a socket");
     let endpoint = Endpoint::Socket(path);
-    let urge = Urge::default();
-    let leaving = Departure { patience: urge.patience(), ..departure(&spec, true) };
-    let mut progress = leaving.progress.subscribe();
+    let handle = Urge::default();
+    let outgoing = Departure { patience: handle.patience(), ..departure(&spec, true) };
+    let mut progress = outgoing.progress.subscribe();
     let interrupt = async {
         let connection = listener.accept().await.expect("it connects");
         progress.changed().await.expect("it sends");
         hang(&*old, &spec).await;
-        urge.give_up();
+        handle.give_up();
         connection
     };
-    let (sent, _connection) = tokio::join!(leaves.migrate(leaving, &endpoint), interrupt);
+    let (sent, _connection) = tokio::join!(source.migrate(outgoing, &endpoint), interrupt);
     assert!(matches!(sent, Err(HvError::Stays { .. })), "{sent:?}");
     old.kill(spec.instance).await.expect("killed");
 }
@@ -245,8 +246,8 @@ async fn a_failure_to_resume_is_never_certain_once_the_guest_has_run_on_the_new_
     let [old, new] = pair.hypervisors();
     migrate([&*old, &*new], &spec, &disks).await;
     hang(&*new, &spec).await;
-    let arrives = new.capabilities().live_migration.expect("kvm moves guests");
-    let error = arrives.resume(spec.instance, spec.epoch.next()).await.expect_err("it hangs");
+    let target = new.capabilities().live_migration.expect("kvm moves guests");
+    let error = target.resume(spec.instance, spec.epoch.next()).await.expect_err("it hangs");
     assert_eq!(error.code(), FaultCode::OutcomeUnknown, "{error}");
     old.kill(spec.instance).await.expect("killed");
     new.kill(spec.instance).await.expect("killed");

@@ -27,12 +27,12 @@ async fn inside(test: &str) -> bool {
         return true;
     }
     may_make_taps().expect("this user can create taps");
-    let own = std::env::current_exe().expect("has a path");
+    let test_binary = std::env::current_exe().expect("has a path");
     // sysfs shows the interfaces of the namespace in which it was mounted.
     let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --ignored \"$1\"";
     let command = Command::new("/usr/bin/unshare")
         .args(["--net", "--mount", "/bin/sh", "-c", script])
-        .arg(own)
+        .arg(test_binary)
         .arg(format!("kvm_network::{test}"))
         .env(INSIDE, "1")
         .timeout(PATIENCE);
@@ -41,8 +41,8 @@ async fn inside(test: &str) -> bool {
     false
 }
 
-async fn ip(words: &[&str]) {
-    let command = Command::new("/usr/sbin/ip").args(words.iter().copied());
+async fn ip(args: &[&str]) {
+    let command = Command::new("/usr/sbin/ip").args(args.iter().copied());
     RealRunner.run(command).await.expect("ip works");
 }
 
@@ -74,14 +74,14 @@ fn net(name: &str) -> PathBuf {
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     if !inside("an_interface_is_on_its_bridge_while_the_guest_runs").await {
         return;
     }
-    let hv = bench.hypervisor();
-    let (spec, disks) = bench.guest();
-    let two = vec![nic(1, NicMode::Bridged, "br0"), nic(2, NicMode::Routed, "")];
-    let spec = with(spec, two, |params| params.virtio_net_queues = 2);
+    let hv = fixture.hypervisor();
+    let (spec, disks) = fixture.guest();
+    let nics = vec![nic(1, NicMode::Bridged, "br0"), nic(2, NicMode::Routed, "")];
+    let spec = with(spec, nics, |params| params.virtio_net_queues = 2);
     let error = hv.validate(&spec).await.expect_err("no such bridge yet");
     assert!(error.to_string().starts_with("link \"br0\""), "{error}");
     ip(&["link", "add", "br0", "type", "bridge"]).await;
@@ -97,23 +97,23 @@ async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_connects_with_ganetis_environment() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     if !inside("a_script_connects_with_ganetis_environment").await {
         return;
     }
     use std::os::unix::fs::PermissionsExt;
-    let script = bench.base().join("vif");
-    let said = bench.base().join("said");
-    let text = format!("#!/bin/sh\n(echo ARG=$1; env) > {}\n", said.display());
+    let script = fixture.base().join("vif");
+    let output = fixture.base().join("said");
+    let text = format!("#!/bin/sh\n(echo ARG=$1; env) > {}\n", output.display());
     std::fs::write(&script, text).expect("writes");
     let executable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&script, executable).expect("permitted");
-    let hv = KvmHypervisor::new(KvmConfig { network_script: Some(script), ..bench.config() });
-    let (spec, disks) = bench.guest();
+    let hv = KvmHypervisor::new(KvmConfig { network_script: Some(script), ..fixture.config() });
+    let (spec, disks) = fixture.guest();
     let mut spec = with(spec, vec![nic(3, NicMode::Bridged, "anything")], |_| {});
     spec.tags = vec!["a".into(), "b".into()];
     hv.start_paused(&spec, &disks).await.expect("starts");
-    let said = std::fs::read_to_string(&said).expect("the script ran");
+    let output = std::fs::read_to_string(&output).expect("the script ran");
     for line in [
         "ARG=tap000000030000",
         "INTERFACE=tap000000030000",
@@ -128,22 +128,22 @@ async fn a_script_connects_with_ganetis_environment() {
         "IP=192.0.2.7",
         "TAGS=a b",
     ] {
-        assert!(said.lines().any(|said| said == line), "{line} in {said}");
+        assert!(output.lines().any(|printed| printed == line), "{line} in {output}");
     }
-    assert!(said.contains(&format!("INSTANCE={}", spec.name)), "{said}");
+    assert!(output.contains(&format!("INSTANCE={}", spec.name)), "{output}");
     hv.kill(spec.instance).await.expect("killed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
-    let mut bench = KvmBench::new();
+    let mut fixture = KvmBench::new();
     if !inside("a_script_that_fails_ends_the_start_and_leaves_nothing").await {
         return;
     }
     let script = Some(PathBuf::from("/bin/false"));
-    let hv = KvmHypervisor::new(KvmConfig { network_script: script, ..bench.config() });
-    let (spec, disks) = bench.guest();
+    let hv = KvmHypervisor::new(KvmConfig { network_script: script, ..fixture.config() });
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, vec![nic(4, NicMode::Bridged, "br0")], |_| {});
     let error = hv.start(&spec, &disks).await.expect_err("not connected");
     assert!(error.to_string().contains("could not connect"), "{error}");

@@ -21,105 +21,108 @@ type PlainChange = fn(&mut KvmParams);
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn all_kinds_of_devices_boot() {
-    let mut bench = KvmBench::new();
-    let image = bench.base().join("medium.img");
+    let mut fixture = KvmBench::new();
+    let image = fixture.base().join("medium.img");
     std::fs::write(&image, vec![0; 1_474_560]).expect("writes");
     let medium = image.to_string_lossy().into_owned();
     // The floppy is writable, so it needs an image of its own.
-    let floppy = bench.base().join("floppy.img");
+    let floppy = fixture.base().join("floppy.img");
     std::fs::copy(&image, &floppy).expect("copies");
     let floppy = floppy.to_string_lossy().into_owned();
     let changes: Vec<(&str, Change)> = vec![
         (
             "scsi on virtio",
-            Box::new(|p| {
-                p.disk_type = DiskType::ScsiHd;
-                p.scsi_controller_type = ScsiController::VirtioScsiPci;
+            Box::new(|params| {
+                params.disk_type = DiskType::ScsiHd;
+                params.scsi_controller_type = ScsiController::VirtioScsiPci;
             }),
         ),
-        ("scsi on lsi", Box::new(|p| p.disk_type = DiskType::Scsi)),
+        ("scsi on lsi", Box::new(|params| params.disk_type = DiskType::Scsi)),
         (
             "caches",
-            Box::new(|p| {
-                p.disk_cache = DiskCache::Writethrough;
-                p.disk_discard = DiskDiscard::Unmap;
+            Box::new(|params| {
+                params.disk_cache = DiskCache::Writethrough;
+                params.disk_discard = DiskDiscard::Unmap;
             }),
         ),
         (
             "a CD, a floppy, a display",
-            Box::new(move |p| {
-                p.cdrom_image_path = medium.clone();
-                p.cdrom2_image_path = medium.clone();
-                p.floppy_image_path = floppy.clone();
-                p.vga = Some(GraphicsCard::Cirrus);
-                p.keymap = "de".into();
+            Box::new(move |params| {
+                params.cdrom_image_path = medium.clone();
+                params.cdrom2_image_path = medium.clone();
+                params.floppy_image_path = floppy.clone();
+                params.vga = Some(GraphicsCard::Cirrus);
+                params.keymap = "de".into();
             }),
         ),
         (
             "USB and sound",
-            Box::new(|p| {
-                p.usb_mouse = Some(UsbMouse::Mouse);
-                p.usb_devices = "keyboard,usb-tablet".into();
-                p.soundhw = "ac97,hda".into();
+            Box::new(|params| {
+                params.usb_mouse = Some(UsbMouse::Mouse);
+                params.usb_devices = "keyboard,usb-tablet".into();
+                params.soundhw = "ac97,hda".into();
             }),
         ),
         (
             "processors",
-            Box::new(|p| {
-                p.cpu_sockets = 1;
-                p.cpu_cores = 1;
-                p.cpu_threads = 1;
-                p.cpu_type = "qemu64".into();
-                p.use_localtime = true;
+            Box::new(|params| {
+                params.cpu_sockets = 1;
+                params.cpu_cores = 1;
+                params.cpu_threads = 1;
+                params.cpu_type = "qemu64".into();
+                params.use_localtime = true;
             }),
         ),
-        ("more options", Box::new(|p| p.kvm_extra = "-smbios 'type=1,serial=a b'".into())),
+        (
+            "more options",
+            Box::new(|params| params.kvm_extra = "-smbios 'type=1,serial=a b'".into()),
+        ),
     ];
-    for (what, change) in changes {
-        eprintln!("{what}");
-        let (spec, disks) = bench.guest();
+    for (case, change) in changes {
+        eprintln!("{case}");
+        let (spec, disks) = fixture.guest();
         let spec = with(spec, change);
-        boot(&bench, &spec, &disks).await;
-        bench.hypervisor().kill(spec.instance).await.expect("killed");
+        boot(&fixture, &spec, &disks).await;
+        fixture.hypervisor().kill(spec.instance).await.expect("killed");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn machines_and_processors_that_qemu_does_not_have_are_refused_in_its_words() {
-    let mut bench = KvmBench::new();
+async fn unknown_machine_and_cpu_types_are_rejected_with_qemus_error() {
+    let mut fixture = KvmBench::new();
     let cases: [(&str, &str, PlainChange); 5] = [
-        ("machine_version", "unsupported machine type", |p| {
-            p.machine_version = "pc-i440fx-99.0".into();
+        ("machine_version", "unsupported machine type", |params| {
+            params.machine_version = "pc-i440fx-99.0".into();
         }),
-        ("machine_version", "pc, q35", |p| p.machine_version = "microvm".into()),
-        ("cpu_type", "unable to find CPU model", |p| p.cpu_type = "nosuch".into()),
-        ("cpu_type", "avx512f, avx512dq", |p| p.cpu_type = "x86-64-v4".into()),
-        ("cpu_type", "requires KVM", |p| p.cpu_type = "host".into()),
+        ("machine_version", "pc, q35", |params| params.machine_version = "microvm".into()),
+        ("cpu_type", "unable to find CPU model", |params| params.cpu_type = "nosuch".into()),
+        ("cpu_type", "avx512f, avx512dq", |params| params.cpu_type = "x86-64-v4".into()),
+        ("cpu_type", "requires KVM", |params| params.cpu_type = "host".into()),
     ];
-    for (field, why, change) in cases {
-        let (spec, _) = bench.guest();
-        let refused = bench.hypervisor().validate(&with(spec, change)).await;
-        let text = refused.expect_err(field).to_string();
-        assert!(text.starts_with(field) && text.contains(why), "{text}");
+    for (field, reason, change) in cases {
+        let (spec, _) = fixture.guest();
+        let result = fixture.hypervisor().validate(&with(spec, change)).await;
+        let text = result.expect_err(field).to_string();
+        assert!(text.starts_with(field) && text.contains(reason), "{text}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_display_asks_for_its_password() {
-    let mut bench = KvmBench::new();
-    let password = bench.base().join("vnc-password");
+    let mut fixture = KvmBench::new();
+    let password = fixture.base().join("vnc-password");
     std::fs::write(&password, "secret7\n").expect("writes");
-    let (spec, disks) = bench.guest();
+    let (spec, disks) = fixture.guest();
     let mut spec = with(spec, |params| {
         params.vnc_bind_address = "127.0.0.1".into();
         params.vnc_password_file = password.to_string_lossy().into_owned();
     });
     spec.network_port = Some(free_port().await);
-    boot(&bench, &spec, &disks).await;
-    let at = ("127.0.0.1", spec.network_port.expect("just set"));
-    let mut viewer = TcpStream::connect(at).await.expect("vnc listens on its port");
+    boot(&fixture, &spec, &disks).await;
+    let address = ("127.0.0.1", spec.network_port.expect("just set"));
+    let mut viewer = TcpStream::connect(address).await.expect("vnc listens on its port");
     let mut version = [0; 12];
     viewer.read_exact(&mut version).await.expect("greets");
     assert_eq!(&version[..4], b"RFB ");
@@ -127,7 +130,7 @@ async fn a_display_asks_for_its_password() {
     let mut kinds = [0; 2];
     viewer.read_exact(&mut kinds).await.expect("says how to authenticate");
     assert_eq!(kinds, [1, 2], "one way: by a password");
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
 }
 
 /// A port that nobody listens on now.
@@ -139,15 +142,15 @@ async fn free_port() -> u16 {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn a_display_can_be_a_socket_and_the_agents_channel_is_one() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
-    let directory = bench.base().to_owned();
+async fn the_display_and_the_guest_agent_listen_on_unix_sockets() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
+    let directory = fixture.base().to_owned();
     let spec = with(spec, |params| {
         params.vnc_bind_address = directory.to_string_lossy().into_owned();
         params.use_guest_agent = true;
     });
-    boot(&bench, &spec, &disks).await;
+    boot(&fixture, &spec, &disks).await;
     let socket = directory.join(format!("{}.vnc", spec.name));
     let mut viewer = UnixStream::connect(&socket).await.expect("vnc listens");
     let mut version = [0; 4];
@@ -155,36 +158,36 @@ async fn a_display_can_be_a_socket_and_the_agents_channel_is_one() {
     assert_eq!(&version, b"RFB ");
     let agent = directory.join("run/kvm").join(spec.instance.to_string()).join("qga");
     UnixStream::connect(&agent).await.expect("the channel is there");
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
     assert!(!agent.exists(), "goes with the guest");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_runs_on_the_processors_of_its_mask() {
-    let mut bench = KvmBench::new();
-    let (spec, disks) = bench.guest();
+    let mut fixture = KvmBench::new();
+    let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| params.cpu_mask = "0".into());
-    boot(&bench, &spec, &disks).await;
-    let report = bench.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
+    boot(&fixture, &spec, &disks).await;
+    let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
     let status = format!("/proc/{}/status", report.pid.expect("a process"));
     let status = std::fs::read_to_string(status).expect("reads");
     let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
     assert_eq!(allowed.map(str::trim), Some("0"));
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn what_the_node_does_not_have_is_refused_before_a_start() {
-    let mut bench = KvmBench::new();
-    let hv = bench.hypervisor();
-    let (spec, _) = bench.guest();
+async fn missing_files_are_rejected_before_a_start() {
+    let mut fixture = KvmBench::new();
+    let hv = fixture.hypervisor();
+    let (spec, _) = fixture.guest();
     let cases: [(&str, PlainChange); 4] = [
-        ("cdrom_image_path", |p| p.cdrom_image_path = "/nonexistent/x.iso".into()),
-        ("mem_path", |p| p.mem_path = "/nonexistent/huge".into()),
-        ("vnc_password_file", |p| p.vnc_password_file = "/nonexistent/pw".into()),
-        ("kernel_path", |p| p.kernel_path = "/nonexistent/vmlinuz".into()),
+        ("cdrom_image_path", |params| params.cdrom_image_path = "/nonexistent/x.iso".into()),
+        ("mem_path", |params| params.mem_path = "/nonexistent/huge".into()),
+        ("vnc_password_file", |params| params.vnc_password_file = "/nonexistent/pw".into()),
+        ("kernel_path", |params| params.kernel_path = "/nonexistent/vmlinuz".into()),
     ];
     for (field, change) in cases {
         let error = hv.validate(&with(spec.clone(), change)).await.expect_err(field);

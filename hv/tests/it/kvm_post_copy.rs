@@ -29,7 +29,7 @@ const THROTTLE: Duration = Duration::from_millis(50);
 struct Network {
     endpoint: Endpoint,
     target: Arc<dyn Hypervisor>,
-    coming: GuestSpec,
+    incoming: GuestSpec,
     budget: Arc<AtomicUsize>,
     n_opened: AtomicUsize,
     may_break: watch::Receiver<bool>,
@@ -39,28 +39,30 @@ struct Network {
 impl Passage for Network {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         Box::pin(async {
-            let moves = self.target.capabilities().live_migration.expect("kvm moves guests");
-            let post_copy = moves.post_copy().expect("kvm has it");
-            let mut far = match self.n_opened.fetch_add(1, Ordering::Relaxed) {
+            let migration = self.target.capabilities().live_migration.expect("kvm moves guests");
+            let post_copy = migration.post_copy().expect("kvm has it");
+            let mut target_end = match self.n_opened.fetch_add(1, Ordering::Relaxed) {
                 0 => self.endpoint.open().await?,
-                _ => post_copy.reconnect(self.coming.instance, self.coming.epoch).await?,
+                _ => post_copy.reconnect(self.incoming.instance, self.incoming.epoch).await?,
             };
-            let (mut near, theirs) = UnixStream::pair().expect("sockets");
+            let (mut proxy_end, source_end) = UnixStream::pair().expect("sockets");
             let budget = Arc::clone(&self.budget);
             let is_broken = self.is_broken.clone();
             let mut may_break = self.may_break.clone();
             budget.store(usize::MAX, Ordering::Relaxed);
             tokio::spawn(async move {
-                let (mut from, mut back) = near.split();
-                let (mut requests, mut to) = far.split();
+                let (mut from, mut back) = proxy_end.split();
+                let (mut requests, mut to) = target_end.split();
                 let forward = async {
-                    let mut piece = vec![0; 65_536];
+                    let mut chunk = vec![0; 65_536];
                     let mut is_spent = false;
-                    while let Ok(n @ 1..) = from.read(&mut piece).await {
-                        is_spent |= budget.fetch_sub(n, Ordering::Relaxed) <= n;
+                    while let Ok(n_bytes @ 1..) = from.read(&mut chunk).await {
+                        is_spent |= budget.fetch_sub(n_bytes, Ordering::Relaxed) <= n_bytes;
                         let breaks = is_spent
-                            && timeout(THROTTLE, may_break.wait_for(|yes| *yes)).await.is_ok();
-                        if breaks || to.write_all(&piece[..n]).await.is_err() {
+                            && timeout(THROTTLE, may_break.wait_for(|is_allowed| *is_allowed))
+                                .await
+                                .is_ok();
+                        if breaks || to.write_all(&chunk[..n_bytes]).await.is_err() {
                             break;
                         }
                     }
@@ -72,18 +74,18 @@ impl Passage for Network {
                 }
                 is_broken.send_replace(true);
             });
-            Ok(theirs)
+            Ok(source_end)
         })
     }
 }
 
-fn departure(coming: &GuestSpec) -> Departure {
+fn departure(incoming: &GuestSpec) -> Departure {
     Departure {
-        instance: coming.instance,
-        epoch: coming.epoch,
+        instance: incoming.instance,
+        epoch: incoming.epoch,
         live: true,
         with_disks: false,
-        limits: MigrationLimits::of(&coming.hvparams),
+        limits: MigrationLimits::of(&incoming.hvparams),
         patience: Urge::default().patience(),
         progress: watch::Sender::new(Progress::default()),
     }
@@ -110,49 +112,50 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
     disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
     // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
-    let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
-        it.migration_caps = "postcopy-ram".into();
-        it.security_model = SecurityModel::None;
-        it.migration_bandwidth = 32;
+    let spec = with(GuestSpec { memory: MiB(32), ..spec }, |params| {
+        params.migration_caps = "postcopy-ram".into();
+        params.security_model = SecurityModel::None;
+        params.migration_bandwidth = 32;
     });
     let [old, new] = [first.hypervisor(), second.hypervisor()];
     old.start(&spec, &disks).await.expect("starts");
     assert_busy(&*old, &spec).await;
-    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration.expect("moves"));
-    let [sends, fetches] = [leaves, arrives].map(|it| it.post_copy().expect("kvm has it"));
-    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-    let endpoint = arrives.accept(&coming, &disks).await.expect("root may use userfaultfd");
+    let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration.expect("moves"));
+    let [sender, receiver] =
+        [source, target].map(|migration| migration.post_copy().expect("kvm has it"));
+    let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = target.accept(&incoming, &disks).await.expect("root may use userfaultfd");
     let instance = spec.instance;
     let (has_begun, may_break) = watch::channel(false);
     let network = Network {
         endpoint,
         target: Arc::clone(&new),
-        coming: coming.clone(),
+        incoming: incoming.clone(),
         budget: Arc::default(),
         n_opened: AtomicUsize::new(0),
         may_break,
         is_broken: watch::Sender::new(false),
     };
 
-    let leaving = departure(&coming);
-    let mut progress = leaving.progress.subscribe();
+    let outgoing = departure(&incoming);
+    let mut progress = outgoing.progress.subscribe();
     tokio::select! {
         biased;
-        sent = leaves.migrate(leaving, &network) => panic!("it has ended early: {sent:?}"),
-        _ = progress.wait_for(|it| it.is_behind) => {}
+        sent = source.migrate(outgoing, &network) => panic!("it has ended early: {sent:?}"),
+        _ = progress.wait_for(|current| current.is_behind) => {}
     }
-    sends.switch(instance).await.expect("switches");
+    sender.switch(instance).await.expect("switches");
     network.budget.store(8 << 20, Ordering::Relaxed);
-    arrives.resume(instance, coming.epoch).await.expect("begins");
+    target.resume(instance, incoming.epoch).await.expect("begins");
     has_begun.send_replace(true);
-    network.is_broken.subscribe().wait_for(|it| *it).await.expect("breaks");
+    network.is_broken.subscribe().wait_for(|is_broken| *is_broken).await.expect("breaks");
     let state = async || old.query(instance).await.expect("asks").expect("exists").state;
     assert_eq!(state().await, GuestState::Leaving);
-    leaves.resume(instance, spec.epoch).await.expect_err("there is no way back");
-    arrives.resume(instance, coming.epoch).await.expect("repeated, it changes nothing");
-    assert!(fetches.lacks_memory(instance).await.expect("asks"));
+    source.resume(instance, spec.epoch).await.expect_err("there is no way back");
+    target.resume(instance, incoming.epoch).await.expect("repeated, it changes nothing");
+    assert!(receiver.lacks_memory(instance).await.expect("asks"));
 
-    sends.send_rest(departure(&coming), &network).await.expect("complete");
+    sender.send_rest(departure(&incoming), &network).await.expect("complete");
     assert!(network.n_opened.into_inner() > 1);
     assert_busy(&*new, &spec).await;
 }

@@ -25,23 +25,23 @@ fn image_of(disks: &[Device]) -> &std::path::Path {
     path
 }
 
-async fn says(console: &mut dyn ConsoleStream, wanted: &str) {
-    let mut said = String::new();
+async fn says(console: &mut dyn ConsoleStream, expected: &str) {
+    let mut output = String::new();
     let read = async {
-        while !said.contains(wanted) {
-            said.push(char::from(console.read_u8().await.expect("goes on")));
+        while !output.contains(expected) {
+            output.push(char::from(console.read_u8().await.expect("goes on")));
         }
     };
     let waited = tokio::time::timeout(PATIENCE, read).await;
-    waited.unwrap_or_else(|_| panic!("no {wanted:?} in {said:?}"));
+    waited.unwrap_or_else(|_| panic!("no {expected:?} in {output:?}"));
 }
 
 /// Starts a guest and waits until it has printed the size of its disk.
-async fn started(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, Box<dyn ConsoleStream>) {
-    let (spec, disks) = bench.guest();
+async fn started(fixture: &mut KvmBench) -> (GuestSpec, Vec<Device>, Box<dyn ConsoleStream>) {
+    let (spec, disks) = fixture.guest();
     let image = std::fs::File::options().write(true).open(image_of(&disks)).expect("opens");
     std::os::unix::fs::FileExt::write_all_at(&image, SIZES_IMAGE, 0).expect("writes");
-    let hv = bench.hypervisor();
+    let hv = fixture.hypervisor();
     hv.start(&spec, &disks).await.expect("starts");
     let mut console = hv.console(spec.instance).await.expect("has a console");
     says(&mut *console, "SECTORS 2048\r").await;
@@ -61,31 +61,31 @@ async fn resize(hv: &dyn Hypervisor, disk: &Volume, size: MiB) -> Result<(), HvE
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_running_guest_sees_the_new_size_also_after_a_restart_of_the_daemon() {
-    let mut bench = KvmBench::new();
-    let (spec, disks, mut console) = started(&mut bench).await;
+    let mut fixture = KvmBench::new();
+    let (spec, disks, mut console) = started(&mut fixture).await;
     extend(&disks, MiB(3));
     for _ in 0..2 {
-        resize(&*bench.hypervisor(), &spec.disks[0], MiB(3)).await.expect("told, however often");
+        resize(&*fixture.hypervisor(), &spec.disks[0], MiB(3)).await.expect("told, however often");
     }
     says(&mut *console, "SECTORS 6144\r").await;
     drop(console);
-    bench.crash();
-    bench.restart();
-    let mut console = bench.hypervisor().console(spec.instance).await.expect("has a console");
+    fixture.crash();
+    fixture.restart();
+    let mut console = fixture.hypervisor().console(spec.instance).await.expect("has a console");
     extend(&disks, MiB(4));
     // The disk may have a different index by now.
     let moved = Volume { index: 5, ..spec.disks[0].clone() };
-    resize(&*bench.hypervisor(), &moved, MiB(4)).await.expect("told");
+    resize(&*fixture.hypervisor(), &moved, MiB(4)).await.expect("told");
     says(&mut *console, "SECTORS 8192\r").await;
-    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    fixture.hypervisor().kill(spec.instance).await.expect("killed");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
-    let mut bench = KvmBench::new();
-    let (spec, disks, _console) = started(&mut bench).await;
-    let hv = bench.hypervisor();
+async fn shrinking_and_unknown_disks_are_rejected() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks, _console) = started(&mut fixture).await;
+    let hv = fixture.hypervisor();
     let known = &spec.disks[0];
     extend(&disks, MiB(3));
     resize(&*hv, known, MiB(3)).await.expect("told");
@@ -103,10 +103,10 @@ async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
-async fn the_views_of_a_lost_backup_are_no_obstacle() {
-    let mut bench = KvmBench::new();
-    let (spec, disks, mut console) = started(&mut bench).await;
-    let hv = bench.hypervisor();
+async fn leftover_fleecing_images_do_not_prevent_a_resize() {
+    let mut fixture = KvmBench::new();
+    let (spec, disks, mut console) = started(&mut fixture).await;
+    let hv = fixture.hypervisor();
     let scratch = tempfile::tempdir().expect("made");
     let viewed = [gantry_hv::ViewedDisk { disk: spec.disks[0].uuid, since: None }];
     let scratch = &scratch.path().join("scratch");

@@ -4,7 +4,7 @@ use gantry_host::{Command, CommandRunner, RealRunner};
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 
 #[test]
-fn it_is_a_boot_sector() {
+fn the_tiny_guest_is_a_boot_sector() {
     assert_eq!(TINY_GUEST_IMAGE.len(), 512);
     assert_eq!(TINY_GUEST_IMAGE[510..], [0x55, 0xaa]);
 }

@@ -56,8 +56,11 @@ pub(crate) fn node(role: &str, disk: DiskUuid) -> String {
 }
 
 fn bitmaps_of<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
-    let own = nodes.iter().filter(|node| node.is_named(name));
-    own.flat_map(|node| &node.dirty_bitmaps).filter_map(|bitmap| bitmap.name.as_deref()).collect()
+    let matching = nodes.iter().filter(|node| node.is_named(name));
+    matching
+        .flat_map(|node| &node.dirty_bitmaps)
+        .filter_map(|bitmap| bitmap.name.as_deref())
+        .collect()
 }
 
 async fn remove_bitmap(guest: &Attached, node: &str, name: &str) -> Result<(), HvError> {
@@ -81,14 +84,16 @@ pub(crate) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<b
 async fn mark(
     guest: &Attached,
     request: &ViewRequest<'_>,
-    (disk, bitmaps): (&str, Vec<&str>),
+    disk: &str,
+    bitmaps: Vec<&str>,
     since: Option<&str>,
 ) -> Result<bool, HvError> {
-    let name = |mark: &str| format!("backup-{}-{mark}", request.series);
-    let since = since.map(name).filter(|it| bitmaps.contains(&it.as_str()));
-    for old in bitmaps.iter().filter(|it| it.starts_with(&name("")) && since.as_deref() != Some(it))
-    {
-        remove_bitmap(guest, disk, old).await?;
+    let name = |checkpoint: &str| format!("backup-{}-{checkpoint}", request.series);
+    let since = since.map(name).filter(|bitmap| bitmaps.contains(&bitmap.as_str()));
+    for bitmap in &bitmaps {
+        if bitmap.starts_with(&name("")) && since.as_deref() != Some(*bitmap) {
+            remove_bitmap(guest, disk, bitmap).await?;
+        }
     }
     let add = async |name: &str, disabled: bool| {
         let new = BlockDirtyBitmapAdd { node: disk, name, granularity: GRANULARITY, disabled };
@@ -107,20 +112,21 @@ impl KvmHypervisor {
     pub(crate) async fn add_scratch(
         &self,
         guest: &Attached,
-        (path, name): (&std::path::Path, &str),
+        path: &std::path::Path,
+        name: &str,
         bytes: u64,
     ) -> Result<(), HvError> {
         use std::os::unix::fs::OpenOptionsExt;
         let dir = self.dir(guest.instance());
-        let own = path.to_owned();
+        let owned_path = path.to_owned();
         let create = move |_: &RunDir| {
             let file = std::fs::File::options()
                 .write(true)
                 .create(true)
                 .truncate(true)
                 .mode(0o600)
-                .open(&own);
-            file.and_then(|file| file.set_len(bytes)).map_err(io_error("create", &own))
+                .open(&owned_path);
+            file.and_then(|file| file.set_len(bytes)).map_err(io_error("create", &owned_path))
         };
         self.on_disk(&dir, create).await?;
         let image = Blockdev {
@@ -129,8 +135,10 @@ impl KvmHypervisor {
             ..Blockdev::file(path).named(name)
         };
         let opened = self.open_image(guest, image).await;
-        let own = path.to_owned();
-        let remove = move |_: &RunDir| std::fs::remove_file(&own).map_err(io_error("remove", &own));
+        let owned_path = path.to_owned();
+        let remove = move |_: &RunDir| {
+            std::fs::remove_file(&owned_path).map_err(io_error("remove", &owned_path))
+        };
         opened.and(self.on_disk(&dir, remove).await)
     }
 
@@ -141,43 +149,55 @@ impl KvmHypervisor {
         ViewedDisk { disk, since }: &ViewedDisk,
     ) -> Result<bool, HvError> {
         let record = guest.record();
-        let all = guest.block_nodes().await?;
-        let own = node_of(&record, *disk)?;
-        let [guard, view, scratch] = ["guard", "view", "old"].map(|role| node(role, *disk));
+        let nodes = guest.block_nodes().await?;
+        let disk_node = node_of(&record, *disk)?;
+        let [filter_node, image_node, scratch] =
+            ["guard", "view", "old"].map(|role| node(role, *disk));
         let export = BlockExportAdd {
-            id: &view,
-            node_name: &own,
+            id: &image_node,
+            node_name: &disk_node,
             name: disk.to_string(),
             writable: false,
             bitmaps: Vec::new(),
         };
         // The guest cannot change a read-only disk, and no bitmap would show writes by others.
-        if record.spec.disks.iter().any(|it| it.uuid == *disk && it.mode == DiskMode::Ro) {
+        if record
+            .spec
+            .disks
+            .iter()
+            .any(|volume| volume.uuid == *disk && volume.mode == DiskMode::Ro)
+        {
             return guest.execute_slow(export).await.map(|()| false);
         }
         let missing = || HvError::NoSuchDisk { instance: record.spec.instance, disk: *disk };
-        let bytes = virtual_size(&all, &own).ok_or_else(missing)?;
-        let since = since.as_ref().filter(|(_, length)| *length == bytes).map(|it| it.0.as_str());
-        let has_changes = mark(guest, request, (&own, bitmaps_of(&all, &own)), since).await?;
-        self.add_scratch(guest, (request.scratch, &scratch), bytes).await?;
+        let bytes = virtual_size(&nodes, &disk_node).ok_or_else(missing)?;
+        let since = since
+            .as_ref()
+            .filter(|(_, length)| *length == bytes)
+            .map(|(checkpoint, _)| checkpoint.as_str());
+        let has_changes =
+            mark(guest, request, &disk_node, bitmaps_of(&nodes, &disk_node), since).await?;
+        self.add_scratch(guest, request.scratch, &scratch, bytes).await?;
         let bitmap =
-            has_changes.then(|| DirtyBitmap { node: own.clone(), name: CHANGES.to_owned() });
+            has_changes.then(|| DirtyBitmap { node: disk_node.clone(), name: CHANGES.to_owned() });
         let driver = BlockDriver::CopyBeforeWrite {
-            file: own.clone(),
+            file: disk_node.clone(),
             target: scratch,
             on_cbw_error: OnCbwError::BreakSnapshot,
             cbw_timeout: SCRATCH_SECONDS,
             bitmap: bitmap.clone(),
         };
         let filter =
-            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(driver).named(&guard) };
+            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(driver).named(&filter_node) };
         guest.execute_slow(BlockdevAdd(filter)).await?;
-        if !redirect(guest, &own, &guard).await? {
+        if !redirect(guest, &disk_node, &filter_node).await? {
             return Err(missing());
         }
-        let access = Blockdev::new(BlockDriver::SnapshotAccess { file: guard }).named(&view);
+        let access =
+            Blockdev::new(BlockDriver::SnapshotAccess { file: filter_node }).named(&image_node);
         guest.execute_slow(BlockdevAdd(access)).await?;
-        let export = BlockExportAdd { node_name: &view, bitmaps: Vec::from_iter(bitmap), ..export };
+        let export =
+            BlockExportAdd { node_name: &image_node, bitmaps: Vec::from_iter(bitmap), ..export };
         guest.execute_slow(export).await.map(|()| has_changes)
     }
 
@@ -191,14 +211,15 @@ impl KvmHypervisor {
         // If a running server fails to stop, closing the images below fails too.
         let _not_running = guest.execute_slow(NbdServerStop).await;
         for disk in record.spec.disks.iter().filter(|disk| disk.firmware.is_none()) {
-            let own = node_of(&record, disk.uuid)?;
-            let [guard, view, scratch] = ["guard", "view", "old"].map(|role| node(role, disk.uuid));
-            close_image(guest, &view).await?;
-            redirect(guest, &guard, &own).await?;
-            close_image(guest, &guard).await?;
+            let disk_node = node_of(&record, disk.uuid)?;
+            let [filter_node, image_node, scratch] =
+                ["guard", "view", "old"].map(|role| node(role, disk.uuid));
+            close_image(guest, &image_node).await?;
+            redirect(guest, &filter_node, &disk_node).await?;
+            close_image(guest, &filter_node).await?;
             close_image(guest, &scratch).await?;
-            if bitmaps_of(&guest.block_nodes().await?, &own).contains(&CHANGES) {
-                remove_bitmap(guest, &own, CHANGES).await?;
+            if bitmaps_of(&guest.block_nodes().await?, &disk_node).contains(&CHANGES) {
+                remove_bitmap(guest, &disk_node, CHANGES).await?;
             }
         }
         self.remember(guest, |record| record.work.is_viewed = false).await
@@ -214,16 +235,16 @@ impl Views for KvmHypervisor {
         Box::pin(self.on_guest(instance, async move |guest| {
             self.remember(guest, |record| record.work.is_viewed = true).await?;
             let major = guest.execute(QueryVersion).await?.qemu.major;
-            let mut views = OpenViews {
+            let mut images = OpenViews {
                 socket: self.serve_nbd(guest).await?,
                 bitmaps: Vec::new(),
                 piece_bytes: (major < FIRST_SOUND_VERSION).then_some(CLUSTER_BYTES),
             };
             for disk in request.disks {
                 let has_changes = self.open_view(guest, request, disk).await?;
-                views.bitmaps.push(has_changes.then(|| CHANGES.to_owned()));
+                images.bitmaps.push(has_changes.then(|| CHANGES.to_owned()));
             }
-            Ok(views)
+            Ok(images)
         }))
     }
 

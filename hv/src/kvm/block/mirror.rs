@@ -63,14 +63,14 @@ pub(crate) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, Hv
     Ok(disk_node(known.ok_or(missing)?.0))
 }
 
-pub(crate) fn failure(why: impl Into<String>) -> HvError {
-    HvError::NotCopied { why: why.into() }
+pub(crate) fn failure(reason: impl Into<String>) -> HvError {
+    HvError::NotCopied { why: reason.into() }
 }
 
 /// Returns the state of a job, or `None` if QEMU has no such job.
 pub(crate) async fn job(guest: &Attached, name: &str) -> Result<Option<JobInfo>, HvError> {
-    let all = guest.execute_slow(QueryJobs).await?;
-    Ok(all.into_iter().find(|job| job.id == name))
+    let jobs = guest.execute_slow(QueryJobs).await?;
+    Ok(jobs.into_iter().find(|job| job.id == name))
 }
 
 /// Sends `command`, waits for the job to conclude and dismisses it. Returns the job's error.
@@ -80,16 +80,16 @@ pub(crate) async fn end_job(
     command: impl QmpCommand<Answer = ()>,
 ) -> Result<Option<String>, HvError> {
     // A concluded job rejects the command. Its state below tells the outcome.
-    let refusal = guest.execute_slow(command).await.err();
-    let begun = Instant::now();
+    let command_error = guest.execute_slow(command).await.err();
+    let started = Instant::now();
     while let Some(job) = job(guest, id).await? {
         if job.status == JobStatus::Concluded {
             guest.execute(JobDismiss { id }).await?;
             return Ok(job.error);
         }
-        if begun.elapsed() > END_TIME_MAX {
-            let late = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
-            return Err(refusal.unwrap_or(failure(late)));
+        if started.elapsed() > END_TIME_MAX {
+            let message = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
+            return Err(command_error.unwrap_or(failure(message)));
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
@@ -107,18 +107,20 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     let gone = || failure("the guest's disks are not being copied any more");
     let record = guest.record();
     let mut sum = Progress::default();
-    let mut are_current = true;
+    let mut all_ready = true;
     for id in record.work.copies.values() {
         let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
         if job.status == JobStatus::Concluded {
-            let said = job.error.ok_or_else(gone)?;
-            return Err(failure(format!("QEMU could not read a disk or write its copy: {said}")));
+            let message = job.error.ok_or_else(gone)?;
+            return Err(failure(format!(
+                "QEMU could not read a disk or write its copy: {message}"
+            )));
         }
         sum.sent_bytes += job.current_progress;
         sum.total_bytes += job.total_progress;
-        are_current &= job.status == JobStatus::Ready;
+        all_ready &= job.status == JobStatus::Ready;
     }
-    if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
+    if record.work.copies.is_empty() { Err(gone()) } else { Ok((!all_ready).then_some(sum)) }
 }
 
 /// Whether the jobs have dirty blocks that they have not begun to copy.
@@ -134,9 +136,9 @@ async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
 
 /// Waits until the copies contain all writes of the paused guest and are flushed.
 pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut is_flushed = false;
-    while begun.elapsed() < END_TIME_MAX {
+    while started.elapsed() < END_TIME_MAX {
         if progress(guest).await?.is_some() || are_behind(guest).await? {
             is_flushed = false;
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -160,9 +162,9 @@ pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
         if job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready) {
             return Err(failure("a copy is not current"));
         }
-        let end = BlockJobCancel { device: &copy_node(*id), force: false };
-        if let Some(said) = end_job(guest, &copy_node(*id), end).await? {
-            return Err(failure(format!("QEMU could not finish a copy: {said}")));
+        let cancel = BlockJobCancel { device: &copy_node(*id), force: false };
+        if let Some(message) = end_job(guest, &copy_node(*id), cancel).await? {
+            return Err(failure(format!("QEMU could not finish a copy: {message}")));
         }
         close_image(guest, &copy_node(*id)).await?;
     }
@@ -174,8 +176,8 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvErro
     let record = guest.record();
     let params = kvm_params(&record.spec)?;
     Ok(match &copy.target {
-        CopyTarget::Remote(passage) => {
-            let socket = passage.open().await?.into_std();
+        CopyTarget::Remote(channel) => {
+            let socket = channel.open().await?.into_std();
             let socket = socket.map_err(io_error("pass on", SOCKET.as_ref()))?;
             guest.give_file(SOCKET, socket.into()).await?;
             let nbd = BlockDriver::Nbd {
@@ -245,23 +247,27 @@ impl KvmHypervisor {
             return Err(HvError::Switching);
         }
         for id in record.work.copies.values() {
-            let end = BlockJobCancel { device: &copy_node(*id), force: true };
-            end_job(guest, &copy_node(*id), end).await?;
+            let cancel = BlockJobCancel { device: &copy_node(*id), force: true };
+            end_job(guest, &copy_node(*id), cancel).await?;
             close_image(guest, &copy_node(*id)).await?;
         }
-        self.remember(guest, |it| (it.work.copies, it.work.is_switching) = Default::default()).await
+        self.remember(guest, |record| {
+            record.work.copies.clear();
+            record.work.is_switching = false;
+        })
+        .await
     }
 
-    async fn begin_copies(&self, guest: &Attached, all: &[DiskCopy<'_>]) -> Result<(), HvError> {
+    async fn begin_copies(&self, guest: &Attached, copies: &[DiskCopy<'_>]) -> Result<(), HvError> {
         crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |disk| {
-            all.iter().any(|it| it.from == disk)
+            copies.iter().any(|copy| copy.from == disk)
         })?;
-        let wanted = all.iter().map(|copy| (copy.from, copy.id)).collect();
+        let wanted = copies.iter().map(|copy| (copy.from, copy.id)).collect();
         if guest.record().work.copies != wanted {
             self.abandon_copies(guest, &[]).await?;
             self.remember(guest, |record| record.work.copies = wanted).await?;
         }
-        for copy in all {
+        for copy in copies {
             if job(guest, &copy_node(copy.id)).await?.is_none() {
                 begin_one(self, guest, copy).await?;
             }
@@ -277,23 +283,25 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         let old = node_of(&guest.record(), from)?;
         let new = copy_node(to.uuid.0);
-        let said = end_job(guest, &new, JobComplete { id: &new }).await?;
+        let job_error = end_job(guest, &new, JobComplete { id: &new }).await?;
         // An earlier attempt may have completed the job, so only the device shows the outcome.
         if !is_in_use(guest, &new).await? {
-            let said = said.unwrap_or_default();
-            return Err(failure(format!("QEMU did not switch to disk {}: {said}", to.index)));
+            let job_error = job_error.unwrap_or_default();
+            return Err(failure(format!("QEMU did not switch to disk {}: {job_error}", to.index)));
         }
         close_image(guest, &old).await?;
         self.remember(guest, |record| {
             let mut spec = with_fixed_places(&record.spec);
-            let place = spec.places.remove(&from.0);
-            spec.places.extend(place.map(|place| (to.uuid.0, place)));
-            spec.disks.iter_mut().filter(|it| it.uuid == from).for_each(|it| it.clone_from(to));
+            let position = spec.places.remove(&from.0);
+            spec.places.extend(position.map(|position| (to.uuid.0, position)));
+            for disk in spec.disks.iter_mut().filter(|disk| disk.uuid == from) {
+                disk.clone_from(to);
+            }
             record.spec = spec;
             record.work.copies.remove(&from);
             record.work.is_switching = !record.work.copies.is_empty();
-            let first = record.work.replaced.remove(&from).unwrap_or(from);
-            record.work.replaced.insert(to.uuid, first);
+            let original = record.work.replaced.remove(&from).unwrap_or(from);
+            record.work.replaced.insert(to.uuid, original);
         })
         .await
     }
@@ -317,10 +325,10 @@ impl KvmHypervisor {
     async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
         crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |_| true)?;
         let path = self.serve_nbd(guest).await?;
-        for (place, disk) in placed_disks(&guest.record().spec) {
+        for (position, disk) in placed_disks(&guest.record().spec) {
             let export = BlockExportAdd {
                 id: &copy_node(disk.uuid.0),
-                node_name: &disk_node(place),
+                node_name: &disk_node(position),
                 name: disk.uuid.to_string(),
                 writable: true,
                 bitmaps: Vec::new(),
@@ -335,8 +343,8 @@ impl KvmHypervisor {
 async fn end_export(guest: &Attached) -> Result<(), HvError> {
     until_loaded(guest).await?;
     let stopped = guest.execute_slow(NbdServerStop).await;
-    let left = guest.execute(QueryBlockExports).await?;
-    if left.is_empty() { Ok(()) } else { stopped }
+    let remaining = guest.execute(QueryBlockExports).await?;
+    if remaining.is_empty() { Ok(()) } else { stopped }
 }
 
 impl LiveCopy for KvmHypervisor {

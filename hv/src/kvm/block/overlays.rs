@@ -47,11 +47,12 @@ impl KvmHypervisor {
     fn socket(&self, guest: &Attached, disk: DiskUuid) -> Result<[PathBuf; 2], HvError> {
         let record = guest.record();
         let instance = guest.instance();
-        let place = placed_disks(&record.spec).find(|(_, it)| it.uuid == disk);
-        let name = place.ok_or(HvError::NoSuchDisk { instance, disk })?.0.to_string();
-        let own = self.dir(instance).jail().join(&name);
-        let seen = if record.isolation.is_jailed { Path::new("/").join(name) } else { own.clone() };
-        Ok([own, seen])
+        let position = placed_disks(&record.spec).find(|(_, volume)| volume.uuid == disk);
+        let name = position.ok_or(HvError::NoSuchDisk { instance, disk })?.0.to_string();
+        let host_path = self.dir(instance).jail().join(&name);
+        let qemu_path =
+            if record.isolation.is_jailed { Path::new("/").join(name) } else { host_path.clone() };
+        Ok([host_path, qemu_path])
     }
 
     async fn cover_disk(
@@ -60,8 +61,8 @@ impl KvmHypervisor {
         disk: DiskUuid,
         scratch: &Path,
     ) -> Result<(), HvError> {
-        let own = node_of(&guest.record(), disk)?;
-        let [top, file, lent] = layers(disk);
+        let disk_node = node_of(&guest.record(), disk)?;
+        let [top, file, backing_node] = layers(disk);
         if is_in_use(guest, &top).await? {
             return Ok(());
         }
@@ -69,12 +70,12 @@ impl KvmHypervisor {
         end_job(guest, &file, JobCancel { id: &file }).await?;
         close_layers(guest, disk).await?;
         let missing = || HvError::NoSuchDisk { instance: guest.instance(), disk };
-        let bytes = virtual_size(&guest.block_nodes().await?, &own).ok_or_else(missing)?;
-        self.add_scratch(guest, (scratch, &file), 0).await?;
+        let bytes = virtual_size(&guest.block_nodes().await?, &disk_node).ok_or_else(missing)?;
+        self.add_scratch(guest, scratch, &file, 0).await?;
         let options = CreateOptions::Qcow2 { file: &file, size: bytes };
         let create = BlockdevCreate { job_id: &file, options };
-        if let Some(said) = end_job(guest, &file, create).await? {
-            return Err(failure(format!("QEMU could not create an overlay: {said}")));
+        if let Some(message) = end_job(guest, &file, create).await? {
+            return Err(failure(format!("QEMU could not create an overlay: {message}")));
         }
         let [_, socket] = self.socket(guest, disk)?;
         let nbd = BlockDriver::Nbd {
@@ -82,11 +83,11 @@ impl KvmHypervisor {
             export: None,
             reconnect_delay: RECONNECT_SECONDS,
         };
-        let backup = Blockdev { read_only: Some(true), ..Blockdev::new(nbd).named(&lent) };
+        let backup = Blockdev { read_only: Some(true), ..Blockdev::new(nbd).named(&backing_node) };
         guest.execute_slow(BlockdevAdd(backup)).await?;
-        let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: lent }).named(&top);
+        let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: backing_node }).named(&top);
         guest.execute_slow(BlockdevAdd(overlay)).await?;
-        redirect(guest, &own, &top).await?.then_some(()).ok_or_else(missing)
+        if redirect(guest, &disk_node, &top).await? { Ok(()) } else { Err(missing()) }
     }
 }
 
@@ -98,16 +99,16 @@ async fn close_layers(guest: &Attached, disk: DiskUuid) -> Result<(), HvError> {
 }
 
 async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvError> {
-    let own = node_of(&guest.record(), disk)?;
+    let disk_node = node_of(&guest.record(), disk)?;
     let [top, ..] = layers(disk);
     let name = node("merge", disk);
-    let said = match job(guest, &name).await? {
-        None if is_in_use(guest, &own).await? => None,
+    let job_error = match job(guest, &name).await? {
+        None if is_in_use(guest, &disk_node).await? => None,
         None => {
             let mirror = BlockdevMirror {
                 job_id: &name,
                 device: &top,
-                target: &own,
+                target: &disk_node,
                 sync: MirrorSyncMode::Top,
                 auto_dismiss: false,
             };
@@ -125,9 +126,11 @@ async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvE
             }));
         }
     };
-    if !is_in_use(guest, &own).await? {
-        let said = said.unwrap_or_default();
-        return Err(failure(format!("QEMU could not copy the guest's writes to its disk: {said}")));
+    if !is_in_use(guest, &disk_node).await? {
+        let job_error = job_error.unwrap_or_default();
+        return Err(failure(format!(
+            "QEMU could not copy the guest's writes to its disk: {job_error}"
+        )));
     }
     close_layers(guest, disk).await.map(|()| None)
 }

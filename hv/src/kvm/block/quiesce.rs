@@ -34,9 +34,10 @@ impl KvmHypervisor {
             Ok(agent) => agent,
             Err(error) => return Ok(Freeze::Failed(error.to_string())),
         };
-        let note =
-            async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = true).await;
-        self.on_guest(instance, note).await?;
+        let record_frozen = async |guest: &Attached| {
+            self.remember(guest, |record| record.work.is_frozen = true).await
+        };
+        self.on_guest(instance, record_frozen).await?;
         Ok(agent
             .execute(GuestFsfreezeFreeze)
             .await
@@ -44,24 +45,24 @@ impl KvmHypervisor {
     }
 
     async fn thaw(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        let mut why = String::new();
+        let mut last_error = String::new();
         for _ in 0..THAW_TRIES {
             match Agent::connect(&self.dir(instance).guest_agent()).await {
                 Ok(mut agent) => {
                     let thawed = agent.execute(GuestFsfreezeThaw).await;
                     return thawed.map_err(|error| HvError::NotThawed { why: error.to_string() });
                 }
-                Err(error) => why = error.to_string(),
+                Err(error) => last_error = error.to_string(),
             }
         }
-        Err(HvError::NotThawed { why })
+        Err(HvError::NotThawed { why: last_error })
     }
 
     async fn pause(&self, guest: &Attached, reason: HeldFor) -> Result<(), HvError> {
-        let runs = guest.execute(QueryStatus).await?.status == RunState::Running;
-        self.remember(guest, |it| {
-            it.work.is_held |= runs;
-            it.work.is_switching = reason == HeldFor::Switch && !it.work.copies.is_empty();
+        let is_running = guest.execute(QueryStatus).await?.status == RunState::Running;
+        self.remember(guest, |record| {
+            record.work.is_held |= is_running;
+            record.work.is_switching = reason == HeldFor::Switch && !record.work.copies.is_empty();
         })
         .await?;
         // `stop` also flushes the disks.
@@ -79,7 +80,7 @@ impl KvmHypervisor {
         }
         if guest.record().work.is_held {
             guest.execute_slow(Cont).await?;
-            self.remember(guest, |it| it.work.is_held = false).await?;
+            self.remember(guest, |record| record.work.is_held = false).await?;
         }
         Ok(guest.record().work.is_frozen)
     }
@@ -110,9 +111,10 @@ impl Hold for KvmHypervisor {
             }
             let thawed = self.thaw(instance).await;
             // Even if the thaw failed: the operator is told, and later snapshots must not wait.
-            let note =
-                async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = false).await;
-            thawed.and(self.on_guest(instance, note).await)
+            let record_thawed = async |guest: &Attached| {
+                self.remember(guest, |record| record.work.is_frozen = false).await
+            };
+            thawed.and(self.on_guest(instance, record_thawed).await)
         })
     }
 }

@@ -47,15 +47,17 @@ fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
 /// falls back to DHCP, because the boot waits for the reply. Only the first gateway of each address
 /// family is used.
 fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
-    let mut has_route = [false; 2];
+    let mut has_v4_route = false;
+    let mut has_v6_route = false;
     let interface = |(index, nic): (usize, &Nic)| {
         let subnet = match address(spec, nic) {
             Some((address, gateway)) => {
                 let is_v6 = address.contains(':');
                 let kind = if is_v6 { "static6" } else { "static" };
                 let mut subnet = json!({ "type": kind, "address": address });
-                if gateway.is_some() && !std::mem::replace(&mut has_route[usize::from(is_v6)], true)
-                {
+                let has_route = if is_v6 { &mut has_v6_route } else { &mut has_v4_route };
+                if gateway.is_some() && !*has_route {
+                    *has_route = true;
                     subnet["gateway"] = json!(gateway);
                 }
                 if !dns.is_empty() {
@@ -78,30 +80,32 @@ fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
 
 /// Returns the name and content of each file. Gantry's own settings are vendor data, so that the
 /// user data can override them.
-fn files(spec: &GuestSpec, given: &CloudInit) -> [(&'static str, String); 4] {
+fn files(spec: &GuestSpec, cloud_init: &CloudInit) -> [(&'static str, String); 4] {
     let meta = json!({
-        "instance-id": spec.instance, "local-hostname": spec.name, "public-keys": given.ssh_keys,
+        "instance-id": spec.instance,
+        "local-hostname": spec.name,
+        "public-keys": cloud_init.ssh_keys,
     });
     let mut vendor = json!({ "manage_etc_hosts": "localhost" });
-    if let Some(user) = &given.user {
+    if let Some(user) = &cloud_init.user {
         vendor["user"] = json!({ "name": user });
     }
     [
         ("meta-data", meta.to_string()),
-        ("network-config", network_config(spec, &given.dns).to_string()),
+        ("network-config", network_config(spec, &cloud_init.dns).to_string()),
         ("vendor-data", format!("#cloud-config\n{vendor}\n")),
-        ("user-data", given.user_data.clone()),
+        ("user-data", cloud_init.user_data.clone()),
     ]
 }
 
 /// Builds the image of the seed CD.
-pub(crate) fn seed(spec: &GuestSpec, given: &CloudInit) -> io::Result<Vec<u8>> {
+pub(crate) fn seed(spec: &GuestSpec, cloud_init: &CloudInit) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; SEED_BYTES];
     let options = FormatVolumeOptions::new().bytes_per_sector(SECTOR_BYTES);
     let options = options.bytes_per_cluster(SECTOR_BYTES.into()).volume_label(*b"CIDATA     ");
     fatfs::format_volume(Cursor::new(&mut bytes[..]), options)?;
     let volume = FileSystem::new(Cursor::new(&mut bytes[..]), FsOptions::new())?;
-    for (name, text) in files(spec, given) {
+    for (name, text) in files(spec, cloud_init) {
         volume.root_dir().create_file(name)?.write_all(text.as_bytes())?;
     }
     volume.unmount()?;

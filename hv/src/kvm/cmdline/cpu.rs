@@ -15,7 +15,7 @@ const LEVELS: [(&str, &str); 3] = [
 /// Returns the `cpu_type` parameter, or else the common level of the guest's node group. Empty
 /// means QEMU's default.
 pub(crate) fn cpu_type<'a>(spec: &GuestSpec, params: &'a KvmParams) -> &'a str {
-    let common = usize::from(spec.cpu_level).checked_sub(2).and_then(|at| LEVELS.get(at));
+    let common = usize::from(spec.cpu_level).checked_sub(2).and_then(|index| LEVELS.get(index));
     common.filter(|_| params.cpu_type.is_empty()).map_or(&params.cpu_type, |(name, _)| name)
 }
 
@@ -73,8 +73,8 @@ pub(crate) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
         ("cores", params.cpu_cores),
         ("threads", params.cpu_threads),
     ];
-    for (what, number) in topology.into_iter().filter(|(_, number)| *number > 0) {
-        smp.push_str(&format!(",{what}={number}"));
+    for (property, number) in topology.into_iter().filter(|(_, number)| *number > 0) {
+        smp.push_str(&format!(",{property}={number}"));
     }
     smp
 }

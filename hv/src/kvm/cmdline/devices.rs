@@ -147,15 +147,15 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         command = command.args(["-device", &format!("{},id=scsi", scsi_controller(params))]);
     }
     let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
-    disks.sort_by_key(|((place, _), _)| *place);
-    for ((place, disk), path) in disks {
+    disks.sort_by_key(|((slot, _), _)| *slot);
+    for ((slot, disk), path) in disks {
         if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
             continue;
         }
         command =
-            command.args(["-blockdev", &to_json(&blockdev(params, disk, path, place)).to_string()]);
+            command.args(["-blockdev", &to_json(&blockdev(params, disk, path, slot)).to_string()]);
         if !is_store(params, disk) {
-            command = command.args(["-device", &disk_device(params, disk, place)]);
+            command = command.args(["-device", &disk_device(params, disk, slot)]);
         }
     }
     command = with_cdroms(command, params);
@@ -194,7 +194,7 @@ fn scsi_controller(params: &KvmParams) -> String {
 fn queues(params: &KvmParams, property: &str) -> String {
     match params.max_vcpus {
         0 => String::new(),
-        most => format!(",{property}={}", most.min(QUEUES_MAX)),
+        max_vcpus => format!(",{property}={}", max_vcpus.min(QUEUES_MAX)),
     }
 }
 
@@ -206,25 +206,26 @@ pub(crate) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> 
 
 /// Returns the disks of a guest, each with its position on its bus.
 pub(crate) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
-    let place = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
-    spec.disks.iter().map(move |disk| (place(disk) as usize, disk))
+    let position = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
+    spec.disks.iter().map(move |disk| (position(disk) as usize, disk))
 }
 
 /// Returns the PCI slot of the disk at this position, or `None` if the disk is on a controller.
-pub(crate) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
-    (bus(params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
+pub(crate) fn disk_slot(params: &KvmParams, position: usize) -> Option<usize> {
+    (bus(params.disk_type) == Bus::Virtio)
+        .then_some(params.kvm_pci_reservations as usize + position)
 }
 
 /// Returns the name of the block node for the disk at this position.
-pub(crate) fn disk_node(place: usize) -> String {
-    format!("node-disk{place}")
+pub(crate) fn disk_node(position: usize) -> String {
+    format!("node-disk{position}")
 }
 
 /// Returns the `-device` value for a disk.
 pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
     let node = disk_node(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
-    let place = match bus(params.disk_type) {
+    let device = match bus(params.disk_type) {
         Bus::Ide if is_q35(params) => {
             format!("ide-hd,bus=ide.{disk_idx},unit=0")
         }
@@ -252,13 +253,18 @@ pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
         DiskErrorPolicy::Enospc => String::new(),
         action => format!(",rerror={action},werror={action}"),
     };
-    format!("{place},drive={node},id={id}{write_cache}{errors}{boot}")
+    format!("{device},drive={node},id={id}{write_cache}{errors}{boot}")
 }
 
 /// Returns the options of a disk's image for `-blockdev` and `blockdev-add`.
-pub(crate) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Blockdev {
+pub(crate) fn blockdev(
+    params: &KvmParams,
+    disk: &Volume,
+    disk_path: &DiskPath,
+    position: usize,
+) -> Blockdev {
     let aio = (params.disk_aio != DiskAio::Threads).then(|| params.disk_aio.as_str());
-    let driver = match at {
+    let driver = match disk_path {
         DiskPath::File(path) => BlockDriver::File { filename: path.display().to_string(), aio },
         DiskPath::BlockDevice(path) => {
             BlockDriver::HostDevice { filename: path.display().to_string(), aio }
@@ -282,7 +288,7 @@ pub(crate) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
         read_only: Some(disk.mode == DiskMode::Ro),
         cache,
         discard,
-        ..Blockdev::new(BlockDriver::Raw { file, size }).named(&disk_node(place))
+        ..Blockdev::new(BlockDriver::Raw { file, size }).named(&disk_node(position))
     }
 }
 
@@ -291,7 +297,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
     for (nth, (cd_idx, path)) in cdroms(params).enumerate() {
         let file = escaped(path);
         // CD drives take the highest addresses, because disks fill the buses from the lowest.
-        let place = if scsi {
+        let device = if scsi {
             format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))
         } else if is_q35(params) {
             format!("ide-cd,bus=ide.{},unit=0", LAST_AHCI_PORT - nth)
@@ -302,7 +308,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
         command = command
             .arg("-drive")
             .arg(format!("if=none,id=cd{cd_idx},media=cdrom,readonly=on,format=raw,file={file}"))
-            .args(["-device", &format!("{place},drive=cd{cd_idx}{boot}")]);
+            .args(["-device", &format!("{device},drive=cd{cd_idx}{boot}")]);
     }
     command
 }
@@ -317,9 +323,9 @@ fn usb_devices(params: &KvmParams) -> Result<Vec<String>, HvError> {
             "keyboard" => Ok("usb-kbd".to_owned()),
             device if USB_DEVICES.contains(&device) => Ok(device.to_owned()),
             other => host_device(other).ok_or_else(|| {
-                let plain = USB_DEVICES.join(", ");
+                let device_names = USB_DEVICES.join(", ");
                 let accepted =
-                    format!("one of mouse, tablet, keyboard, host:VENDOR:PRODUCT, {plain}");
+                    format!("one of mouse, tablet, keyboard, host:VENDOR:PRODUCT, {device_names}");
                 invalid("usb_devices", other, &accepted)
             }),
         })
@@ -351,11 +357,11 @@ fn with_usb(mut command: Command, params: &KvmParams) -> Command {
 fn sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
     let mut devices = Vec::new();
     for word in params.soundhw.split(',').filter(|word| !word.is_empty()) {
-        let Some((_, of_card)) = SOUND_CARDS.iter().find(|(name, _)| *name == word) else {
+        let Some((_, card_devices)) = SOUND_CARDS.iter().find(|(name, _)| *name == word) else {
             let known: Vec<&str> = SOUND_CARDS.iter().map(|(name, _)| *name).collect();
             return Err(invalid("soundhw", word, &format!("one of {}", known.join(", "))));
         };
-        devices.extend(*of_card);
+        devices.extend(*card_devices);
     }
     Ok(devices)
 }
@@ -369,8 +375,8 @@ fn with_sound(mut command: Command, params: &KvmParams) -> Command {
     let driver = if params.spice_bind.is_empty() { "none" } else { "spice" };
     command = command.args(["-audiodev", &format!("{driver},id=audio0")]);
     for device in devices {
-        let with = if device == "intel-hda" { "" } else { ",audiodev=audio0" };
-        command = command.args(["-device", &format!("{device}{with}")]);
+        let audiodev = if device == "intel-hda" { "" } else { ",audiodev=audio0" };
+        command = command.args(["-device", &format!("{device}{audiodev}")]);
     }
     command
 }

@@ -138,12 +138,12 @@ fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Co
                 "virtserialport,bus=spice-bus0.0,chardev=vdagent0,name=com.redhat.spice.0",
             ]);
     }
-    let place = match display {
+    let listen = match display {
         Display::None => return command,
         Display::Socket(path) => format!("unix=on,addr={}", escaped(&path.to_string_lossy())),
         Display::Tcp(address, port) if params.spice_use_tls => {
             let [dir, ciphers] =
-                [&params.spice_x509_path, &params.spice_tls_ciphers].map(|it| escaped(it));
+                [&params.spice_x509_path, &params.spice_tls_ciphers].map(|value| escaped(value));
             format!("addr={address},tls-port={port},x509-dir={dir},tls-ciphers={ciphers}")
         }
         Display::Tcp(address, port) => format!("addr={address},port={port}"),
@@ -168,8 +168,8 @@ fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Co
         ),
         ("streaming-video", params.spice_streaming_video.map_or("", SpiceStreamingVideo::as_str)),
     ];
-    let given = options.into_iter().filter(|(_, value)| !value.is_empty());
+    let non_empty = options.into_iter().filter(|(_, value)| !value.is_empty());
     command
         .arg("-spice")
-        .arg(given.fold(place, |all, (name, value)| format!("{all},{name}={value}")))
+        .arg(non_empty.fold(listen, |joined, (name, value)| format!("{joined},{name}={value}")))
 }

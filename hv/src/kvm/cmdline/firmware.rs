@@ -66,7 +66,8 @@ pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
 pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
     let mut disks = placed_disks(plan.spec).filter(|_| params.has_uefi());
-    let Some((place, _)) = disks.find(|(_, it)| it.firmware == Some(FirmwareDisk::Variables))
+    let Some((position, _)) =
+        disks.find(|(_, disk)| disk.firmware == Some(FirmwareDisk::Variables))
     else {
         return command;
     };
@@ -81,7 +82,7 @@ pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
     }
     command
         .args(["-blockdev", &to_json(&code).to_string()])
-        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
+        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(position))])
 }
 
 /// Returns the path of the firmware disk of this kind, after checking that it is safe to overwrite.
@@ -90,7 +91,7 @@ pub(crate) fn path_of<'a>(
     spec: &GuestSpec,
     paths: &'a [DiskPath],
 ) -> Result<&'a Path, HvError> {
-    let why = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.firmware == Some(kind)) {
+    let problem = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.firmware == Some(kind)) {
         None => "does not exist".to_owned(),
         Some((disk, _)) if disk.size > FIRMWARE_DISK_SIZE_MAX => {
             format!("must not be larger than {FIRMWARE_DISK_SIZE_MAX}")
@@ -98,7 +99,7 @@ pub(crate) fn path_of<'a>(
         Some((_, DiskPath::Rbd(_))) => "needs access=kernelspace".to_owned(),
         Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => return Ok(path),
     };
-    let reason = format!("it is for {}, and {why}", kind.content());
+    let reason = format!("it is for {}, and {problem}", kind.content());
     Err(HvError::Invalid { field: "disk", value: kind.name().to_owned(), reason })
 }
 
@@ -110,10 +111,11 @@ pub(crate) fn prepare_store(
     paths: &[DiskPath],
 ) -> Result<Option<String>, HvError> {
     let path = path_of(FirmwareDisk::Variables, spec, paths)?;
-    let new = Path::new(files(params)[1]);
-    let template = std::fs::read(new).map_err(io_error("read", new))?;
+    let template_path = Path::new(files(params)[1]);
+    let template = std::fs::read(template_path).map_err(io_error("read", template_path))?;
     if template.len() as u64 != STORE_BYTES {
-        let accepted = format!("bios, because {} does not have {STORE_BYTES} bytes", new.display());
+        let accepted =
+            format!("bios, because {} does not have {STORE_BYTES} bytes", template_path.display());
         return Err(invalid("firmware", params.firmware, &accepted));
     }
     let store = fill(path, template).map_err(io_error("prepare UEFI's variables on", path))?;

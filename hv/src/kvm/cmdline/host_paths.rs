@@ -60,7 +60,10 @@ pub(crate) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
     }
     for (field, bind) in binds {
         let is_foreign = |error: io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
-        if bind.parse().is_ok_and(|it: IpAddr| UdpSocket::bind((it, 0)).is_err_and(is_foreign)) {
+        if bind
+            .parse()
+            .is_ok_and(|address: IpAddr| UdpSocket::bind((address, 0)).is_err_and(is_foreign))
+        {
             return Err(invalid(field, bind, "an address of this node"));
         }
     }
@@ -84,10 +87,12 @@ fn missing_cpu(mask: &str) -> Option<u32> {
 
 fn check_display(params: &KvmParams) -> Result<(), HvError> {
     display_password(params)?;
-    let (field, certificates, uses_tls) = match params.spice_bind.is_empty() {
-        true if params.vnc_bind_address.is_empty() => return Ok(()),
-        true => ("vnc_x509_path", &params.vnc_x509_path, params.vnc_tls),
-        false => ("spice_x509_path", &params.spice_x509_path, params.spice_use_tls),
+    let (field, certificates, uses_tls) = if !params.spice_bind.is_empty() {
+        ("spice_x509_path", &params.spice_x509_path, params.spice_use_tls)
+    } else if !params.vnc_bind_address.is_empty() {
+        ("vnc_x509_path", &params.vnc_x509_path, params.vnc_tls)
+    } else {
+        return Ok(());
     };
     let is_missing = |file: &&&str| !Path::new(certificates).join(file).is_file();
     if uses_tls

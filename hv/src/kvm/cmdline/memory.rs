@@ -18,7 +18,7 @@ pub(crate) const DIMMS_MAX: usize = 16;
 
 /// Returns the boot memory in MiB, which excludes the DIMMs.
 fn base(spec: &GuestSpec) -> u64 {
-    spec.dimms.iter().fold(spec.memory.0, |left, dimm| left.saturating_sub(dimm.0))
+    spec.dimms.iter().fold(spec.memory.0, |remaining, dimm| remaining.saturating_sub(dimm.0))
 }
 
 fn host_nodes(params: &KvmParams) -> Vec<u16> {
@@ -31,9 +31,9 @@ pub(crate) fn is_plain(spec: &GuestSpec, params: &KvmParams) -> bool {
 }
 
 pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
-    let least = 1.max(2 * host_nodes(params).len() as u64);
-    if base(spec) < least {
-        return Err(invalid("memory", spec.memory, &format!("at least {}", MiB(least))));
+    let minimum = 1.max(2 * host_nodes(params).len() as u64);
+    if base(spec) < minimum {
+        return Err(invalid("memory", spec.memory, &format!("at least {}", MiB(minimum))));
     }
     Ok(())
 }
@@ -46,22 +46,22 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
 fn size(plan: &LaunchPlan<'_>) -> String {
     let LaunchPlan { spec, params, .. } = plan;
     // Huge pages cannot be divided.
-    let has_more = plan.accelerator == Accelerator::Tcg
+    let is_padded = plan.accelerator == Accelerator::Tcg
         && params.mem_path.is_empty()
         && params.numa_nodes.is_empty();
-    let text = |mebibytes: u64| {
-        if has_more {
+    let format_size = |mebibytes: u64| {
+        if is_padded {
             format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8))
         } else {
             format!("{mebibytes}M")
         }
     };
     let base = base(spec);
-    let most = u64::from(params.max_memory);
-    if most > base {
-        format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most))
+    let max_memory = u64::from(params.max_memory);
+    if max_memory > base {
+        format!("size={},slots={DIMMS_MAX},maxmem={}", format_size(base), format_size(max_memory))
     } else {
-        format!("size={}", text(base))
+        format!("size={}", format_size(base))
     }
 }
 

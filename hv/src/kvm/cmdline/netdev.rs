@@ -72,12 +72,12 @@ pub(crate) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
             return Err(invalid("boot_order", "network", accepted));
         }
     }
-    let more = nics.len().saturating_sub(SLOTS.len());
-    let n_on_pci = if params.disk_type == DiskType::Paravirtual { n_disks } else { 0 };
-    if n_on_pci + more > n_disk_slots(params) {
+    let n_extra_nics = nics.len().saturating_sub(SLOTS.len());
+    let n_pci_disks = if params.disk_type == DiskType::Paravirtual { n_disks } else { 0 };
+    if n_pci_disks + n_extra_nics > n_disk_slots(params) {
         let accepted = format!(
             "at most {} together with {n_disks} disks",
-            (SLOTS.len() + n_disk_slots(params)).saturating_sub(n_on_pci)
+            (SLOTS.len() + n_disk_slots(params)).saturating_sub(n_pci_disks)
         );
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
@@ -106,39 +106,39 @@ fn place(params: &KvmParams, nic_idx: usize) -> String {
 }
 
 /// Returns the PCI slot of the NIC at this position.
-pub(crate) fn nic_slot(place: usize) -> usize {
+pub(crate) fn nic_slot(position: usize) -> usize {
     SLOTS
-        .get(place)
+        .get(position)
         .copied()
-        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(place - SLOTS.len()))
+        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(position - SLOTS.len()))
 }
 
 /// Returns the NICs of a guest, each with its position.
 pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
-    let placed = |(index, nic): (usize, &Nic)| {
-        spec.places.get(&nic.uuid.0).map_or(index, |place| *place as usize)
+    let position_of = |(index, nic): (usize, &Nic)| {
+        spec.places.get(&nic.uuid.0).map_or(index, |position| *position as usize)
     };
-    spec.nics.iter().enumerate().map(placed).zip(&spec.nics)
+    spec.nics.iter().enumerate().map(position_of).zip(&spec.nics)
 }
 
 /// Adds all NICs and their backends.
 pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let mut nics: Vec<_> = placed_nics(plan.spec).zip(plan.cables).collect();
-    nics.sort_by_key(|((place, _), _)| *place);
-    for ((place, nic), cable) in nics {
+    nics.sort_by_key(|((position, _), _)| *position);
+    for ((position, nic), backend) in nics {
         command = command
-            .args(["-netdev", &netdev(plan.params, nic, *cable, place)])
-            .args(["-device", &nic_device(plan.params, nic, *cable, place)]);
+            .args(["-netdev", &netdev(plan.params, nic, *backend, position)])
+            .args(["-device", &nic_device(plan.params, nic, *backend, position)]);
     }
     command
 }
 
 /// Returns the `-device` value for a NIC.
-pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
+pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, backend: Cable, nic_idx: usize) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
     let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
-    if queues > 1 && matches!(cable, Cable::Tap { .. }) {
+    if queues > 1 && matches!(backend, Cable::Tap { .. }) {
         // Two MSI-X vectors per queue, one for configuration changes and one for the control queue.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
@@ -155,24 +155,24 @@ pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: u
 }
 
 /// Returns the `-netdev` value for the backend of a NIC.
-pub(crate) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) -> String {
+pub(crate) fn netdev(params: &KvmParams, nic: &Nic, backend: Cable, position: usize) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
-    let vhost = match cable {
+    let vhost = match backend {
         // An otherwise empty hub acts like an unplugged cable.
-        Cable::Nowhere => return format!("hubport,id=net-{id},hubid={place}"),
+        Cable::Nowhere => return format!("hubport,id=net-{id},hubid={position}"),
         Cable::User => return format!("user,id=net-{id}"),
         Cable::Tap { vhost } => vhost,
     };
-    let mut text = format!("tap,id=net-{id},ifname={},script=no,downscript=no", tap_name(nic));
+    let mut option = format!("tap,id=net-{id},ifname={},script=no,downscript=no", tap_name(nic));
     if queues > 1 {
-        text.push_str(&format!(",queues={queues}"));
+        option.push_str(&format!(",queues={queues}"));
     }
     if vhost {
-        text.push_str(",vhost=on");
+        option.push_str(",vhost=on");
     }
     if !params.vnet_hdr {
-        text.push_str(",vnet_hdr=off");
+        option.push_str(",vnet_hdr=off");
     }
-    text
+    option
 }

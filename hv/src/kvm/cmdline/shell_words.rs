@@ -46,7 +46,7 @@ mod tests {
 
     // covers: H62
     #[test]
-    fn quotes_and_backslashes_keep_blanks() {
+    fn quotes_and_backslashes_preserve_whitespace() {
         let cases: [(&str, &[&str]); 6] = [
             ("", &[]),
             ("  -a  b ", &["-a", "b"]),
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ended_is_no_list_of_words() {
+    fn unterminated_quotes_and_escapes_are_rejected() {
         for bad in ["'a", "\"a", "a\\", "\"a\\"] {
             assert_eq!(split(bad), None, "{bad}");
         }

@@ -65,17 +65,17 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
 }
 
 fn line_of(spec: &GuestSpec) -> String {
-    let at = |disk: &Volume| {
+    let disk_path = |disk: &Volume| {
         let path = PathBuf::from(format!("/disks/{}.raw", disk.index));
         if disk.index == 1 { DiskPath::BlockDevice(path) } else { DiskPath::File(path) }
     };
-    let disks: Vec<DiskPath> = spec.disks.iter().map(at).collect();
+    let disks: Vec<DiskPath> = spec.disks.iter().map(disk_path).collect();
     let dir = RunDir::new(Path::new("/s,1"), spec.instance);
     let params = kvm_params(spec).expect("kvm");
     let accelerator = Accelerator::Tcg;
     let cables: Vec<Cable> = spec.nics.iter().map(|_| Cable::Nowhere).collect();
-    let at = wanted(params, spec.name.as_str(), spec.network_port).expect("accepted");
-    let Wanted::Known(display) = at else { panic!("an interface is looked up") };
+    let bind = wanted(params, spec.name.as_str(), spec.network_port).expect("accepted");
+    let Wanted::Known(display) = bind else { panic!("an interface is looked up") };
     let disks = &disks;
     let cables = &cables;
     let display = &display;
@@ -87,7 +87,7 @@ fn check_error(spec: &GuestSpec) -> String {
 }
 
 #[test]
-fn the_whole_line_of_a_plain_guest() {
+fn complete_command_line_of_a_default_guest() {
     let dir = "/s,1/run/kvm/00000000-0000-0000-0000-000000000007";
     let escaped = dir.replace(',', ",,");
     let expected = format!(
@@ -107,7 +107,7 @@ fn the_whole_line_of_a_plain_guest() {
 }
 
 #[test]
-fn numa_nodes_share_memory_and_cpus_including_those_that_can_be_added() {
+fn memory_and_hotpluggable_cpus_are_split_among_numa_nodes() {
     let params = KvmParams { numa_nodes: "1:3:1".into(), max_vcpus: 4, ..KvmParams::default() };
     let line = line_of(&spec(0, params));
     has(&line, &["memdev=ram0,cpus=0-1", "memdev=ram1,cpus=2-2", "memdev=ram2,cpus=3-3"]);
@@ -118,7 +118,7 @@ fn numa_nodes_share_memory_and_cpus_including_those_that_can_be_added() {
 
 // covers: H15
 #[test]
-fn reserved_slots_move_the_disks_and_leave_fewer() {
+fn pci_reservations_shift_and_reduce_the_disk_slots() {
     let params = KvmParams { kvm_pci_reservations: 26, ..KvmParams::default() };
     has(&line_of(&spec(2, params.clone())), &["addr=0x1a", "addr=0x1b"]);
     assert!(check_error(&spec(3, params)).contains("at most 2"));
@@ -143,11 +143,12 @@ fn paravirtual_disks_have_fixed_slots_and_the_first_boots() {
 }
 
 #[test]
-fn ide_disks_share_channels_by_machine() {
+fn ide_bus_layout_depends_on_the_machine_type() {
     let ide = KvmParams { disk_type: DiskType::Ide, ..KvmParams::default() };
     let line = line_of(&spec(4, ide.clone()));
-    for place in ["bus=ide.0,unit=0", "bus=ide.0,unit=1", "bus=ide.1,unit=0", "bus=ide.1,unit=1"] {
-        assert!(line.contains(&format!("ide-hd,{place},drive=")), "{place}: {line}");
+    for address in ["bus=ide.0,unit=0", "bus=ide.0,unit=1", "bus=ide.1,unit=0", "bus=ide.1,unit=1"]
+    {
+        assert!(line.contains(&format!("ide-hd,{address},drive=")), "{address}: {line}");
     }
     let q35 = KvmParams { machine_version: "pc-q35-7.2".into(), ..ide.clone() };
     let line = line_of(&spec(2, q35));
@@ -177,7 +178,7 @@ fn a_kernel_gets_its_arguments_and_the_console() {
 }
 
 #[test]
-fn acpi_off_is_said_to_the_machine_and_warned_of() {
+fn acpi_off_sets_the_machine_property_and_warns() {
     let params = KvmParams { acpi: false, ..KvmParams::default() };
     let spec = spec(0, params);
     assert!(line_of(&spec).contains("-machine type=pc,acpi=off"));
@@ -186,7 +187,7 @@ fn acpi_off_is_said_to_the_machine_and_warned_of() {
 }
 
 #[test]
-fn interfaces_without_a_mode_lead_nowhere() {
+fn nics_without_a_mode_are_unconnected() {
     let mut spec = spec(0, KvmParams::default());
     spec.nics = vec![nic("aa:00:00:12:34:56")];
     let line = line_of(&spec);
@@ -198,30 +199,41 @@ fn interfaces_without_a_mode_lead_nowhere() {
 }
 
 #[test]
-fn what_is_not_valid_names_field_value_and_choice() {
-    let with = |change: fn(&mut KvmParams)| {
+fn errors_name_the_field_the_value_and_the_accepted_values() {
+    let error_with = |change: fn(&mut KvmParams)| {
         let mut params = KvmParams::default();
         change(&mut params);
         check_error(&spec(1, params))
     };
-    assert!(with(|p| p.virtio_net_queues = 9).starts_with("virtio_net_queues \"9\" is not"));
+    assert!(
+        error_with(|params| params.virtio_net_queues = 9)
+            .starts_with("virtio_net_queues \"9\" is not")
+    );
     assert_eq!(
-        with(|p| p.boot_order = BootDevice::Cdrom),
+        error_with(|params| params.boot_order = BootDevice::Cdrom),
         "boot_order \"cdrom\" is not valid: it needs cdrom_image_path"
     );
-    assert!(with(|p| p.kvm_extra = "-a 'b".into()).starts_with("kvm_extra"));
-    assert!(with(|p| p.usb_devices = "joystick".into()).starts_with("usb_devices \"joystick\""));
-    assert!(with(|p| p.soundhw = "organ".into()).contains("ac97"));
-    let vnc = with(|p| p.vnc_bind_address = "0.0.0.0".into());
+    assert!(error_with(|params| params.kvm_extra = "-a 'b".into()).starts_with("kvm_extra"));
+    assert!(
+        error_with(|params| params.usb_devices = "joystick".into())
+            .starts_with("usb_devices \"joystick\"")
+    );
+    assert!(error_with(|params| params.soundhw = "organ".into()).contains("ac97"));
+    let vnc = error_with(|params| params.vnc_bind_address = "0.0.0.0".into());
     assert!(vnc.contains("no network port"), "{vnc}");
-    assert!(with(|p| p.boot_order = BootDevice::Network).contains("no interface"));
-    assert!(with(|p| p.machine_version = "pc,accel=kvm".into()).starts_with("machine_version"));
-    assert!(with(|p| p.kernel_path = "vmlinuz".into()).contains("absolute"));
-    assert!(with(|p| p.initrd_path = "/initrd".into()).contains("with kernel_path"));
+    assert!(error_with(|params| params.boot_order = BootDevice::Network).contains("no interface"));
+    assert!(
+        error_with(|params| params.machine_version = "pc,accel=kvm".into())
+            .starts_with("machine_version")
+    );
+    assert!(error_with(|params| params.kernel_path = "vmlinuz".into()).contains("absolute"));
+    assert!(
+        error_with(|params| params.initrd_path = "/initrd".into()).contains("with kernel_path")
+    );
 }
 
 #[test]
-fn amounts_of_nothing_or_too_many_are_refused() {
+fn zero_or_excessive_resources_are_rejected() {
     let good = spec(1, KvmParams::default());
     assert!(check_error(&GuestSpec { memory: MiB(0), ..good.clone() }).starts_with("memory"));
     assert!(check_error(&GuestSpec { vcpus: 0, ..good.clone() }).starts_with("vcpus"));
@@ -251,33 +263,33 @@ fn has(line: &str, parts: &[&str]) {
 
 // covers: H9 H10 H11 H12 H36 H61
 #[test]
-fn a_display_is_on_the_port_of_the_guest_with_a_card_and_a_tablet() {
-    let line = line_with(|p| p.vnc_bind_address = "127.0.0.1".into());
+fn vnc_uses_the_guest_port_with_a_graphics_card_and_a_tablet() {
+    let line = line_with(|params| params.vnc_bind_address = "127.0.0.1".into());
     has(&line, &["-vnc 127.0.0.1:5102 ", "-vga std", "-usb -device usb-tablet"]);
-    let line = line_with(|p| {
-        p.vnc_bind_address = "::1".into();
-        p.vnc_tls = true;
-        p.vnc_x509_path = "/x5,09".into();
-        p.vnc_x509_verify = true;
-        p.vnc_password_file = "/p".into();
-        p.vga = Some(GraphicsCard::Qxl);
-        p.keymap = "de".into();
+    let line = line_with(|params| {
+        params.vnc_bind_address = "::1".into();
+        params.vnc_tls = true;
+        params.vnc_x509_path = "/x5,09".into();
+        params.vnc_x509_verify = true;
+        params.vnc_password_file = "/p".into();
+        params.vga = Some(GraphicsCard::Qxl);
+        params.keymap = "de".into();
     });
     let object = "tls-creds-x509,id=vnctls0,endpoint=server,verify-peer=on,dir=/x5,,09";
     has(&line, &[object, "[::1]:5102,password=on,tls-creds=vnctls0", "-vga qxl", "-k de"]);
-    let line = line_with(|p| p.vnc_bind_address = "/run/vnc".into());
+    let line = line_with(|params| params.vnc_bind_address = "/run/vnc".into());
     has(&line, &["-vnc unix:/run/vnc/web1.example.vnc"]);
 }
 
 // covers: H14 H32 H34 H43 H44
 #[test]
-fn disks_are_on_the_bus_and_behind_the_cache_of_the_parameters() {
-    let line = line_with(|p| {
-        p.disk_type = DiskType::ScsiHd;
-        p.scsi_controller_type = ScsiController::Megasas;
-        p.disk_cache = DiskCache::None;
-        p.disk_aio = DiskAio::Native;
-        p.disk_discard = DiskDiscard::Unmap;
+fn disk_bus_and_cache_follow_the_parameters() {
+    let line = line_with(|params| {
+        params.disk_type = DiskType::ScsiHd;
+        params.scsi_controller_type = ScsiController::Megasas;
+        params.disk_cache = DiskCache::None;
+        params.disk_aio = DiskAio::Native;
+        params.disk_discard = DiskDiscard::Unmap;
     });
     has(
         &line,
@@ -290,14 +302,14 @@ fn disks_are_on_the_bus_and_behind_the_cache_of_the_parameters() {
             "write-cache=on",
         ],
     );
-    let line = line_with(|p| p.disk_cache = DiskCache::Writethrough);
+    let line = line_with(|params| params.disk_cache = DiskCache::Writethrough);
     has(&line, &["write-cache=off"]);
     assert!(!line.contains("direct"), "{line}");
 }
 
 // covers: D5 H43
 #[test]
-fn disks_that_nodes_share_are_never_cached() {
+fn shared_disks_are_never_cached() {
     let mut spec = spec(1, KvmParams::default());
     spec.disks[0].location = DiskLocation::SharedFile { path: "/shared/0.raw".into() };
     has(&line_of(&spec), &[r#""direct":true"#]);
@@ -305,49 +317,49 @@ fn disks_that_nodes_share_are_never_cached() {
 
 // covers: H27 H28 H29 H30 H33
 #[test]
-fn the_medium_to_boot_from_comes_first() {
-    let line = line_with(|p| {
-        p.boot_order = BootDevice::Cdrom;
-        p.cdrom_image_path = "https://example/x.iso".into();
-        p.cdrom2_image_path = "/iso/b".into();
+fn boot_device_gets_the_boot_index() {
+    let line = line_with(|params| {
+        params.boot_order = BootDevice::Cdrom;
+        params.cdrom_image_path = "https://example/x.iso".into();
+        params.cdrom2_image_path = "/iso/b".into();
     });
     let cd0 = "if=none,id=cd0,media=cdrom,readonly=on,format=raw,file=https://example/x.iso";
     has(&line, &[cd0, "ide-cd,bus=ide.1,unit=1,drive=cd0,bootindex=1", "drive=cd1"]);
     assert_eq!(line.matches("bootindex").count(), 1, "{line}");
-    let line = line_with(|p| {
-        p.boot_order = BootDevice::Floppy;
-        p.floppy_image_path = "/f".into();
-        p.cdrom_image_path = "/iso/a".into();
-        p.cdrom_disk_type = Some(DiskType::ScsiCd);
+    let line = line_with(|params| {
+        params.boot_order = BootDevice::Floppy;
+        params.floppy_image_path = "/f".into();
+        params.cdrom_image_path = "/iso/a".into();
+        params.cdrom_disk_type = Some(DiskType::ScsiCd);
     });
     let parts = ["-global isa-fdc.bootindexA=1", "-device floppy,drive=fd0", "lsi53c895a"];
     has(&line, &parts);
     assert!(!line.contains("-device isa-fdc"), "a second controller would hide the drive");
     has(&line, &["scsi-cd,bus=scsi.0"]);
-    let line = line_with(|p| {
-        p.boot_order = BootDevice::Floppy;
-        p.floppy_image_path = "/f".into();
-        p.machine_version = "q35".into();
+    let line = line_with(|params| {
+        params.boot_order = BootDevice::Floppy;
+        params.floppy_image_path = "/f".into();
+        params.machine_version = "q35".into();
     });
     has(&line, &["-device isa-fdc,id=fdc0", "-global isa-fdc.bootindexA=1"]);
 }
 
 // covers: H41 H42 H52 H53 H55 H56 H57 H58 H59 H60 H62
 #[test]
-fn other_parameters_become_the_options_that_they_name() {
-    let line = line_with(|p| {
-        p.cpu_type = "host,+vmx".into();
-        p.cpu_sockets = 1;
-        p.cpu_cores = 2;
-        p.cpu_threads = 1;
-        p.mem_path = "/huge".into();
-        p.use_localtime = true;
-        p.use_guest_agent = true;
-        p.reboot_behavior = RebootBehavior::Exit;
-        p.soundhw = "hda".into();
-        p.usb_devices = "host:1d6b:0002".into();
-        p.kvm_extra = "-a 'b c'".into();
-        p.security_model = SecurityModel::None;
+fn other_parameters_map_to_qemu_options() {
+    let line = line_with(|params| {
+        params.cpu_type = "host,+vmx".into();
+        params.cpu_sockets = 1;
+        params.cpu_cores = 2;
+        params.cpu_threads = 1;
+        params.mem_path = "/huge".into();
+        params.use_localtime = true;
+        params.use_guest_agent = true;
+        params.reboot_behavior = RebootBehavior::Exit;
+        params.soundhw = "hda".into();
+        params.usb_devices = "host:1d6b:0002".into();
+        params.kvm_extra = "-a 'b c'".into();
+        params.security_model = SecurityModel::None;
     });
     has(
         &line,
@@ -367,7 +379,7 @@ fn other_parameters_become_the_options_that_they_name() {
 
 // covers: H31 H48 H49 H65 H146
 #[test]
-fn taps_have_queues_and_headers_as_the_parameters_say() {
+fn tap_queues_and_vnet_hdr_follow_the_parameters() {
     let mut spec = spec(0, KvmParams { virtio_net_queues: 4, ..KvmParams::default() });
     spec.nics = vec![nic("aa:00:00:12:34:56")];
     spec.nics[0].nicparams.mode = Some(NicMode::Bridged);
@@ -416,16 +428,16 @@ fn in_seed(spec: &GuestSpec, name: &str) -> String {
 }
 
 #[test]
-fn only_the_first_gateway_and_only_the_first_interface_lead_out() {
+fn only_the_first_gateway_is_used_and_only_the_first_nic_uses_dhcp() {
     let mut spec = GuestSpec { cloud_init: Some(Box::default()), ..spec(1, KvmParams::default()) };
     let network = gantry_model::ids::NetworkUuid(Uuid::nil());
     let variables = [("NETWORK_SUBNET", "192.0.2.0/24"), ("NETWORK_GATEWAY", "192.0.2.1")];
-    spec.networks.insert(network, variables.map(|(key, it)| (key.into(), it.into())).into());
-    let placed = |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa") };
-    spec.nics = vec![nic("aa"), placed("192.0.2.7"), placed("192.0.2.8"), nic("aa")];
-    let read: serde_json::Value =
+    spec.networks.insert(network, variables.map(|(key, value)| (key.into(), value.into())).into());
+    let nic_with_ip = |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa") };
+    spec.nics = vec![nic("aa"), nic_with_ip("192.0.2.7"), nic_with_ip("192.0.2.8"), nic("aa")];
+    let config: serde_json::Value =
         serde_json::from_str(&in_seed(&spec, "network-config")).expect("JSON");
-    let subnets = [0, 1, 2, 3].map(|index| read["config"][index]["subnets"][0].to_string());
+    let subnets = [0, 1, 2, 3].map(|index| config["config"][index]["subnets"][0].to_string());
     assert_eq!(
         subnets,
         [
@@ -441,11 +453,11 @@ fn only_the_first_gateway_and_only_the_first_interface_lead_out() {
 fn the_longest_parameters_fit_into_the_seed() {
     use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
     let longest = "\u{1}".repeat(CLOUD_INIT_BYTES_MAX);
-    let given = CloudInit {
+    let cloud_init = CloudInit {
         ssh_keys: vec![longest.clone()],
         user_data: longest.clone(),
         ..CloudInit::default()
     };
-    let spec = GuestSpec { cloud_init: Some(given.into()), ..spec(1, KvmParams::default()) };
+    let spec = GuestSpec { cloud_init: Some(cloud_init.into()), ..spec(1, KvmParams::default()) };
     assert!(in_seed(&spec, "user-data") == longest);
 }

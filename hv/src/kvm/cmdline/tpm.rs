@@ -18,15 +18,16 @@ fn control(dir: &RunDir) -> PathBuf {
 }
 
 pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
-    match params.tpm {
-        true if accounts::own_uid() != 0 => {
-            Err(invalid("tpm", "true", "false, because the daemon does not run as root"))
-        }
-        true if !Path::new(SWTPM).exists() => {
-            Err(HvError::ProgramMissing { program: SWTPM.into(), package: "swtpm" })
-        }
-        _ => Ok(()),
+    if !params.tpm {
+        return Ok(());
     }
+    if accounts::own_uid() != 0 {
+        return Err(invalid("tpm", "true", "false, because the daemon does not run as root"));
+    }
+    if !Path::new(SWTPM).exists() {
+        return Err(HvError::ProgramMissing { program: SWTPM.into(), package: "swtpm" });
+    }
+    Ok(())
 }
 
 /// Adds the TPM device, if the guest has one.

@@ -44,11 +44,11 @@ fn record(n: u128) -> GuestRecord {
 }
 
 #[tokio::test]
-async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
+async fn oldest_exit_records_are_pruned() {
     // Prefer tmpfs, where syncing a few thousand small files costs nothing.
     let shm = Path::new("/dev/shm");
-    let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
-    let base = tempfile::tempdir_in(place).expect("tempdir");
+    let parent = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
+    let base = tempfile::tempdir_in(parent).expect("tempdir");
     let n_guests = ENDED_KEPT as u128 + 3;
     for n in 0..n_guests {
         let record = record(n);
@@ -58,15 +58,15 @@ async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
     }
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
     assert_eq!(hv.list().await.expect("lists").guests, []);
-    let left = RunDir::all(base.path()).expect("lists");
-    assert_eq!(left.len(), ENDED_KEPT);
+    let remaining = RunDir::all(base.path()).expect("lists");
+    assert_eq!(remaining.len(), ENDED_KEPT);
     let newest = InstanceUuid(Uuid::from_u128(n_guests - 1));
-    assert!(left.iter().any(|dir| dir.instance() == newest));
+    assert!(remaining.iter().any(|dir| dir.instance() == newest));
     assert!(hv.slots.lock().expect("not poisoned").is_empty(), "nor are their locks kept");
 }
 
 #[test]
-fn an_unknown_run_state_exists_and_may_execute() {
+fn unknown_run_state_counts_as_running() {
     use crate::kvm::lifecycle::watch::guest_state;
     let state_for =
         |word: &str| guest_state(&serde_json::from_value(word.into()).expect("any word"));
@@ -79,7 +79,7 @@ fn an_unknown_run_state_exists_and_may_execute() {
 /// Creates the record of a guest, and a live process that stands in for its QEMU.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a process that stands for QEMU is not ours to watch"
+    reason = "the stand-in for QEMU must be an unsupervised process"
 )]
 fn running(base: &Path, n: u128) -> (RunDir, std::process::Child) {
     let record = record(n);
@@ -92,7 +92,7 @@ fn running(base: &Path, n: u128) -> (RunDir, std::process::Child) {
 }
 
 #[tokio::test]
-async fn a_guest_that_cannot_be_read_is_named_and_hides_no_other() {
+async fn unreadable_guests_are_reported_and_the_others_are_still_listed() {
     let base = tempfile::tempdir().expect("tempdir");
     let guests: Vec<_> = (1..=5).map(|n| running(base.path(), n)).collect();
     let damage = |n: usize, file: &str| {
@@ -106,8 +106,8 @@ async fn a_guest_that_cannot_be_read_is_named_and_hides_no_other() {
     let id = |n: usize| guests[n].0.instance();
     let listed: Vec<_> = listing.guests.iter().map(|guest| guest.instance).collect();
     assert_eq!(listed, [id(0), id(4)]);
-    let named: Vec<_> = listing.unreadable.keys().copied().collect();
-    assert_eq!(named, [id(1), id(2), id(3)]);
+    let unreadable: Vec<_> = listing.unreadable.keys().copied().collect();
+    assert_eq!(unreadable, [id(1), id(2), id(3)]);
     for (n, expected) in [(1, guests[1].1.id()), (3, guests[3].1.id())] {
         let error = &listing.unreadable[&id(n)];
         assert!(
@@ -135,9 +135,9 @@ async fn one_hung_monitor_neither_fails_a_list_nor_delays_it_for_long() {
         processes.push(process);
     }
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let listed = hv.list().await.expect("a list").guests;
-    assert!(begun.elapsed() < LISTED_TIME_MAX * 2, "not all at once: {:?}", begun.elapsed());
+    assert!(started.elapsed() < LISTED_TIME_MAX * 2, "not all at once: {:?}", started.elapsed());
     let listed: Vec<_> =
         listed.iter().map(|guest| (guest.instance.0.as_u128(), guest.pid)).collect();
     let expected: Vec<_> =
@@ -152,7 +152,7 @@ async fn one_hung_monitor_neither_fails_a_list_nor_delays_it_for_long() {
 #[tokio::test]
 #[expect(
     clippy::disallowed_methods,
-    reason = "a process that stands for QEMU is not ours to watch"
+    reason = "the stand-in for QEMU must be an unsupervised process"
 )]
 async fn a_guest_whose_directory_is_lost_is_found_by_its_process() {
     let base = tempfile::tempdir().expect("tempdir");

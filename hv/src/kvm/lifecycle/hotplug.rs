@@ -58,14 +58,14 @@ fn name_of(guest: &Attached, device: DeviceId) -> String {
 
 /// Returns all disks and NICs of a guest with their positions.
 fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
-    let disks = placed_disks(spec).map(|(place, disk)| (DeviceId::Disk(disk.uuid), place));
-    disks.chain(placed_nics(spec).map(|(place, nic)| (DeviceId::Nic(nic.uuid), place)))
+    let disks = placed_disks(spec).map(|(position, disk)| (DeviceId::Disk(disk.uuid), position));
+    disks.chain(placed_nics(spec).map(|(position, nic)| (DeviceId::Nic(nic.uuid), position)))
 }
 
-fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> {
+fn slot_of(params: &KvmParams, device: DeviceId, position: usize) -> Option<usize> {
     match device {
-        DeviceId::Disk(_) => disk_slot(params, place),
-        DeviceId::Nic(_) => Some(nic_slot(place)),
+        DeviceId::Disk(_) => disk_slot(params, position),
+        DeviceId::Nic(_) => Some(nic_slot(position)),
     }
 }
 
@@ -76,40 +76,41 @@ fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError>
     let params = kvm_params(spec)?;
     let is_disk = matches!(device, DeviceId::Disk(_));
     let on_pci = slot_of(params, device, 0).is_some();
-    let why = match () {
-        () if is_disk && params.disk_type == DiskType::Ide => "with disk_type=ide",
-        () if !is_disk && params.nic_type == NicType::Ne2kIsa => "with nic_type=ne2k_isa",
-        () if on_pci && !params.acpi => "with acpi=false",
-        // An interface that is only being changed could not come back.
-        () if !is_disk && isolation.uid.is_some() && !isolation.is_jailed => {
-            "for interfaces if QEMU runs as another user without use_chroot"
-        }
-        () if !is_disk && isolation.is_jailed && params.boot_order == BootDevice::Network => {
-            "for interfaces of an isolated guest that boots from the network"
-        }
-        () => return Ok(()),
+    let reason = if is_disk && params.disk_type == DiskType::Ide {
+        "with disk_type=ide"
+    } else if !is_disk && params.nic_type == NicType::Ne2kIsa {
+        "with nic_type=ne2k_isa"
+    } else if on_pci && !params.acpi {
+        "with acpi=false"
+    } else if !is_disk && isolation.uid.is_some() && !isolation.is_jailed {
+        // This includes unplugging: a NIC that is only being modified could not be plugged back in.
+        "for interfaces if QEMU runs as another user without use_chroot"
+    } else if !is_disk && isolation.is_jailed && params.boot_order == BootDevice::Network {
+        "for interfaces of an isolated guest that boots from the network"
+    } else {
+        return Ok(());
     };
-    Err(HvError::NoHotplug { why: why.to_owned() })
+    Err(HvError::NoHotplug { why: reason.to_owned() })
 }
 
 /// Returns the spec with explicit positions for all devices, so that reordering cannot move them.
 pub(crate) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
-    let fixed = |(device, place)| (uuid_of(device), u32::try_from(place).unwrap_or(u32::MAX));
+    let fixed = |(device, position)| (uuid_of(device), u32::try_from(position).unwrap_or(u32::MAX));
     GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
 }
 
 /// Returns the lowest unused position for a new device whose PCI slot is also free.
 fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
     let is_disk = |device| matches!(device, DeviceId::Disk(_));
-    let n_places = if is_disk(device) {
+    let n_positions = if is_disk(device) {
         crate::kvm::cmdline::devices::DISKS_MAX
     } else {
         gantry_model::config::NICS_MAX
     };
-    (0..n_places).find(|place| {
-        let slot = slot_of(params, device, *place);
+    (0..n_positions).find(|position| {
+        let slot = slot_of(params, device, *position);
         placed(spec).all(|(other, taken)| {
-            (is_disk(other) != is_disk(device) || taken != *place)
+            (is_disk(other) != is_disk(device) || taken != *position)
                 && (slot.is_none() || slot != slot_of(params, other, taken))
         })
     })
@@ -119,19 +120,19 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
 fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
     let spec = &record.spec;
     let id = id_of(new);
-    let mut after = with_fixed_places(spec);
+    let mut new_spec = with_fixed_places(spec);
     check_possible(record, id)?;
-    let place = free_place(spec, kvm_params(spec)?, id);
-    let place = place.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
-    after.places.insert(uuid_of(id), u32::try_from(place).unwrap_or(u32::MAX));
+    let position = free_place(spec, kvm_params(spec)?, id);
+    let position = position.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
+    new_spec.places.insert(uuid_of(id), u32::try_from(position).unwrap_or(u32::MAX));
     match new {
-        NewDevice::Disk(disk, _) => after.disks.push(disk.clone()),
+        NewDevice::Disk(disk, _) => new_spec.disks.push(disk.clone()),
         NewDevice::Nic(nic, variables) => {
-            after.nics.push(nic.clone());
-            after.networks.extend(nic.network.map(|network| (network, variables.clone())));
+            new_spec.nics.push(nic.clone());
+            new_spec.networks.extend(nic.network.map(|network| (network, variables.clone())));
         }
     }
-    check(&after).map(|_| (after, place))
+    check(&new_spec).map(|_| (new_spec, position))
 }
 
 fn id_of(new: &NewDevice) -> DeviceId {
@@ -143,9 +144,9 @@ fn id_of(new: &NewDevice) -> DeviceId {
 
 /// Converts a command-line option to typed QMP arguments. `implied_key` is the key of the value
 /// before the first comma. None of our values contains a comma.
-fn arguments(first: &str, option: &str) -> Properties {
-    let pair = |part: &str| {
-        let (key, text) = part.split_once('=').unwrap_or((first, part));
+fn arguments(implied_key: &str, option: &str) -> Properties {
+    let parse_property = |part: &str| {
+        let (key, text) = part.split_once('=').unwrap_or((implied_key, part));
         let value = match key {
             "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => Property::Flag(text == "on"),
             "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
@@ -155,7 +156,7 @@ fn arguments(first: &str, option: &str) -> Properties {
         };
         (key.to_owned(), value)
     };
-    option.split(',').map(pair).collect()
+    option.split(',').map(parse_property).collect()
 }
 
 /// Returns the ids of the devices that QEMU currently has.
@@ -196,30 +197,36 @@ impl KvmHypervisor {
         crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
         // An earlier attempt may have left the backend of the device behind.
         self.forget_device(guest, id).await?;
-        let (spec, place) = with_device(&guest.record(), &new)?;
+        let (spec, position) = with_device(&guest.record(), &new)?;
         self.remember(guest, |record| record.spec = spec).await?;
         let added = match &new {
-            NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, place).await,
-            NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
+            NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, position).await,
+            NewDevice::Nic(nic, _) => self.add_nic(guest, nic, position).await,
         };
         // QEMU may have added the device even though its reply timed out.
         if added.is_err()
-            && present(guest).await.is_ok_and(|all| !all.contains(&name_of(guest, id)))
+            && present(guest).await.is_ok_and(|devices| !devices.contains(&name_of(guest, id)))
         {
             self.forget_device(guest, id).await?;
         }
         added
     }
 
-    async fn add_nic(&self, guest: &Attached, nic: &Nic, place: usize) -> Result<(), HvError> {
+    async fn add_nic(&self, guest: &Attached, nic: &Nic, position: usize) -> Result<(), HvError> {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
-        let alone = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
-        let cable = self.taps().plan(&alone, params).await?.cables.pop().unwrap_or(Cable::Nowhere);
-        self.taps().make_one(&guest.record(), params, (place, nic), cable).await?;
-        let backend = arguments("type", &netdev(params, nic, cable, place));
+        let single_nic_spec = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
+        let netdev_kind = self
+            .taps()
+            .plan(&single_nic_spec, params)
+            .await?
+            .cables
+            .pop()
+            .unwrap_or(Cable::Nowhere);
+        self.taps().make_one(&guest.record(), params, position, nic, netdev_kind).await?;
+        let backend = arguments("type", &netdev(params, nic, netdev_kind, position));
         self.open_tap(guest, backend).await?;
-        let device = arguments("driver", &nic_device(params, nic, cable, place));
+        let device = arguments("driver", &nic_device(params, nic, netdev_kind, position));
         guest.execute(DeviceAdd(device)).await
     }
 
@@ -235,11 +242,11 @@ impl KvmHypervisor {
                 spec.disks.retain(|disk| disk.uuid != id);
             }
             DeviceId::Nic(id) => {
-                let backend = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
+                let delete = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
                 // QEMU cannot list netdevs, and this fails only if the netdev does not exist.
-                let _missing = guest.execute(backend).await;
-                let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
-                self.taps().remove(&gone).await?;
+                let _missing = guest.execute(delete).await;
+                let removed: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
+                self.taps().remove(&removed).await?;
             }
         }
         self.remember(guest, |record| {
@@ -250,9 +257,9 @@ impl KvmHypervisor {
     }
 
     async fn unplug_device(&self, instance: InstanceUuid, device: DeviceId) -> Result<(), HvError> {
-        let begun = Instant::now();
-        let mut asked: Option<Instant> = None;
-        while begun.elapsed() < RELEASE_TIME_MAX {
+        let started = Instant::now();
+        let mut requested_at: Option<Instant> = None;
+        while started.elapsed() < RELEASE_TIME_MAX {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
             let guest = self.current(&self.dir(instance), &mut slot).await?;
@@ -271,13 +278,13 @@ impl KvmHypervisor {
             if !present(guest).await?.contains(&name) {
                 return self.forget_device(guest, device).await;
             }
-            if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+            if requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN) {
                 check_possible(&guest.record(), device)?;
                 // Some QEMU versions reject this while an earlier request is pending.
                 if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
                 }
-                asked = Some(Instant::now());
+                requested_at = Some(Instant::now());
             }
             // Let others query the guest while we wait.
             drop(slot);
@@ -291,26 +298,26 @@ impl KvmHypervisor {
         guest: &Attached,
         disk: &Volume,
         device: &Device,
-        place: usize,
+        position: usize,
     ) -> Result<(), HvError> {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
-        self.open_image(guest, blockdev(params, disk, &disk_path(device)?, place)).await?;
-        let device = arguments("driver", &disk_device(params, disk, place));
+        self.open_image(guest, blockdev(params, disk, &disk_path(device)?, position)).await?;
+        let device = arguments("driver", &disk_device(params, disk, position));
         guest.execute(DeviceAdd(device)).await
     }
 }
 
 /// Deletes a block node if it exists. QEMU keeps it busy for a moment after its device is gone.
 pub(crate) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let nodes = guest.block_nodes().await?;
-        if !nodes.iter().any(|open| open.is_named(node)) {
+        if !nodes.iter().any(|info| info.is_named(node)) {
             return Ok(());
         }
         match guest.execute(BlockdevDel { node_name: node }).await {
-            Err(_) if begun.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
+            Err(_) if started.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
             closed => return closed,
         }
     }

@@ -62,29 +62,32 @@ impl KvmHypervisor {
         }
         match self.config.runner.run(command).await {
             Ok(_) => {
-                let mut known = self.good_machines.lock().await;
-                if known.len() >= KNOWN_MAX {
-                    known.clear();
+                let mut cache = self.good_machines.lock().await;
+                if cache.len() >= KNOWN_MAX {
+                    cache.clear();
                 }
-                known.insert(line);
+                cache.insert(line);
                 Ok(())
             }
-            Err(source) => Err(match &source {
-                CommandError::Failed { stderr_tail, .. } => refused(params, cpu, stderr_tail),
-                _ => None,
+            Err(source) => {
+                if let CommandError::Failed { stderr_tail, .. } = &source
+                    && let Some(error) = refused(params, cpu, stderr_tail)
+                {
+                    return Err(error);
+                }
+                Err(HvError::ProgramBroken {
+                    program: program.to_owned(),
+                    source: Box::new(source),
+                })
             }
-            .unwrap_or_else(|| HvError::ProgramBroken {
-                program: program.to_owned(),
-                source: Box::new(source),
-            })),
         }
     }
 }
 
 /// Turns QEMU's stderr into an error for the offending parameter. Returns `None` if no parameter
 /// can be at fault.
-fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
-    let features = missing_features(said);
+fn refused(params: &KvmParams, cpu: &str, stderr: &str) -> Option<HvError> {
+    let features = missing_features(stderr);
     if !features.is_empty() {
         let mut reason = format!("this node's processors lack {}", features.join(", "));
         if params.cpu_type.is_empty() {
@@ -95,17 +98,19 @@ fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
         }
         return Some(HvError::Invalid { field: "cpu_type", value: cpu.to_owned(), reason });
     }
-    let said = said.lines().next().unwrap_or_default();
-    let why = said.split_once(": ").map_or(said, |(_program, why)| why);
+    let first_line = stderr.lines().next().unwrap_or_default();
+    let message = first_line.split_once(": ").map_or(first_line, |(_program, message)| message);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
-        _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),
-        _ if why.contains("VGA") => ("vga", params.vga.map_or("", GraphicsCard::as_str).to_owned()),
+        _ if message.contains("spice") => ("spice_bind", params.spice_bind.clone()),
+        _ if message.contains("VGA") => {
+            ("vga", params.vga.map_or("", GraphicsCard::as_str).to_owned())
+        }
         ("", "") => return None,
         (machine, "") => ("machine_version", machine.to_owned()),
         ("", cpu) => ("cpu_type", cpu.to_owned()),
         (machine, cpu) => ("machine_version with cpu_type", format!("{machine} with {cpu}")),
     };
-    Some(HvError::Invalid { field, value, reason: format!("QEMU says: {why}") })
+    Some(HvError::Invalid { field, value, reason: format!("QEMU says: {message}") })
 }
 
 #[cfg(test)]
@@ -114,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_broken_qemu_is_not_blamed_on_a_parameter_that_is_not_set() {
-        let said = "qemu: error while loading shared libraries";
-        assert!(refused(&KvmParams::default(), "x86-64-v2", said).is_none());
+        let stderr = "qemu: error while loading shared libraries";
+        assert!(refused(&KvmParams::default(), "x86-64-v2", stderr).is_none());
     }
 }

@@ -50,23 +50,25 @@ pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError>
 
 /// Returns the spec with one more DIMM, which brings the memory to `total`.
 fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
-    let most = MiB(kvm_params(spec)?.max_memory.into());
-    let more = total.0.saturating_sub(spec.memory.0);
-    let why = match () {
-        () if more == 0 => format!("to {total}: the guest has {}", spec.memory),
-        () if total > most => format!("to {total}: the guest was started with max_memory {most}"),
-        () if !more.is_multiple_of(DIMM_UNIT.0) => {
-            format!("for {}: memory comes in units of {DIMM_UNIT}", MiB(more))
-        }
-        () if spec.dimms.len() >= DIMMS_MAX => format!("more than {DIMMS_MAX} times for memory"),
-        () => {
-            let dimms = spec.dimms.iter().copied().chain([MiB(more)]).collect();
-            // The balloon keeps its size.
-            let balloon = spec.balloon.map(|memory| MiB(memory.0 + more));
-            return Ok(GuestSpec { memory: total, dimms, balloon, ..spec.clone() });
-        }
-    };
-    Err(HvError::NoHotplug { why })
+    let max_memory = MiB(kvm_params(spec)?.max_memory.into());
+    let added = total.0.saturating_sub(spec.memory.0);
+    let reject = |reason: String| Err(HvError::NoHotplug { why: reason });
+    if added == 0 {
+        return reject(format!("to {total}: the guest has {}", spec.memory));
+    }
+    if total > max_memory {
+        return reject(format!("to {total}: the guest was started with max_memory {max_memory}"));
+    }
+    if !added.is_multiple_of(DIMM_UNIT.0) {
+        return reject(format!("for {}: memory comes in units of {DIMM_UNIT}", MiB(added)));
+    }
+    if spec.dimms.len() >= DIMMS_MAX {
+        return reject(format!("more than {DIMMS_MAX} times for memory"));
+    }
+    let dimms = spec.dimms.iter().copied().chain([MiB(added)]).collect();
+    // The target grows too, so that the balloon keeps its size.
+    let balloon = spec.balloon.map(|memory| MiB(memory.0 + added));
+    Ok(GuestSpec { memory: total, dimms, balloon, ..spec.clone() })
 }
 
 impl KvmHypervisor {
@@ -99,7 +101,8 @@ impl KvmHypervisor {
         self.remember(guest, |record| {
             record.spec.dimms.truncate(index);
             record.spec.memory.0 -= size.0;
-            record.spec.balloon = record.spec.balloon.map(|it| MiB(it.0.saturating_sub(size.0)));
+            record.spec.balloon =
+                record.spec.balloon.map(|target| MiB(target.0.saturating_sub(size.0)));
         })
         .await
     }
@@ -110,10 +113,11 @@ impl KvmHypervisor {
     }
 
     async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
-        let ask = async |guest: &Attached| {
-            let most = guest.record().spec.memory;
-            if wanted.0 == 0 || wanted > most {
-                let accepted = format!("1 MiB to {most}, which is all that the running guest has");
+        let set_target = async |guest: &Attached| {
+            let memory_max = guest.record().spec.memory;
+            if wanted.0 == 0 || wanted > memory_max {
+                let accepted =
+                    format!("1 MiB to {memory_max}, which is all that the running guest has");
                 return Err(invalid("memory", wanted, &accepted));
             }
             let before = allowed(&guest.record().spec);
@@ -122,24 +126,24 @@ impl KvmHypervisor {
             // If a crash interrupted an earlier attempt, the record already has the new target.
             Ok((if before == wanted { has } else { before }, has))
         };
-        let (before, mut has) = self.on_guest(instance, ask).await?;
-        let begun = Instant::now();
-        let mut moved_at = Instant::now();
+        let (before, mut has) = self.on_guest(instance, set_target).await?;
+        let started = Instant::now();
+        let mut progressed_at = Instant::now();
         while has != wanted {
-            if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
+            if progressed_at.elapsed() > STALLED_MAX || started.elapsed() > BALLOON_TIME_MAX {
                 // Otherwise the guest could still change its size after the job has failed.
                 self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
                 return Err(HvError::NotResized {
                     has,
                     wanted,
-                    seconds: begun.elapsed().as_secs(),
+                    seconds: started.elapsed().as_secs(),
                 });
             }
             tokio::time::sleep(LOOK_PAUSE).await;
-            let now = self.on_guest(instance, used).await?;
-            if now != has {
-                has = now;
-                moved_at = Instant::now();
+            let current = self.on_guest(instance, used).await?;
+            if current != has {
+                has = current;
+                progressed_at = Instant::now();
             }
         }
         Ok(())

@@ -46,7 +46,7 @@ impl KvmHypervisor {
         attached: &Attached,
         set: &CpuSet,
         thread: u32,
-        whole: bool,
+        all_threads: bool,
     ) -> Result<(), HvError> {
         let Some(cpus) = set.list() else { return Ok(()) };
         let program = PathBuf::from(TASKSET);
@@ -54,16 +54,16 @@ impl KvmHypervisor {
             return Err(HvError::ProgramMissing { program, package: "util-linux" });
         }
         let mut command = Command::new(program).timeout(TASKSET_TIME_MAX);
-        if whole {
+        if all_threads {
             command = command.arg("-a");
         }
         command = command.args(["-c", "-p", &cpus, &thread.to_string()]);
-        let failed = |source: CommandError| HvError::Pinning {
+        let to_error = |source: CommandError| HvError::Pinning {
             instance: attached.instance(),
             cpus: cpus.clone(),
             source: Box::new(source),
         };
-        self.config.runner.run(command).await.map(|_| ()).map_err(failed)
+        self.config.runner.run(command).await.map(|_| ()).map_err(to_error)
     }
 }
 
@@ -81,17 +81,17 @@ mod tests {
 
     #[test]
     fn threads_are_in_the_order_of_the_cpus() {
-        let answer = json!([
+        let reply = json!([
             {"cpu-index": 1, "thread-id": 71, "qom-path": "/x"},
             {"cpu-index": 0, "thread-id": 70},
         ]);
-        assert_eq!(cpu_threads(serde_json::from_value(answer).expect("valid")), [70, 71]);
+        assert_eq!(cpu_threads(serde_json::from_value(reply).expect("valid")), [70, 71]);
     }
 
     #[test]
-    fn an_answer_without_thread_ids_is_refused() {
-        for answer in [json!([{"cpu-index": 2}]), json!(null)] {
-            assert!(serde_json::from_value::<Vec<CpuInfoFast>>(answer).is_err());
+    fn reply_without_thread_ids_is_rejected() {
+        for reply in [json!([{"cpu-index": 2}]), json!(null)] {
+            assert!(serde_json::from_value::<Vec<CpuInfoFast>>(reply).is_err());
         }
     }
 }

@@ -80,25 +80,25 @@ pub(crate) async fn probe(
     scratch: &Path,
 ) -> Result<Probed, HvError> {
     let version = version(runner, program).await?;
-    let fixed = |accelerator, note| Probed {
+    let result_with = |accelerator, note| Probed {
         version: version.clone(),
         accelerator,
         note,
         is_kvm_slow: false,
     };
     match choice {
-        AcceleratorChoice::Fixed(Accelerator::Kvm) => Ok(fixed(Accelerator::Kvm, None)),
+        AcceleratorChoice::Fixed(Accelerator::Kvm) => Ok(result_with(Accelerator::Kvm, None)),
         AcceleratorChoice::Fixed(Accelerator::Tcg) => {
             let note = "emulated by tcg: kvm is switched off on this node".to_owned();
-            Ok(fixed(Accelerator::Tcg, Some(note)))
+            Ok(result_with(Accelerator::Tcg, Some(note)))
         }
         AcceleratorChoice::Probe => Ok(match try_kvm(runner, program, scratch).await {
-            Ok(()) => fixed(Accelerator::Kvm, None),
+            Ok(()) => result_with(Accelerator::Kvm, None),
             Err(reason) => {
                 tracing::info!(%reason, "kvm is not usable, guests will be emulated");
                 let note = format!("emulated by tcg: kvm is not usable here ({reason})");
                 let is_kvm_slow = matches!(reason, TrialError::TooSlow);
-                Probed { is_kvm_slow, ..fixed(Accelerator::Tcg, Some(note)) }
+                Probed { is_kvm_slow, ..result_with(Accelerator::Tcg, Some(note)) }
             }
         }),
     }
@@ -148,15 +148,15 @@ async fn boot_under_kvm(
     let serial = scratch.join("serial");
     let log = scratch.join("log");
     make_disk(scratch, &disk).map_err(unavailable)?;
-    let option = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
-    let output = format!("file:{}", option(&serial));
+    let escape = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
+    let output = format!("file:{}", escape(&serial));
     end_former_trial(&output);
     let command = Command::new(program)
         .args(["-nodefaults", "-no-user-config", "-display", "none"])
         .args(["-accel", "kvm", "-m", "size=16M"])
         .args(["-cpu", &probe_model(cpu_level)])
         .arg("-drive")
-        .arg(format!("file={},format=raw,if=virtio,cache=unsafe", option(&disk)))
+        .arg(format!("file={},format=raw,if=virtio,cache=unsafe", escape(&disk)))
         .arg("-serial")
         .arg(&output);
     // QEMU may exit before it has been identified.
@@ -164,21 +164,21 @@ async fn boot_under_kvm(
     let process = Trial(
         spawned.map_err(|error| hidden_features(&log).unwrap_or_else(|| unavailable(error)))?,
     );
-    let says_up = async {
+    let wait_for_boot = async {
         loop {
-            let said = std::fs::read(&serial).unwrap_or_default();
-            if String::from_utf8_lossy(&said).contains(TINY_GUEST_UP) {
+            let console = std::fs::read(&serial).unwrap_or_default();
+            if String::from_utf8_lossy(&console).contains(TINY_GUEST_UP) {
                 return Ok(());
             }
             if !process.0.is_alive().map_err(unavailable)? {
                 let stderr = std::fs::read(&log).unwrap_or_default();
-                let ended = || unavailable(format!("qemu ended: {}", gantry_host::tail(&stderr)));
-                return Err(hidden_features(&log).unwrap_or_else(ended));
+                let exited = || unavailable(format!("qemu ended: {}", gantry_host::tail(&stderr)));
+                return Err(hidden_features(&log).unwrap_or_else(exited));
             }
             tokio::time::sleep(PROBE_POLL).await;
         }
     };
-    tokio::time::timeout(PROBE_TIME_MAX, says_up).await.unwrap_or(Err(TrialError::TooSlow))
+    tokio::time::timeout(PROBE_TIME_MAX, wait_for_boot).await.unwrap_or(Err(TrialError::TooSlow))
 }
 
 /// Returns an error if QEMU's log says that KVM lacks CPU features.
@@ -192,7 +192,7 @@ fn hidden_features(log: &Path) -> Option<TrialError> {
 /// Kills the probe guest of a daemon that died during its probe. Nothing else would stop it.
 fn end_former_trial(output: &str) {
     let ended = find_by_arguments(&["-serial", output])
-        .and_then(|found| found.iter().try_for_each(|trial| trial.kill().map(drop)));
+        .and_then(|found| found.iter().try_for_each(|process| process.kill().map(drop)));
     if let Err(error) = ended {
         tracing::warn!(%error, "could not look for a former trial guest");
     }
@@ -263,22 +263,22 @@ fn programs_in(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
 }
 
 #[cfg(test)]
-mod trial_tests {
+mod tests {
     use gantry_host::RealRunner;
 
     use super::*;
 
     #[tokio::test]
-    async fn a_trial_ends_the_guest_that_a_dead_daemon_has_left() {
+    async fn probe_kills_the_guest_left_by_a_dead_daemon() {
         let scratch = tempfile::tempdir().expect("tempdir");
         let serial = format!("file:{}", scratch.path().join("serial").display());
         let command = Command::new("/bin/sh").args(["-c", "kill -STOP $$", "-serial", &serial]);
         let log = scratch.path().join("orphan");
         let orphan = Trial(RealRunner.spawn_daemon(command, &log).await.expect("starts"));
 
-        let trial = boot_under_kvm(&RealRunner, Path::new("/bin/false"), 1, scratch.path()).await;
+        let result = boot_under_kvm(&RealRunner, Path::new("/bin/false"), 1, scratch.path()).await;
 
-        trial.expect_err("that is not QEMU");
+        result.expect_err("that is not QEMU");
         assert!(orphan.0.wait_gone(Duration::from_secs(60)).await.expect("/proc"));
     }
 

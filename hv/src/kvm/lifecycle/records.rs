@@ -161,9 +161,9 @@ impl RunDir {
             std::fs::create_dir(self.jail()).map_err(io_error("create", &self.jail()))?;
             crate::kvm::sandbox::fd_passing::open_to_all(&self.jail())?;
         }
-        if let Some(given) = &record.spec.cloud_init {
+        if let Some(cloud_init) = &record.spec.cloud_init {
             // Not flushed: only the guest that starts now reads it.
-            let seed = crate::kvm::cmdline::cloud_init_seed::seed(&record.spec, given);
+            let seed = crate::kvm::cmdline::cloud_init_seed::seed(&record.spec, cloud_init);
             let written = seed.and_then(|bytes| std::fs::write(self.seed(), bytes));
             written.map_err(io_error("write", &self.seed()))?;
         }
@@ -209,10 +209,10 @@ impl RunDir {
         let mut last_words = self.log_tail();
         // If the exit was already recorded, the log is gone and only that record has its tail.
         if last_words.is_empty()
-            && let Ok(Some(known)) = self.ended()
-            && known.epoch == epoch
+            && let Ok(Some(earlier)) = self.ended()
+            && earlier.epoch == epoch
         {
-            last_words = known.last_words;
+            last_words = earlier.last_words;
         }
         let ended = Ended { epoch, executed, last_words };
         self.write(&self.ended_path(), &ended)?;
@@ -227,25 +227,27 @@ impl RunDir {
 
     /// Returns all guests of this node that have a process, even if they have no run directory.
     pub(crate) fn all_at_work(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
-        let failed =
+        let to_error =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
-        let instance = |pid_file: &String| {
+        let instance_of = |pid_file: &String| {
             let dir = Path::new(pid_file).parent()?;
-            (dir.parent() == self.path().parent())
-                .then(|| dir.file_name()?.to_str()?.parse().ok())?
+            if dir.parent() != self.path().parent() {
+                return None;
+            }
+            dir.file_name()?.to_str()?.parse().ok()
         };
-        let pid_files = values_of_argument("-pidfile").map_err(failed)?;
-        Ok(pid_files.iter().filter_map(instance).collect())
+        let pid_files = values_of_argument("-pidfile").map_err(to_error)?;
+        Ok(pid_files.iter().filter_map(instance_of).collect())
     }
 
     /// Finds the live processes of this guest: by the recorded identity, or by command line if a
     /// crash came before that record. There are several while QEMU daemonizes.
     pub(crate) fn locate(&self) -> Result<Vec<ProcessIdentity>, HvError> {
-        let failed =
+        let to_error =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
         let recorded: Option<ProcessIdentity> = self.read(&self.process())?;
         if let Some(process) = recorded
-            && process.is_alive().map_err(failed)?
+            && process.is_alive().map_err(to_error)?
         {
             return Ok(vec![process]);
         }
@@ -255,13 +257,13 @@ impl RunDir {
         }
         let pid_file = self.pid();
         let pid_file = pid_file.to_string_lossy();
-        let found = find_by_arguments(&["-pidfile", &pid_file]).map_err(failed)?;
+        let found = find_by_arguments(&["-pidfile", &pid_file]).map_err(to_error)?;
         let Ok(Some(record)) = self.record() else { return Ok(found) };
         let mark = record.mark.to_string();
         let mut ours = Vec::new();
         for process in found {
             // A process whose environment cannot be read may be the guest.
-            if was_started_with(process.pid, MARK, &mark).map_err(failed)? != Some(false) {
+            if was_started_with(process.pid, MARK, &mark).map_err(to_error)? != Some(false) {
                 ours.push(process);
             }
         }
@@ -270,12 +272,17 @@ impl RunDir {
 
     /// Finds the QEMU that has just daemonized. Its pid file avoids a scan of all processes.
     pub(crate) fn launched(&self, mark: Uuid) -> Result<Option<ProcessIdentity>, HvError> {
-        let pid = std::fs::read_to_string(self.pid()).ok().and_then(|it| it.trim().parse().ok());
+        let pid =
+            std::fs::read_to_string(self.pid()).ok().and_then(|text| text.trim().parse().ok());
         let process = pid.and_then(|pid| ProcessIdentity::of(pid).ok()?);
-        let is_ours = |it: &ProcessIdentity| {
-            was_started_with(it.pid, MARK, &mark.to_string()).is_ok_and(|was| was == Some(true))
+        let is_ours = |process: &ProcessIdentity| {
+            was_started_with(process.pid, MARK, &mark.to_string())
+                .is_ok_and(|matches| matches == Some(true))
         };
-        process.filter(is_ours).map_or_else(|| Ok(self.locate()?.pop()), |it| Ok(Some(it)))
+        match process.filter(is_ours) {
+            Some(process) => Ok(Some(process)),
+            None => Ok(self.locate()?.pop()),
+        }
     }
 
     /// Returns the last lines of QEMU's log, or an empty string if there is no log.

@@ -15,8 +15,12 @@ impl KvmHypervisor {
     pub(crate) async fn recover_intent(&self, intent: GuestIntent<'_>) -> Recovery {
         let recovered = match intent {
             GuestIntent::Start(start) => self.recover_start(start).await,
-            GuestIntent::Stop(stop) => self.running(stop.instance).await.map(|runs| {
-                if runs { Recovery::NotStarted } else { Recovery::Done(CallOutcome::default()) }
+            GuestIntent::Stop(stop) => self.running(stop.instance).await.map(|is_running| {
+                if is_running {
+                    Recovery::NotStarted
+                } else {
+                    Recovery::Done(CallOutcome::default())
+                }
             }),
             GuestIntent::Reboot(reboot) => self.recover_reboot(reboot).await,
         };
@@ -62,9 +66,9 @@ impl KvmHypervisor {
                 None => Recovery::NotStarted,
                 Some(last) if last.done => Recovery::Done(CallOutcome::default()),
                 Some(_) => {
-                    let why =
+                    let reason =
                         "a reset was being sent to QEMU; Gantry cannot tell whether it happened";
-                    Recovery::Unknown(format!("instance {instance} runs; {why}"))
+                    Recovery::Unknown(format!("instance {instance} runs; {reason}"))
                 }
             });
         }

@@ -174,9 +174,9 @@ impl KvmHypervisor {
         &self,
         dir: &RunDir,
         record: &GuestRecord,
-        outside: Outside<'_>,
+        resources: Outside<'_>,
     ) -> Result<Attached, HvError> {
-        let Outside { disks, cables, display, run_as } = outside;
+        let Outside { disks, cables, display, run_as } = resources;
         let spec = &record.spec;
         let params = kvm_params(spec)?;
         let to_write = record.clone();
@@ -248,8 +248,10 @@ impl KvmHypervisor {
     async fn start_failed(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
         let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
         let instance = dir.instance();
-        let is_locked = |said: &str| said.contains("Is another process using the image");
-        if is_locked(&log_tail) || source.as_ref().is_some_and(|it| is_locked(&it.to_string())) {
+        let is_locked = |output: &str| output.contains("Is another process using the image");
+        if is_locked(&log_tail)
+            || source.as_ref().is_some_and(|error| is_locked(&error.to_string()))
+        {
             return HvError::DiskLocked { instance };
         }
         HvError::StartFailed { instance, log_tail, source: source.map(Box::new) }
@@ -279,9 +281,9 @@ impl KvmHypervisor {
         instance: InstanceUuid,
         process: &ProcessIdentity,
     ) -> Result<(), HvError> {
-        let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
-        process.kill().map_err(failed("kill"))?;
-        if process.wait_gone(GONE_TIME_MAX).await.map_err(failed("wait for"))? {
+        let to_error = |attempt| move |source| HvError::Process { attempt, instance, source };
+        process.kill().map_err(to_error("kill"))?;
+        if process.wait_gone(GONE_TIME_MAX).await.map_err(to_error("wait for"))? {
             return Ok(());
         }
         Err(HvError::CannotKill { instance, pid: process.pid })
@@ -360,8 +362,9 @@ fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError
             Ok(Probed { accelerator: Accelerator::Kvm, note: None, ..probed })
         }
         Some(KvmFlag::Enabled) if probed.accelerator != Accelerator::Kvm => {
-            let why = probed.note.unwrap_or_default();
-            Err(invalid("kvm_flag", "enabled", &format!("empty or disabled on this node: {why}")))
+            let reason = probed.note.unwrap_or_default();
+            let accepted = format!("empty or disabled on this node: {reason}");
+            Err(invalid("kvm_flag", "enabled", &accepted))
         }
         Some(KvmFlag::Disabled) => {
             probed.accelerator = Accelerator::Tcg;

@@ -25,35 +25,35 @@ impl KvmHypervisor {
     pub(crate) async fn stop_guest(
         &self,
         instance: InstanceUuid,
-        mut patience: Patience,
+        mut timeout: Patience,
     ) -> Result<StoppedBy, HvError> {
-        let mut asked_at: Option<Instant> = None;
+        let mut requested_at: Option<Instant> = None;
         loop {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
             let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
-                return Ok(asked_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
+                return Ok(requested_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
             };
-            let left = patience.left();
+            let left = timeout.left();
             if left == Left::GivenUp {
-                return Err(HvError::StillRuns { asked: asked_at.is_some() });
+                return Err(HvError::StillRuns { asked: requested_at.is_some() });
             }
-            let is_due = asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN);
+            let is_due = requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN);
             if left == Left::Nothing || (is_due && !self.ask(attached).await) {
                 self.end(attached).await?;
                 *slot = None;
-                return Ok(match asked_at {
+                return Ok(match requested_at {
                     Some(_) => StoppedBy::KilledAfterTimeout,
                     None => StoppedBy::KilledUnasked,
                 });
             }
-            let last = asked_at.filter(|_| !is_due).unwrap_or_else(Instant::now);
-            asked_at = Some(last);
+            let last_request = requested_at.filter(|_| !is_due).unwrap_or_else(Instant::now);
+            requested_at = Some(last_request);
             let mut ended = attached.ended();
             // Let others query the guest and use its console while it shuts down.
             drop(slot);
-            let pause = ASK_AGAIN.saturating_sub(last.elapsed());
-            patience.wait(pause, ended.wait_for(|ended| *ended)).await;
+            let delay = ASK_AGAIN.saturating_sub(last_request.elapsed());
+            timeout.wait(delay, ended.wait_for(|ended| *ended)).await;
         }
     }
 
@@ -82,12 +82,12 @@ impl KvmHypervisor {
         let instance = attached.instance();
         let process = attached.process();
         let name = &attached.record().spec.name;
-        let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
+        let to_error = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.note_asked();
         // End swtpm before QEMU asks it to shut down.
         super::tpm::end(&*self.config.blocking, &self.dir(instance), &attached.record()).await?;
-        process.terminate().map_err(failed("terminate"))?;
-        if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {
+        process.terminate().map_err(to_error("terminate"))?;
+        if !process.wait_gone(QUIT_TIME_MAX).await.map_err(to_error("wait for"))? {
             tracing::warn!(instance = %name, pid = process.pid, "qemu did not exit, killing it");
             self.kill_process(instance, process).await?;
         }

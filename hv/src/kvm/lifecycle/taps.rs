@@ -47,33 +47,35 @@ impl Wiring<'_> {
         spec: &GuestSpec,
         params: &KvmParams,
     ) -> Result<Cables, HvError> {
-        let wanted = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
-        let denied = if wanted { may_make_taps().err() } else { None };
+        let needs_taps = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
+        let denied = if needs_taps { may_make_taps().err() } else { None };
         let denied = denied.map(|error| ErrorChain(&error).to_string());
         let vhost = params.nic_type == NicType::Paravirtual
             && params.vhost_net
             && Path::new(VHOST).exists();
-        let mut planned = Cables::default();
+        let mut plan = Cables::default();
         for (nic_idx, nic) in spec.nics.iter().enumerate() {
-            planned.cables.push(match (nic.nicparams.mode, &denied) {
+            plan.cables.push(match (nic.nicparams.mode, &denied) {
                 (None, _) => {
                     let mac = &nic.mac;
                     let note = format!("interface {nic_idx} ({mac}) is not connected to anything");
-                    planned.notes.push(note);
+                    plan.notes.push(note);
                     Cable::Nowhere
                 }
                 // User mode networking would put the guest into the node's own network.
-                (Some(mode), Some(why)) if nix::unistd::geteuid().is_root() => {
+                (Some(mode), Some(reason)) if nix::unistd::geteuid().is_root() => {
                     return Err(invalid(
                         "mode",
                         mode.as_str(),
-                        &format!("one that this node can set up, but {why}; see `gantry doctor`"),
+                        &format!(
+                            "one that this node can set up, but {reason}; see `gantry doctor`"
+                        ),
                     ));
                 }
-                (Some(mode), Some(why)) => {
-                    refuse_vlans(nic, why)?;
-                    planned.notes.push(format!(
-                        "interface {nic_idx} has user mode networking instead of {mode}: {why}; \
+                (Some(mode), Some(reason)) => {
+                    refuse_vlans(nic, reason)?;
+                    plan.notes.push(format!(
+                        "interface {nic_idx} has user mode networking instead of {mode}: {reason}; \
                          the guest can connect out, but cannot be reached"
                     ));
                     Cable::User
@@ -84,7 +86,7 @@ impl Wiring<'_> {
                 }
             });
         }
-        Ok(planned)
+        Ok(plan)
     }
 
     /// Creates and connects the taps of a guest that is about to start. Replaces taps that an
@@ -93,10 +95,10 @@ impl Wiring<'_> {
         &self,
         guest: &GuestRecord,
         params: &KvmParams,
-        cables: &[Cable],
+        backends: &[Cable],
     ) -> Result<(), HvError> {
-        for (nic, cable) in guest.spec.nics.iter().enumerate().zip(cables) {
-            self.make_one(guest, params, nic, *cable).await?;
+        for (nic_idx, (nic, backend)) in guest.spec.nics.iter().zip(backends).enumerate() {
+            self.make_one(guest, params, nic_idx, nic, *backend).await?;
         }
         Ok(())
     }
@@ -106,15 +108,16 @@ impl Wiring<'_> {
         &self,
         guest: &GuestRecord,
         params: &KvmParams,
-        (nic_idx, nic): (usize, &Nic),
-        cable: Cable,
+        nic_idx: usize,
+        nic: &Nic,
+        backend: Cable,
     ) -> Result<(), HvError> {
-        if !matches!(cable, Cable::Tap { .. }) {
+        if !matches!(backend, Cable::Tap { .. }) {
             return Ok(());
         }
         self.remove_one(nic).await?;
         self.add(nic, params, guest.isolation.user()).await?;
-        self.connect(&tap_name(nic), &guest.spec, (nic_idx, nic)).await
+        self.connect(&tap_name(nic), &guest.spec, nic_idx, nic).await
     }
 
     /// Removes the taps of these NICs. Taps that do not exist are skipped.
@@ -127,10 +130,10 @@ impl Wiring<'_> {
 
     async fn remove_one(&self, nic: &Nic) -> Result<(), HvError> {
         let tap = tap_name(nic);
-        let failed = refused("remove", &tap);
-        let netlink = Netlink::open().map_err(&failed)?;
-        let Some(link) = netlink.link(&tap).await.map_err(&failed)? else { return Ok(()) };
-        netlink.delete(&link).await.map_err(&failed)?;
+        let to_error = refused("remove", &tap);
+        let netlink = Netlink::open().map_err(&to_error)?;
+        let Some(link) = netlink.link(&tap).await.map_err(&to_error)? else { return Ok(()) };
+        netlink.delete(&link).await.map_err(&to_error)?;
         self.forget(&tap, nic).await
     }
 
@@ -138,14 +141,14 @@ impl Wiring<'_> {
     async fn add(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
         let tap = tap_name(nic);
         let owner = owner.to_string();
-        let mut words = vec!["tuntap", "add", "dev", &tap, "mode", "tap", "user", &owner];
+        let mut args = vec!["tuntap", "add", "dev", &tap, "mode", "tap", "user", &owner];
         if n_queues(params) > 1 {
-            words.push("multi_queue");
+            args.push("multi_queue");
         }
         if params.vnet_hdr {
-            words.push("vnet_hdr");
+            args.push("vnet_hdr");
         }
-        self.ip(words).await?.map_err(failed("make", &tap))
+        self.ip(args).await?.map_err(failed("make", &tap))
     }
 
     /// Returns the first address of a network interface of this node. `version` is 4, 6, or 0 for
@@ -156,7 +159,7 @@ impl Wiring<'_> {
         interface: &str,
         version: u32,
     ) -> Result<IpAddr, HvError> {
-        let refuse = || {
+        let no_address = || {
             let kind = if version == 0 { "IP".to_owned() } else { format!("IPv{version}") };
             let accepted =
                 format!("an IP address, a directory, or an interface that has an {kind} address");
@@ -166,14 +169,14 @@ impl Wiring<'_> {
             .args((version > 0).then(|| format!("-{version}")))
             .args(["-o", "addr", "show", "dev", interface])
             .timeout(NETWORK_TIME_MAX);
-        let output = self.runner.run(command).await.map_err(|_| refuse())?;
-        first_address(&output.text()).ok_or_else(refuse)
+        let output = self.runner.run(command).await.map_err(|_| no_address())?;
+        first_address(&output.text()).ok_or_else(no_address)
     }
 }
 
 /// Parses the first address from the output of `ip -o addr show`.
-fn first_address(said: &str) -> Option<IpAddr> {
-    let mut words = said.split_whitespace();
+fn first_address(output: &str) -> Option<IpAddr> {
+    let mut words = output.split_whitespace();
     while let Some(word) = words.next() {
         if matches!(word, "inet" | "inet6") {
             let (address, _) = words.next()?.split_once('/')?;
@@ -188,10 +191,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interfaces_first_address_is_taken() {
-        let said = "1: lo    inet 127.0.0.1/8 scope host lo\\       valid_lft forever\n\
+    fn first_address_of_an_interface_is_used() {
+        let output = "1: lo    inet 127.0.0.1/8 scope host lo\\       valid_lft forever\n\
                     1: lo    inet6 ::1/128 scope host";
-        assert_eq!(first_address(said), "127.0.0.1".parse().ok());
+        assert_eq!(first_address(output), "127.0.0.1".parse().ok());
         assert_eq!(first_address("2: eth0    inet6 fe80::1/64 scope link"), "fe80::1".parse().ok());
         assert_eq!(first_address("3: eth1"), None);
     }

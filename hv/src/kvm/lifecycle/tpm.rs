@@ -45,12 +45,15 @@ pub(crate) fn refuse_copy(
     spec: &GuestSpec,
     is_copied: impl Fn(DiskUuid) -> bool,
 ) -> Result<(), HvError> {
-    let mut states = spec.disks.iter().filter(|disk| disk.firmware == Some(FirmwareDisk::Tpm));
-    if !states.any(|disk| is_copied(disk.uuid)) {
+    let mut tpm_disks = spec.disks.iter().filter(|disk| disk.firmware == Some(FirmwareDisk::Tpm));
+    if !tpm_disks.any(|disk| is_copied(disk.uuid)) {
         return Ok(());
     }
-    let why = "the state of a TPM cannot be copied while its guest runs; shut the instance down";
-    if kvm_params(spec)?.tpm { Err(HvError::NotCopied { why: why.to_owned() }) } else { Ok(()) }
+    if !kvm_params(spec)?.tpm {
+        return Ok(());
+    }
+    let reason = "the state of a TPM cannot be copied while its guest runs; shut the instance down";
+    Err(HvError::NotCopied { why: reason.to_owned() })
 }
 
 impl KvmHypervisor {
@@ -92,9 +95,9 @@ impl KvmHypervisor {
 }
 
 fn make_directory(path: &Path, device: Option<&Path>, user: u32) -> Result<(), HvError> {
-    let made = std::fs::DirBuilder::new().mode(0o700).create(path);
-    let made = made.and_then(|()| std::os::unix::fs::chown(path, Some(user), None));
-    made.map_err(io_error("create", path))?;
+    let created = std::fs::DirBuilder::new().mode(0o700).create(path);
+    let created = created.and_then(|()| std::os::unix::fs::chown(path, Some(user), None));
+    created.map_err(io_error("create", path))?;
     let Some(device) = device else { return Ok(()) };
     copy_device(
         &device.metadata().map_err(io_error("use disk", device))?,
@@ -112,10 +115,12 @@ async fn find(
     let log = log_argument(record);
     let mark = record.mark.to_string();
     let find = move |_: &RunDir| {
-        let failed = |source| HvError::Process { attempt: "find the TPM of", instance, source };
-        let mut found = find_by_arguments(&["--log", &log]).map_err(failed)?;
-        found.retain(|it| was_started_with(it.pid, MARK, &mark).is_ok_and(|was| was == Some(true)));
-        Ok(found)
+        let to_error = |source| HvError::Process { attempt: "find the TPM of", instance, source };
+        let mut processes = find_by_arguments(&["--log", &log]).map_err(to_error)?;
+        processes.retain(|process| {
+            was_started_with(process.pid, MARK, &mark).is_ok_and(|matches| matches == Some(true))
+        });
+        Ok(processes)
     };
     on_disk(blocking, dir, find).await
 }
@@ -127,8 +132,8 @@ pub(crate) async fn refuse_dead(
     record: &GuestRecord,
 ) -> Result<(), HvError> {
     if kvm_params(&record.spec)?.tpm && find(blocking, dir, record).await?.is_empty() {
-        let why = "the process of its TPM has ended; reboot the instance or fail it over".into();
-        return Err(HvError::NotSent { instance: dir.instance(), why });
+        let reason = "the process of its TPM has ended; reboot the instance or fail it over".into();
+        return Err(HvError::NotSent { instance: dir.instance(), why: reason });
     }
     Ok(())
 }
@@ -144,10 +149,10 @@ pub(crate) async fn end(
         return Ok(());
     }
     let instance = dir.instance();
-    let failed = move |source| HvError::Process { attempt: "end the TPM of", instance, source };
+    let to_error = move |source| HvError::Process { attempt: "end the TPM of", instance, source };
     for process in find(blocking, dir, record).await? {
-        process.kill().map_err(failed)?;
-        if !process.wait_gone(TIME_MAX).await.map_err(failed)? {
+        process.kill().map_err(to_error)?;
+        if !process.wait_gone(TIME_MAX).await.map_err(to_error)? {
             return Err(HvError::CannotKill { instance, pid: process.pid });
         }
     }

@@ -20,31 +20,32 @@ use crate::kvm::qmp::machine::{
 
 /// Returns the CPU slots, lowest first. Occupied slots have a `qom-path`.
 async fn places(guest: &Attached) -> Result<Vec<HotpluggableCpu>, HvError> {
-    let mut all = guest.execute(QueryHotpluggableCpus).await?;
+    let mut slots = guest.execute(QueryHotpluggableCpus).await?;
     let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
-    all.sort_by_key(|place| levels.map(|level| place.props.get(level).copied()));
-    Ok(all)
+    slots.sort_by_key(|slot| levels.map(|level| slot.props.get(level).copied()));
+    Ok(slots)
 }
 
-fn is_free(place: &HotpluggableCpu) -> bool {
-    place.qom_path.is_none()
+fn is_free(slot: &HotpluggableCpu) -> bool {
+    slot.qom_path.is_none()
 }
 
 async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
     let spec = &guest.record().spec;
-    let has = spec.vcpus;
-    let most = most(spec, kvm_params(spec)?);
-    if !(has..=most).contains(&total) {
-        let why =
-            format!("to {total} CPUs: the guest has {has}, and was started with room for {most}");
-        return Err(HvError::NoHotplug { why });
+    let current = spec.vcpus;
+    let limit = most(spec, kvm_params(spec)?);
+    if !(current..=limit).contains(&total) {
+        let reason = format!(
+            "to {total} CPUs: the guest has {current}, and was started with room for {limit}"
+        );
+        return Err(HvError::NoHotplug { why: reason });
     }
     check(&GuestSpec { vcpus: total, ..spec.clone() })?;
     crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
-    for (index, place) in (0..total).zip(places(guest).await?).filter(|(_, place)| is_free(place)) {
+    for (index, slot) in (0..total).zip(places(guest).await?).filter(|(_, slot)| is_free(slot)) {
         let mut device: Properties =
-            place.props.into_iter().map(|(name, id)| (name, Property::Number(id))).collect();
-        device.insert("driver".to_owned(), Property::Text(place.driver));
+            slot.props.into_iter().map(|(name, id)| (name, Property::Number(id))).collect();
+        device.insert("driver".to_owned(), Property::Text(slot.driver));
         device.insert("id".to_owned(), Property::Text(format!("cpu{index}")));
         guest.execute(DeviceAdd(device)).await?;
     }
@@ -56,7 +57,7 @@ impl Enlarge for KvmHypervisor {
         Box::pin(self.on_guest(instance, async move |guest| {
             let added = add(guest, total).await;
             // Count even after a failure, because some CPUs may have been added.
-            let n_used = places(guest).await?.iter().filter(|place| !is_free(place)).count();
+            let n_used = places(guest).await?.iter().filter(|slot| !is_free(slot)).count();
             let vcpus = u32::try_from(n_used).unwrap_or(total);
             added.and(self.remember(guest, |record| record.spec.vcpus = vcpus).await)
         }))

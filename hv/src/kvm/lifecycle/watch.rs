@@ -112,9 +112,9 @@ impl KvmHypervisor {
             state = state.as_ref().map(RunState::to_string).unwrap_or_default(),
             "adopted a running guest"
         );
-        let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
+        let may_execute = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
         // An incoming guest that has not started yet is not in `prelaunch`, so check the record.
-        let began = state != Some(RunState::Prelaunch) && (was_begun || !record.incoming);
+        let began = state != Some(RunState::Prelaunch) && (may_execute || !record.incoming);
         let change = if state == Some(RunState::Running) {
             GuestChange::Started
         } else {
@@ -203,8 +203,8 @@ impl Attached {
     /// Waits until the exit is recorded and reported. Returns false on timeout.
     pub(crate) async fn wait_ended(&self) -> bool {
         let mut ended = self.ended();
-        let noted = ended.wait_for(|ended| *ended);
-        tokio::time::timeout(NOTED_TIME_MAX, noted).await.is_ok()
+        let exited = ended.wait_for(|ended| *ended);
+        tokio::time::timeout(NOTED_TIME_MAX, exited).await.is_ok()
     }
 
     /// Marks any later shutdown as requested by us.
@@ -253,12 +253,12 @@ impl Attached {
         file: Option<OwnedFd>,
         timeout: Duration,
     ) -> Result<C::Answer, HvError> {
-        let failed = |source| HvError::Qmp {
+        let to_error = |source| HvError::Qmp {
             instance: self.instance(),
             command: C::NAME.to_owned(),
             source,
         };
-        self.monitor().map_err(failed)?.execute(command, file, timeout).await.map_err(failed)
+        self.monitor().map_err(to_error)?.execute(command, file, timeout).await.map_err(to_error)
     }
 
     /// Returns the `Notify` that fires when the migration status changes.
@@ -336,14 +336,14 @@ impl Watcher {
         }
     }
 
-    async fn gone_within(&self, time: Duration) -> bool {
-        match self.shared.process.wait_gone(time).await {
+    async fn gone_within(&self, timeout: Duration) -> bool {
+        match self.shared.process.wait_gone(timeout).await {
             Ok(gone) => gone,
             Err(error) => {
                 let pid = self.shared.process.pid;
                 tracing::warn!(pid, %error, "could not look for the process of a guest");
                 // The error does not prove an exit. Sleep, so that the caller does not spin.
-                tokio::time::sleep(time).await;
+                tokio::time::sleep(timeout).await;
                 false
             }
         }
@@ -408,7 +408,7 @@ impl Watcher {
         let instance = self.shared.dir.instance();
         let epoch = self.shared.record().spec.epoch;
         // Sending fails only if nobody is subscribed.
-        let _nobody = self.shared.events.send(HvEvent { instance, epoch, change });
+        let _no_receiver = self.shared.events.send(HvEvent { instance, epoch, change });
     }
 
     async fn finish(self) {
@@ -427,11 +427,11 @@ impl Watcher {
             tracing::warn!(%instance, %error, "could not clean up after a guest");
         }
         let epoch = record.spec.epoch;
-        let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
+        let recorded = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
             let detail = dir.log_tail();
             dir.mark_ended(epoch).map(|_| detail)
         });
-        let detail = noted.await.unwrap_or_else(|error| {
+        let detail = recorded.await.unwrap_or_else(|error| {
             // The next query finds no process and records the exit then.
             tracing::warn!(
                 instance = %self.shared.record().spec.name,
@@ -500,9 +500,10 @@ async fn pump_console(
         };
         if let Ok(socket) = socket {
             let (mut from_guest, mut to_guest) = socket.into_split();
-            let keep = |piece: &[u8]| hub.push_output(piece);
-            let reading =
-                async { while let Ok(true) = crate::read_quietly(&mut from_guest, keep).await {} };
+            let on_output = |bytes: &[u8]| hub.push_output(bytes);
+            let reading = async {
+                while let Ok(true) = crate::read_quietly(&mut from_guest, on_output).await {}
+            };
             let writing = async {
                 loop {
                     let input = hub.take_input().await;

@@ -59,10 +59,9 @@ pub(crate) fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
     let record = attached.record();
     let is_plain = crate::kvm::cmdline::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
     if record.accelerator == Accelerator::Tcg && !is_plain {
-        let why = "QEMU can corrupt the memory of an emulated guest with mem_path, numa_nodes or \
-                   added memory; use --non-live"
-            .to_owned();
-        return Err(HvError::NotSent { instance: attached.instance(), why });
+        let reason = "QEMU can corrupt the memory of an emulated guest with mem_path, numa_nodes \
+                      or added memory; use --non-live";
+        return Err(HvError::NotSent { instance: attached.instance(), why: reason.to_owned() });
     }
     Ok(())
 }

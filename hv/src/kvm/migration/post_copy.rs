@@ -46,8 +46,11 @@ pub(crate) async fn state(guest: &Attached) -> Result<MigrationStatus, HvError> 
 
 /// Rejects hotplug during post-copy, when a part of the guest's memory is on another node.
 pub(crate) async fn refuse_hotplug(guest: &Attached) -> Result<(), HvError> {
-    let why = "during a migration; `gnt-instance migrate --cleanup` finishes it".to_owned();
-    if state(guest).await?.is_post_copy() { Err(HvError::NoHotplug { why }) } else { Ok(()) }
+    if state(guest).await?.is_post_copy() {
+        let reason = "during a migration; `gnt-instance migrate --cleanup` finishes it";
+        return Err(HvError::NoHotplug { why: reason.to_owned() });
+    }
+    Ok(())
 }
 
 async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError> {
@@ -58,19 +61,19 @@ async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError
 
 async fn switch(guest: &Attached) -> Result<(), HvError> {
     let instance = guest.instance();
-    let begun = Instant::now();
-    let unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
+    let started = Instant::now();
+    let outcome_unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
     if state(guest).await? == MigrationStatus::Active {
-        guest.execute_slow(MigrateStartPostcopy).await.map_err(unknown)?;
+        guest.execute_slow(MigrateStartPostcopy).await.map_err(outcome_unknown)?;
     }
     loop {
         // QEMU flushes the disks meanwhile.
-        let info = guest.execute_slow(QueryMigrate).await.map_err(unknown)?;
+        let info = guest.execute_slow(QueryMigrate).await.map_err(outcome_unknown)?;
         match &info.status {
             MigrationStatus::Completed => return Ok(()),
             state if state.is_post_copy() => return Ok(()),
             state if state.is_idle() => return Err(info.failure(instance)),
-            _ => settle(instance, begun).await.map_err(unknown)?,
+            _ => settle(instance, started).await.map_err(outcome_unknown)?,
         }
     }
 }
@@ -81,18 +84,18 @@ async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvEr
     if running != epoch {
         return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match state(guest).await? {
             MigrationStatus::PostcopyPaused => break,
             state if state.is_post_copy() => {
                 // QEMU has not noticed the dead connection. This fails if it has just done so.
-                let _either = guest.execute(MigratePause).await;
-                settle(instance, begun).await?;
+                let _already_paused = guest.execute(MigratePause).await;
+                settle(instance, started).await?;
             }
             state => {
-                let why = format!("it does not wait for memory; QEMU reports the state {state}");
-                return Err(HvError::NotArrived { instance, why });
+                let reason = format!("it does not wait for memory; QEMU reports the state {state}");
+                return Err(HvError::NotArrived { instance, why: reason });
             }
         }
     }
@@ -109,9 +112,9 @@ impl KvmHypervisor {
         if !params.has_post_copy() {
             return Ok(());
         }
-        let wanted = CapabilityStatus { capability: Capability::PostcopyRam, state: true };
+        let post_copy = CapabilityStatus { capability: Capability::PostcopyRam, state: true };
         // QEMU opens the device for its check, and keeps it open.
-        let command = MigrateSetCapabilities { capabilities: vec![wanted] };
+        let command = MigrateSetCapabilities { capabilities: vec![post_copy] };
         self.execute_with_devices(guest, &["dev/userfaultfd"], command).await.map_err(|error| {
             let reason = format!(
                 "QEMU cannot use post-copy on this node ({}). An isolated QEMU needs version 8.0 \
@@ -125,48 +128,48 @@ impl KvmHypervisor {
     async fn continue_with(
         &self,
         instance: InstanceUuid,
-        passage: &dyn Passage,
+        channel: &dyn Passage,
     ) -> Result<(), HvError> {
-        let socket = passage.open().await?;
+        let socket = channel.open().await?;
         self.on_guest(instance, async |guest| {
-            let again = Migrate { uri: &connect(guest, socket).await?, resume: true };
-            guest.execute(again).await
+            let resume = Migrate { uri: &connect(guest, socket).await?, resume: true };
+            guest.execute(resume).await
         })
         .await
     }
 
     async fn until_complete(
         &self,
-        departure: Departure,
-        passage: &dyn Passage,
+        migration: Departure,
+        channel: &dyn Passage,
     ) -> Result<(), HvError> {
-        let instance = departure.instance;
+        let instance = migration.instance;
         let mut stalled = Duration::ZERO;
-        let mut looked_at = Instant::now();
-        let mut why = "the new node does not answer".to_owned();
+        let mut polled_at = Instant::now();
+        let mut reason = "the new node does not answer".to_owned();
         while stalled < STALLED_MAX {
             stalled +=
-                std::mem::replace(&mut looked_at, Instant::now()).elapsed().min(LOOK_TIME_MAX);
+                std::mem::replace(&mut polled_at, Instant::now()).elapsed().min(LOOK_TIME_MAX);
             let Some((info, changed)) = self.migration_of(instance).await? else { continue };
             match &info.status {
                 MigrationStatus::Completed => return Ok(()),
                 MigrationStatus::PostcopyPaused => {
-                    if let Err(error) = self.continue_with(instance, passage).await {
-                        why = error.to_string();
+                    if let Err(error) = self.continue_with(instance, channel).await {
+                        reason = error.to_string();
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 state if state.is_post_copy() => {
-                    let before = departure.progress.send_replace(info.progress());
+                    let before = migration.progress.send_replace(info.progress());
                     if *state == MigrationStatus::PostcopyActive && before != info.progress() {
                         stalled = Duration::ZERO;
                     }
-                    let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
+                    let _timed_out = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
                 }
                 _ => return Err(info.failure(instance)),
             }
         }
-        Err(HvError::RestNotSent { why })
+        Err(HvError::RestNotSent { why: reason })
     }
 }
 
@@ -175,8 +178,8 @@ impl PostCopy for KvmHypervisor {
         Box::pin(self.on_guest(instance, switch))
     }
 
-    fn send_rest<'a>(&'a self, departure: Departure, passage: &'a dyn Passage) -> Done<'a> {
-        Box::pin(self.until_complete(departure, passage))
+    fn send_rest<'a>(&'a self, migration: Departure, channel: &'a dyn Passage) -> Done<'a> {
+        Box::pin(self.until_complete(migration, channel))
     }
 
     fn lacks_memory(&self, instance: InstanceUuid) -> Done<'_, bool> {

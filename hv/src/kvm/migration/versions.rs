@@ -10,11 +10,11 @@ pub(crate) fn fitting(version: &str) -> FittingVersions {
     // Tested with 10.0.13 and 11.1.3. The source reports success, and the target then exits with
     // "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
     if version.starts_with("10.") {
-        let why = format!(
+        let reason = format!(
             "QEMU {version} gives virtio devices queues of 1024 entries, and QEMU 11 takes no more \
              than 256; stop the instance and start it on the new node"
         );
-        return FittingVersions::Below { major: 11, why };
+        return FittingVersions::Below { major: 11, why: reason };
     }
     FittingVersions::All
 }
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_version_10_keeps_a_guest_from_version_11() {
+    fn only_version_10_cannot_migrate_to_version_11() {
         assert!(matches!(fitting("10.0.13"), FittingVersions::Below { major: 11, .. }));
         assert_eq!(
             [fitting("7.2.22"), fitting("11.1.3")],

@@ -3,29 +3,29 @@
 use super::*;
 
 /// Parses input that arrives in these chunks. Returns the lines, and whether parsing failed.
-fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Value>, bool) {
+fn read<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> (Vec<Value>, bool) {
     let mut lines = Lines::default();
-    let mut came = Vec::new();
-    for piece in pieces {
-        lines.received.extend_from_slice(piece);
+    let mut parsed = Vec::new();
+    for chunk in chunks {
+        lines.received.extend_from_slice(chunk);
         loop {
             match lines.take() {
-                Ok(Some(line)) => came.push(line),
+                Ok(Some(line)) => parsed.push(line),
                 Ok(None) => break,
-                Err(_) => return (came, true),
+                Err(_) => return (parsed, true),
             }
         }
     }
-    (came, false)
+    (parsed, false)
 }
 
 /// The first byte chooses the chunk size, and the rest is QEMU's output.
 #[test]
 fn any_bytes_are_the_same_lines_in_any_pieces() {
     bolero::check!().for_each(|bytes: &[u8]| {
-        let Some((cut, said)) = bytes.split_first() else { return };
-        let whole = read(std::iter::once(said));
-        assert_eq!(whole, read(said.chunks(usize::from(*cut) + 1)));
+        let Some((chunk_size, output)) = bytes.split_first() else { return };
+        let whole = read(std::iter::once(output));
+        assert_eq!(whole, read(output.chunks(usize::from(*chunk_size) + 1)));
         assert!(whole.0.iter().all(Value::is_object));
     });
 }
@@ -40,13 +40,13 @@ fn any_line_is_an_event_an_answer_or_nothing() {
         runtime.block_on(async {
             let (socket, _other_end) = UnixStream::pair().expect("a pair of sockets");
             let (_requests, requests) = mpsc::channel(1);
-            let (events, mut heard) = mpsc::channel(1);
+            let (events, mut event_receiver) = mpsc::channel(1);
             let (answer, mut answered) = oneshot::channel();
             let pending = BTreeMap::from([(1, answer)]);
             let wire = Wire::new(socket);
             let mut task = Task { wire, requests, events, pending, next_id: 2 };
             let taken = task.take(line.clone()).await;
-            let event = heard.try_recv().is_ok();
+            let event = event_receiver.try_recv().is_ok();
             let answer = answered.try_recv().is_ok();
             assert!(!(event && answer), "both: {line}");
             assert!(!answer || line["id"] == 1, "an answer to another request: {line}");

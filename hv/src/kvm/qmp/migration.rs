@@ -145,8 +145,8 @@ impl MigrationStatus {
 mod tests {
     use super::*;
 
-    fn status(answer: &str) -> MigrationStatus {
-        serde_json::from_str::<MigrationInfo>(answer).expect("valid").status
+    fn status(reply: &str) -> MigrationStatus {
+        serde_json::from_str::<MigrationInfo>(reply).expect("valid").status
     }
 
     #[test]

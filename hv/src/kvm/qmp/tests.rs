@@ -54,7 +54,7 @@ async fn hear(socket: &mut BufReader<UnixStream>) -> Value {
 }
 
 #[tokio::test]
-async fn answers_find_their_requests_in_any_order() {
+async fn replies_match_their_requests_in_any_order() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (one, two, ()) = tokio::join!(
@@ -75,48 +75,48 @@ async fn answers_find_their_requests_in_any_order() {
 }
 
 #[tokio::test]
-async fn events_between_answers_and_things_unknown_pass() {
+async fn events_and_unknown_messages_may_precede_a_reply() {
     let server = Server::new();
     let (client, mut events, mut socket) = server.connected().await;
-    let (answer, ()) = tokio::join!(client.execute_raw("stop", None, TIMEOUT), async {
+    let (reply, ()) = tokio::join!(client.execute_raw("stop", None, TIMEOUT), async {
         let request = hear(&mut socket).await;
         say(&mut socket, r#"{"event": "SHUTDOWN", "data": {"guest": true}, "x": 1}"#).await;
         say(&mut socket, r#"{"telemetry": 5}"#).await;
         say(&mut socket, "").await;
         say(&mut socket, &json!({"return": {}, "id": request["id"]}).to_string()).await;
     });
-    answer.expect("answered");
+    reply.expect("answered");
     let event = events.recv().await.expect("event");
     assert_eq!(event, QmpEvent::Shutdown { guest: true });
 }
 
 #[tokio::test]
-async fn an_answer_without_a_required_field_is_an_error() {
+async fn reply_without_a_required_field_is_an_error() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
-    let (answer, ()) = tokio::join!(client.run_state(TIMEOUT), async {
+    let (reply, ()) = tokio::join!(client.run_state(TIMEOUT), async {
         let id = hear(&mut socket).await["id"].clone();
         say(&mut socket, &json!({"return": {"running": true}, "id": id}).to_string()).await;
     });
-    let text = answer.expect_err("incomplete").to_string();
+    let text = reply.expect_err("incomplete").to_string();
     assert_eq!(text, "not valid QMP: the answer to query-status: missing field `status`");
 }
 
 #[tokio::test]
-async fn a_refusal_says_what_qemu_says() {
+async fn error_reply_keeps_its_class_and_description() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
-    let (answer, ()) = tokio::join!(client.execute_raw("nope", None, TIMEOUT), async {
+    let (reply, ()) = tokio::join!(client.execute_raw("nope", None, TIMEOUT), async {
         let id = hear(&mut socket).await["id"].clone();
         let error = json!({"class": "CommandNotFound", "desc": "no nope"});
         say(&mut socket, &json!({"error": error, "id": id}).to_string()).await;
     });
-    let text = answer.expect_err("refused").to_string();
+    let text = reply.expect_err("refused").to_string();
     assert_eq!(text, "qemu says CommandNotFound: no nope");
 }
 
 #[tokio::test]
-async fn garbage_ends_the_connection_with_its_reason_for_all() {
+async fn invalid_json_fails_all_pending_and_later_requests() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (one, two, ()) = tokio::join!(
@@ -128,21 +128,21 @@ async fn garbage_ends_the_connection_with_its_reason_for_all() {
             say(&mut socket, "\u{1}\u{2}{{{").await;
         }
     );
-    for answer in [one, two, client.execute_raw("later", None, TIMEOUT).await] {
-        assert!(matches!(answer, Err(QmpError::Garbage { .. })), "{answer:?}");
+    for reply in [one, two, client.execute_raw("later", None, TIMEOUT).await] {
+        assert!(matches!(reply, Err(QmpError::Garbage { .. })), "{reply:?}");
     }
 }
 
 #[tokio::test]
-async fn a_line_without_end_is_refused_at_its_limit() {
+async fn overlong_line_is_rejected() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let endless = vec![b'x'; LINE_BYTES_MAX + crate::socket_reader::READ_BYTES + 1];
-    let (answer, _cut) = tokio::join!(
+    let (reply, _write_result) = tokio::join!(
         client.execute_raw("one", None, TIMEOUT),
         socket.get_mut().write_all(&endless)
     );
-    assert!(matches!(answer, Err(QmpError::Garbage { .. })), "{answer:?}");
+    assert!(matches!(reply, Err(QmpError::Garbage { .. })), "{reply:?}");
 }
 
 #[tokio::test]
@@ -156,14 +156,14 @@ async fn another_protocol_is_noticed_at_the_greeting() {
 }
 
 #[tokio::test]
-async fn silence_is_an_error_in_time() {
+async fn silent_server_causes_a_timeout() {
     let server = Server::new();
     let short = Duration::from_millis(20);
     let error = QmpClient::connect(&server.path, short).await.expect_err("nobody greets");
     assert!(matches!(error, QmpError::TimedOut { .. }), "{error}");
     let (client, _events, _socket) = server.connected_after_silence().await;
-    let answer = client.execute_raw("one", None, short).await;
-    assert!(matches!(answer, Err(QmpError::TimedOut { .. })), "{answer:?}");
+    let reply = client.execute_raw("one", None, short).await;
+    assert!(matches!(reply, Err(QmpError::TimedOut { .. })), "{reply:?}");
 }
 
 impl Server {
@@ -177,13 +177,13 @@ impl Server {
 }
 
 #[tokio::test]
-async fn the_end_of_qemu_reaches_requests_and_events() {
+async fn closed_socket_ends_requests_and_events() {
     let server = Server::new();
     let (client, mut events, socket) = server.connected().await;
     drop(socket);
     assert_eq!(events.recv().await, None);
-    let answer = client.execute_raw("one", None, TIMEOUT).await;
-    assert!(matches!(answer, Err(QmpError::Closed { .. })), "{answer:?}");
+    let reply = client.execute_raw("one", None, TIMEOUT).await;
+    assert!(matches!(reply, Err(QmpError::Closed { .. })), "{reply:?}");
 }
 
 mod any_bytes {

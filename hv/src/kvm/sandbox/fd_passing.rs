@@ -32,9 +32,9 @@ impl KvmHypervisor {
         else {
             if matches!(file.driver, BlockDriver::Rbd { .. }) && !guest.record().isolation.is_none()
             {
-                let why = "for a disk with access=userspace, because an isolated QEMU cannot read \
-                           Ceph's keys; shut the instance down first";
-                return Err(HvError::NoHotplug { why: why.to_owned() });
+                let reason = "for a disk with access=userspace, because an isolated QEMU cannot \
+                              read Ceph's keys; shut the instance down first";
+                return Err(HvError::NoHotplug { why: reason.to_owned() });
             }
             return guest.execute_slow(BlockdevAdd(image)).await;
         };
@@ -47,11 +47,12 @@ impl KvmHypervisor {
                 std::fs::File::options().read(true).write(true).custom_flags(flags).open(&path);
             opened.map(OwnedFd::from).map_err(io_error("open", &path))
         };
-        let set = guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
-        *filename = format!("/dev/fdset/{set}");
+        let fdset_id =
+            guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
+        *filename = format!("/dev/fdset/{fdset_id}");
         let added = guest.execute_slow(BlockdevAdd(image)).await;
         // The block node has its own descriptor. The fd set would keep the disk open forever.
-        let removed = guest.execute(RemoveFd { fdset_id: set }).await;
+        let removed = guest.execute(RemoveFd { fdset_id }).await;
         added.and(removed)
     }
 
@@ -78,8 +79,8 @@ impl KvmHypervisor {
             return guest.execute(command).await;
         }
         self.on_disk(&dir, move |dir| lend_devices(dir, devices, isolation.user())).await?;
-        let told = guest.execute(command).await;
-        told.and(self.on_disk(&dir, RunDir::empty_jail).await)
+        let result = guest.execute(command).await;
+        result.and(self.on_disk(&dir, RunDir::empty_jail).await)
     }
 }
 
@@ -87,8 +88,8 @@ fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError
     dir.empty_jail()?;
     let net = dir.jail().join("dev/net");
     std::fs::create_dir_all(&net).map_err(io_error("create", &net))?;
-    for place in ["dev", "dev/net"] {
-        open_to_all(&dir.jail().join(place))?;
+    for subdir in ["dev", "dev/net"] {
+        open_to_all(&dir.jail().join(subdir))?;
     }
     for device in devices {
         let Ok(original) = Path::new("/").join(device).metadata() else { continue };
@@ -100,10 +101,10 @@ fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError
 /// Creates a device node for the same device as `original`, owned by `user`.
 pub(crate) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result<(), HvError> {
     let kind = SFlag::from_bits_truncate(original.mode()) & SFlag::S_IFMT;
-    let made = mknod(copy, kind, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
-    let made =
-        made.map_err(Into::into).and_then(|()| std::os::unix::fs::chown(copy, Some(user), None));
-    made.map_err(io_error("create", copy))
+    let created = mknod(copy, kind, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
+    let created =
+        created.map_err(Into::into).and_then(|()| std::os::unix::fs::chown(copy, Some(user), None));
+    created.map_err(io_error("create", copy))
 }
 
 /// Makes a directory world-readable and searchable, regardless of the daemon's umask.

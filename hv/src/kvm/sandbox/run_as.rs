@@ -101,7 +101,7 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         params: &KvmParams,
         version: &str,
-        has_own_network: bool,
+        has_user_network: bool,
     ) -> Result<RunAs, HvError> {
         let model = params.security_model;
         let is_root = accounts::own_uid() == 0;
@@ -121,18 +121,18 @@ impl KvmHypervisor {
                 (Some(self.known_user(dir, &params.security_domain).await?), None)
             }
             SecurityModel::Auto if is_root => {
-                let own = self.of_its_own(dir).await?;
+                let auto_user = self.of_its_own(dir).await?;
                 let reads_url =
                     is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
-                note = match own {
+                note = match auto_user {
                     None => Some("QEMU runs as root: this container has no spare user ids"),
-                    Some(_) if (reads_url || has_own_network) && !is_jailed => Some(
+                    Some(_) if (reads_url || has_user_network) && !is_jailed => Some(
                         "QEMU can read the node's public files: it needs them to resolve names",
                     ),
                     Some(_) => None,
                 };
                 is_jailed |= note.is_none();
-                own.unzip()
+                auto_user.unzip()
             }
             _ => (None, None),
         };
@@ -150,14 +150,14 @@ impl KvmHypervisor {
     /// starts at a random id, because other daemons on this machine do not see our reservations.
     async fn of_its_own(&self, dir: &RunDir) -> Result<Option<(Account, Reservation)>, HvError> {
         let reserved = Arc::clone(&self.reserved_uids);
-        let take = move |dir: &RunDir| {
+        let reserve = move |dir: &RunDir| {
             if !accounts::has_ids(OWN_IDS)
                 .map_err(io_error("read", Path::new("the map of user ids")))?
             {
                 return Ok(None);
             }
             let first = OWN_IDS.0 + Uuid::new_v4().as_fields().0 % (OWN_IDS.1 - OWN_IDS.0);
-            let bare = |uid| {
+            let synthetic_account = |uid| {
                 Ok(Some(Account {
                     name: format!("{uid}:{uid}"),
                     uid,
@@ -165,15 +165,15 @@ impl KvmHypervisor {
                     groups: Vec::new(),
                 }))
             };
-            take_from(dir.instance(), &[(first, OWN_IDS.1), OWN_IDS], &reserved, bare)
+            take_from(dir.instance(), &[(first, OWN_IDS.1), OWN_IDS], &reserved, synthetic_account)
         };
-        self.on_disk(dir, take).await
+        self.on_disk(dir, reserve).await
     }
 
     async fn known_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
-        let wanted = user.to_owned();
-        let found = self.on_disk(dir, move |_| Ok(accounts::account_named(&wanted))).await?;
-        match found.map_err(io_error("look up the user", Path::new(user)))? {
+        let name = user.to_owned();
+        let account = self.on_disk(dir, move |_| Ok(accounts::account_named(&name))).await?;
+        match account.map_err(io_error("look up the user", Path::new(user)))? {
             Some(account) => Ok(account),
             None => Err(invalid("security_domain", user, "a user of the node")),
         }
@@ -188,12 +188,12 @@ impl KvmHypervisor {
         let pool = pool.to_vec();
         let reserved = Arc::clone(&self.reserved_uids);
         let look_up = |uid: u32| {
-            let found = accounts::account(uid);
-            found.map_err(io_error("look up the user", Path::new(&uid.to_string())))
+            let account = accounts::account(uid);
+            account.map_err(io_error("look up the user", Path::new(&uid.to_string())))
         };
-        let found =
+        let account =
             self.on_disk(dir, move |dir| take_from(dir.instance(), &pool, &reserved, look_up));
-        found.await?.ok_or_else(|| {
+        account.await?.ok_or_else(|| {
             let accepted =
                 "auto, none or user, because no account of the pool is free on this node";
             invalid("security_model", "pool", accepted)
@@ -210,12 +210,12 @@ fn take_from(
     // Hold the lock throughout, so that two starts cannot choose the same id.
     let mut taken = lock(reserved);
     let attempt = "find a user for";
-    let at_work = gantry_host::users_at_work().map_err(|source| HvError::Process {
+    let in_use = gantry_host::users_at_work().map_err(|source| HvError::Process {
         attempt,
         instance,
         source,
     })?;
-    let busy = taken.union(&at_work).copied().collect();
+    let busy = taken.union(&in_use).copied().collect();
     let Some(account) = first_free(pool, &busy, look_up)? else { return Ok(None) };
     taken.insert(account.uid);
     let reservation = Reservation { reserved: Arc::clone(reserved), uid: account.uid };
@@ -242,15 +242,15 @@ fn first_free(
 fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>) -> Vec<String> {
     let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
     let jail = jail.map(Path::to_string_lossy);
-    let wanted = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
-    let option = |(property, old, value): (&str, &str, Option<&str>)| {
+    let settings = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
+    let option = |(property, legacy_option, value): (&str, &str, Option<&str>)| {
         Some(if is_new {
             ["-run-with".to_owned(), format!("{property}={}", escaped(value?))]
         } else {
-            [old.to_owned(), value?.to_owned()]
+            [legacy_option.to_owned(), value?.to_owned()]
         })
     };
-    wanted.into_iter().filter_map(option).flatten().collect()
+    settings.into_iter().filter_map(option).flatten().collect()
 }
 
 /// Parses the major and minor version from `QEMU emulator version 7.2.15 (Debian …)`.
@@ -282,12 +282,12 @@ mod tests {
         assert_eq!(free_of(&[(2001, 2004), (3000, 3000)], &[2002, 2004]), Some(3000));
         assert_eq!(free_of(&[(2001, 2004)], &[2002, 2004]), None);
         assert_eq!(free_of(&[(2001, 2001)], &[]), None, "it has no account");
-        assert_eq!(free_of(&[(0, 0)], &[]), None, "root is nobody's");
+        assert_eq!(free_of(&[(0, 0)], &[]), None, "root is never chosen");
     }
 
     // covers: H45
     #[test]
-    fn a_user_is_free_again_when_the_start_is_through() {
+    fn dropping_a_reservation_frees_the_uid() {
         let reserved = Reserved::default();
         lock(&reserved).insert(7);
         let reservation = Reservation { reserved: Arc::clone(&reserved), uid: 7 };

@@ -59,10 +59,13 @@ impl GuestScopes {
         let program = Path::new(SYSTEMD_RUN);
         // This file is missing with cgroup v1, and read-only in a container without delegation.
         let root = Cgroup::new("cgroup.subtree_control");
-        match Path::new(SYSTEMD_RUNS).is_dir() {
-            true if is_root && program.exists() => Self::Systemd { program: program.to_owned() },
-            false if access(root.path(), AccessFlags::W_OK).is_ok() => Self::Cgroups,
-            _ => Self::Daemons,
+        let has_systemd = Path::new(SYSTEMD_RUNS).is_dir();
+        if has_systemd && is_root && program.exists() {
+            Self::Systemd { program: program.to_owned() }
+        } else if !has_systemd && access(root.path(), AccessFlags::W_OK).is_ok() {
+            Self::Cgroups
+        } else {
+            Self::Daemons
         }
     }
 
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn without_cgroups_the_command_is_what_it_was() {
+    fn without_cgroups_the_command_is_unchanged() {
         assert_eq!(wrapped(&GuestScopes::Daemons).line(), qemu().line());
     }
 }
