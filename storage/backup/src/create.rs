@@ -1,7 +1,7 @@
-//! Making a backup.
+//! Creates a backup.
 //!
-//! A disk that is read completely is cut into aligned blobs, so that equal disks share them. Of a
-//! disk whose changes are known, only those are read; small ones are packed into blobs together.
+//! A disk that is read completely is split into aligned blobs, so that identical disks share them.
+//! If a disk's changes are known, only they are read, and small changes are packed into one blob.
 
 use std::collections::{HashSet, VecDeque};
 use std::io;
@@ -23,10 +23,10 @@ use crate::source::Source;
 use crate::store::{Buffers, blob_directories, in_parallel};
 use crate::{Progress, Work, in_mib};
 
-/// How many blobs a step makes. Higher delays a cancel; lower leaves the threads idle more often.
+/// Blobs per step. A higher value delays cancellation; a lower one leaves threads idle more often.
 const STEP_BLOBS: usize = 64;
 
-/// Parts are rounded to this, so that a source cannot make a map grow without limit.
+/// Changed ranges are rounded to this size, so that a source cannot grow a map without limit.
 const PART_BYTES_MIN: u64 = 4096;
 
 static ZEROS: [u8; 4096] = [0; 4096];
@@ -38,15 +38,16 @@ pub struct Base {
     pruning: Pruning,
     /// Whether blobs are written even if the repository has them.
     rewrites: bool,
-    /// Why the latest backup is not used.
+    /// Explains why the latest backup is not used as the base, if there is a problem with it.
     pub warning: Option<String>,
 }
 
 impl Base {
-    /// Looks for it, for the backup `id`. A `full` backup relies on nothing in the repository.
+    /// Finds the base for the new backup `id`. A `full` backup relies on nothing in the repository.
     ///
     /// # Errors
-    /// When the repository is out of reach, or is being pruned.
+    /// [`BackupError::Io`] if the repository is unreachable, [`BackupError::Pruning`] during a
+    /// prune, and [`BackupError::Settings`] if the latest backup is dated after `id`.
     pub fn of(
         archive: &Archive,
         (instance, id): (&InstanceName, BackupId),
@@ -56,7 +57,8 @@ impl Base {
         let pruning = pruning.ok_or(BackupError::Pruning)?;
         let none = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
         let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(none) };
-        // It would be restored instead of this one, and make retention remove this one.
+        // A later backup would be restored instead of the new one, and would make the new one
+        // expire.
         if entry.id > id {
             return Err(BackupError::Settings(format!(
                 "backup {} is dated after now; correct the clock of the master, or remove it with \
@@ -81,8 +83,8 @@ impl Base {
         }
     }
 
-    /// The id of the backup and the length of this disk in it, if its changes since then would be
-    /// enough for the next backup.
+    /// Returns the base's id and the length of `disk` in it, in bytes, if the disk can be backed up
+    /// incrementally from there.
     #[must_use]
     pub fn continues(&self, disk: DiskUuid) -> Option<(BackupId, u64)> {
         let (stored, map) = self.disks.iter().find(|(stored, _)| stored.uuid == disk)?;
@@ -90,31 +92,31 @@ impl Base {
     }
 }
 
-/// A disk that is backed up.
+/// A disk to back up.
 pub struct DiskSource {
-    /// Its id, by which later backups and restores find it.
+    /// The disk's id, by which later backups and restores find it.
     pub uuid: DiskUuid,
-    /// Its content.
+    /// Reads the disk's content.
     pub source: Box<dyn Source>,
-    /// Whether the parts of the source are the changes since [`Base::continues`].
+    /// Whether the source yields only the ranges that changed since [`Base::continues`].
     pub is_incremental: bool,
 }
 
-/// The content of a blob, and where it belongs.
+/// The content of a blob, and the extents of the disk that it holds.
 #[derive(Default)]
 struct Cut {
     content: Vec<u8>,
     extents: Vec<Extent>,
 }
 
-/// Reads a disk from its start to its end.
+/// Reads a disk from start to end and splits it into blobs.
 struct Cutter {
     disk: DiskSource,
     length: u64,
     position: u64,
-    /// The part that is being read.
+    /// The range that is being read.
     part: Range<u64>,
-    /// What was read of an incremental disk.
+    /// The ranges read so far. They replace the same ranges of the old map.
     changed: Vec<Range<u64>>,
     small: Cut,
     old: DiskMap,
@@ -123,7 +125,7 @@ struct Cutter {
 }
 
 impl Cutter {
-    /// The next piece. It lies within one aligned blob.
+    /// The next range to read. It never crosses a blob boundary.
     fn piece(&mut self) -> io::Result<Option<Range<u64>>> {
         if self.position >= self.part.end && self.position < self.length {
             let unit = if self.disk.is_incremental { PART_BYTES_MIN } else { BLOB_BYTES };
@@ -167,7 +169,7 @@ impl Cutter {
     }
 }
 
-/// A backup that is being made. Until its last step, the repository only gets unused blobs.
+/// A backup in progress. Until its last step, it only adds unreferenced blobs to the repository.
 pub struct Create {
     archive: Archive,
     entry: Entry,
@@ -175,16 +177,17 @@ pub struct Create {
     pruning: Pruning,
     rewrites: bool,
     cutters: VecDeque<Cutter>,
-    /// Blobs that the repository has, or gets in this step.
+    /// Blobs that the repository already has, or that the current step stores.
     known: Mutex<HashSet<BlobId>>,
     total_bytes: u64,
 }
 
 impl Create {
-    /// Prepares it. `config` describes the instance, with the disks in the same order.
+    /// Prepares the backup. `config` describes the instance, with the disks in the same order.
     ///
     /// # Errors
-    /// When a disk cannot be measured, is too large, or does not continue the base.
+    /// [`BackupError::Io`] if a disk's size cannot be read. [`BackupError::Settings`] if a disk is
+    /// too large, or is incremental and has a different size than in `base`.
     pub fn new(
         archive: Archive,
         mut base: Base,
@@ -242,7 +245,7 @@ impl Create {
         Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))
     }
 
-    /// Returns whether the disk has ended.
+    /// Stores the disk's next blobs. Returns whether the end of the disk was reached.
     fn advance(&mut self, cutter: &mut Cutter) -> Result<bool, BackupError> {
         let disk = format!("disk {}", self.header.disks.len());
         let buffers = Buffers::default();
@@ -263,7 +266,8 @@ impl Create {
         Ok(has_ended)
     }
 
-    /// A map is always written, so that it does not rely on an older copy.
+    /// Adds a finished disk to the header. Its map is always written, never shared with an older
+    /// copy.
     fn add_disk(&mut self, cutter: Cutter) -> Result<(), BackupError> {
         let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
         let map = cutter.old.patched(&cutter.changed, cutter.new);
@@ -291,7 +295,7 @@ impl Create {
             return Err(error);
         }
         if self.rewrites {
-            // If it stays, the next backup is a full one too.
+            // If the marker cannot be removed, the next backup is a full one too.
             let _removed = archive.store.remove(&self.entry.damage());
         }
         let Header { read_bytes, sent_bytes, .. } = self.header;

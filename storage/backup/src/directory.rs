@@ -1,4 +1,4 @@
-//! A repository in a directory, which nodes usually share over NFS.
+//! Stores a repository in a directory, which nodes usually share over NFS.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -21,7 +21,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl Store for Directory {
-    /// Its parent must exist: a missing one is probably not mounted.
+    /// The parent directory must exist; if it is missing, it is probably not mounted.
     fn create(&self) -> io::Result<bool> {
         let make = |name: &str| match DirBuilder::new().mode(0o700).create(self.0.join(name)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
@@ -34,7 +34,7 @@ impl Store for Directory {
             return Ok(false);
         }
         for name in own.map(String::from).into_iter().chain(blob_directories()) {
-            // An interrupted attempt has left only empty directories.
+            // An interrupted earlier attempt leaves only empty directories.
             let found = unless_missing(self.list(&name, ""))?.unwrap_or_default();
             if found.iter().any(|it| name != "blobs" || it.len() != 2) {
                 return Ok(false);
@@ -47,7 +47,7 @@ impl Store for Directory {
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(file) = unless_missing(File::open(self.0.join(name)))? else { return Ok(None) };
         let about = file.metadata()?;
-        // Like any other damage.
+        // Anything but a file is reported as an empty object, which counts as damage.
         if !about.is_file() {
             return Ok(Some(Vec::new()));
         }
@@ -63,10 +63,10 @@ impl Store for Directory {
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let temporary = self.0.join(TEMPORARY).join(uuid::Uuid::new_v4().to_string());
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        // Pruning must still be possible when no more blobs fit.
+        // Blobs must leave a reserve, so that pruning still works when no more of them fit.
         let room = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
         let written = room.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
-        // The cache of a node is for its guests.
+        // Leave the node's page cache to its guests.
         let written = written.and_then(|()| sparse::drop_cache(&file));
         written.and_then(|()| fs::rename(&temporary, self.0.join(name))).inspect_err(|_| {
             let _pruned_later = fs::remove_file(&temporary);

@@ -1,49 +1,49 @@
-//! Why an operation on a repository has failed.
+//! The error type of repository operations.
 
 use std::io;
 
-/// The texts name objects by their path in the repository.
+/// A failed repository operation. The messages name objects by their path in the repository.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The storage of the repository, or a disk, has failed.
+    /// I/O on the repository's storage or on a disk failed.
     #[error("could not {attempt}")]
     Io {
-        /// Such as `read blobs/ab/ab12…`.
+        /// The failed action, such as `read blobs/ab/ab12…`.
         attempt: String,
-        /// What the system or the server says.
+        /// The error from the operating system or the server.
         source: io::Error,
     },
-    /// The settings of the repository cannot be used.
+    /// The repository's settings or the request are invalid. Contains the message.
     #[error("{0}")]
     Settings(String),
-    /// Its first object is missing.
+    /// There is no keyring at this location.
     #[error("there is no repository in {0}; a directory must be mounted on all nodes")]
     NoRepository(String),
-    /// A new repository would share its place with something else.
+    /// The location of a new repository already contains something else.
     #[error("{0} is neither empty nor a repository")]
     NotEmpty(String),
-    /// Its first object cannot be decrypted.
+    /// The keyring at this location cannot be decrypted.
     #[error("the key does not open the repository in {0}")]
     WrongKey(String),
     /// An object that is needed does not exist.
     #[error("{0} is missing in the repository")]
     Missing(String),
-    /// An object is not what was written.
+    /// An object fails its integrity check.
     #[error("{0} is damaged in the repository")]
     Damaged(String),
-    /// With the words for what was asked for.
+    /// No backup matches. Contains a description of what was requested.
     #[error("the repository has no {0}; `gantry backup catalog` lists its backups")]
     NoBackup(String),
-    /// Blobs that the operation relies on may be gone.
+    /// A prune is running or was interrupted, so blobs that the operation relies on may be gone.
     #[error(
         "the repository is being pruned, or that was interrupted; try again after `gantry backup \
          prune` has succeeded"
     )]
     Pruning,
-    /// The blobs that a backup needs are unknown.
+    /// A prune cannot tell which blobs this backup needs.
     #[error("nothing is pruned while backup {0} is unreadable; `gantry backup forget` removes it")]
     Unreadable(gantry_model::config::backups::BackupId, #[source] Box<Self>),
-    /// The result of a verification, with one line for each backup.
+    /// A verification found damage. Contains a summary and one line per damaged backup.
     #[error(
         "{}\nTo restore an instance, choose an intact backup from `gantry backup catalog INSTANCE` \
          with --backup. Make a new backup only if its disks are good: that repairs the blocks \
@@ -51,7 +51,8 @@ pub enum BackupError {
         .0.join("\n")
     )]
     Unsound(Vec<String>),
-    /// A prune has ended, but has kept expired backups. With its summary and the damage.
+    /// A prune finished but kept expired backups because newer ones are damaged. Contains its
+    /// summary and the findings.
     #[error(
         "{}\nOlder backups of these instances were kept. Make a new backup of each whose disks \
          are good, or remove the damaged ones with `gantry backup forget`"
@@ -60,9 +61,9 @@ pub enum BackupError {
     /// The target of a restore cannot hold the backup.
     #[error("the backup has {needed} bytes, but the disk only {present}; grow it first")]
     TooSmall {
-        /// The size of the disk in the backup.
+        /// The size of the disk in the backup, in bytes.
         needed: u64,
-        /// The size of the target.
+        /// The size of the target, in bytes.
         present: u64,
     },
 }
@@ -73,9 +74,9 @@ impl BackupError {
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Whether the repository has lost data, as opposed to being out of reach.
+    /// Whether the repository has lost data, as opposed to being unreachable.
     pub(crate) fn is_loss(&self) -> bool {
-        /// What a disk says about a bad sector.
+        /// The errno for a bad sector.
         const EIO: i32 = 5;
         match self {
             Self::Io { source, .. } => source.raw_os_error() == Some(EIO),

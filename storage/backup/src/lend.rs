@@ -1,4 +1,4 @@
-//! Serves one disk of a backup over NBD to the hypervisor of a guest that runs from it.
+//! Exports one disk of a backup over NBD, so that a guest can run from it during a restore.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -15,13 +15,13 @@ use crate::error::{BackupError, failed};
 use crate::reader::Reader;
 use crate::repository::Archive;
 
-/// The pause before a read is tried again.
+/// The delay before a failed read is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Accepts clients, one at a time, until it is dropped. A client that is connected then is served
-/// until it leaves.
+/// A read-only NBD server that accepts one client at a time until it is dropped. A client that is
+/// connected at that point is served until it disconnects.
 pub struct Lender {
-    /// The listening socket. Only a stream has `shutdown`.
+    /// The listening socket, as a stream because `UnixListener` has no `shutdown`.
     socket: UnixStream,
     _alive: Sender<()>,
 }
@@ -40,8 +40,8 @@ impl Export for Disk {
         false
     }
 
-    /// The guest waits for a repository that fails. After an error it could continue with damaged
-    /// data although the restore succeeds; if the failure lasts, the restore fails too.
+    /// Retries until the export is dropped. If the guest saw an error, it could continue with
+    /// damaged data although the restore succeeds. A lasting failure also fails the restore.
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         while self.reader.borrow_mut().read(0, offset, bytes).is_err() {
             if self.alive.recv_timeout(RETRY_PAUSE) != Err(RecvTimeoutError::Timeout) {
@@ -61,10 +61,12 @@ impl Export for Disk {
 }
 
 impl Lender {
-    /// `disk` names the instance, its backup, and the id that the disk had.
+    /// Serves a disk of backup `id` on a new thread. `disk` is the UUID that the disk had.
     ///
     /// # Errors
-    /// When the backup cannot be read, or there is no thread.
+    /// [`BackupError::NoBackup`] if there is no such backup or disk. [`BackupError::Io`],
+    /// [`BackupError::Missing`] or [`BackupError::Damaged`] if the backup cannot be read, and
+    /// [`BackupError::Io`] if the thread cannot be started.
     pub fn start(
         archive: Archive,
         disk: (&InstanceName, BackupId, &str),
@@ -76,7 +78,7 @@ impl Lender {
         let serve = move || {
             let disk = Disk { reader, alive };
             while let Ok((client, _)) = listener.accept() {
-                // The hypervisor connects again.
+                // After an error, the hypervisor reconnects.
                 let _lost = nbd::serve(client, &disk, || ());
             }
         };

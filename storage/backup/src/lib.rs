@@ -6,8 +6,8 @@
 //! never depends on another one. *Invariant: a header is written after all its blobs are durable,
 //! and removed before any of them.*
 //!
-//! Long operations are [`Work`], which the caller advances step by step. All calls block their
-//! thread. Deliberately absent: guests, volumes and locks of the cluster.
+//! Long operations implement [`Work`], and the caller advances them step by step. All calls block
+//! their thread. This crate knows nothing about guests, volumes or cluster locks.
 
 #![warn(missing_docs)]
 
@@ -40,29 +40,30 @@ pub use restore::Restore;
 pub use source::{Head, Parts, Source};
 pub use verify::Verify;
 
-/// A long operation. Nothing happens between its steps.
+/// A long repository operation. It only makes progress while `step` runs.
 pub trait Work: Send {
-    /// Handles a few dozen MiB. It must not be called again after an error or its end.
+    /// Processes a few dozen MiB. Must not be called again after an error or [`Progress::Done`].
     ///
     /// # Errors
-    /// When the repository or a disk fails.
+    /// [`BackupError::Io`] if the repository or a disk fails. Other variants report damage or a
+    /// concurrent prune.
     fn step(&mut self) -> Result<Progress, BackupError>;
 
-    /// Takes back what would hinder others, after a failure or a cancel.
+    /// Cleans up after a failure or cancellation, so that other operations are not blocked.
     ///
     /// # Errors
-    /// When the repository fails.
+    /// [`BackupError::Io`] if the repository fails.
     fn abandon(&mut self) -> Result<(), BackupError> {
         Ok(())
     }
 }
 
-/// How far [`Work`] is.
+/// The result of one step of a [`Work`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The work has come this far.
+    /// The operation needs more steps.
     Part(gantry_model::rpc::progress::Progress),
-    /// With a summary for people.
+    /// The operation has finished. Contains a summary for the user.
     Done(String),
 }
 

@@ -1,27 +1,28 @@
-//! Which blob holds which bytes of a disk. What no extent covers is zeros.
+//! Disk maps, which record the blob that holds each range of a disk. Unmapped ranges are zeros.
 
 use std::collections::HashMap;
 use std::ops::Range;
 
 use crate::seal::BlobId;
 
-/// Most bytes of a blob, and the unit of deduplication. Lower makes more objects; higher finds
-/// fewer equal ones.
+/// The maximum size of a blob, and the unit of deduplication. A lower value creates more objects;
+/// a higher one finds fewer duplicates.
 pub(crate) const BLOB_BYTES: u64 = 1 << 20;
 
-/// A map with more extents than this beyond one for each MiB is not continued. Higher costs memory.
+/// How many extents a map may have beyond one per MiB before the disk is read in full again. A
+/// higher value costs memory.
 const SMALL_EXTENTS_MAX: u64 = 1 << 21;
 
 const EXTENT_BYTES: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// On the disk.
+    /// The byte offset on the disk.
     pub(crate) start: u64,
     pub(crate) length: u32,
     /// An index into the map's blobs.
     pub(crate) blob: u32,
-    /// In the blob.
+    /// The byte offset in the blob.
     pub(crate) offset: u32,
 }
 
@@ -30,7 +31,7 @@ impl Extent {
         self.start + u64::from(self.length)
     }
 
-    /// Its bytes in the content of its blob; `None` if that is too short.
+    /// The extent's bytes within its blob's `content`; `None` if the blob is too short.
     pub(crate) fn within<'a>(&self, content: &'a [u8]) -> Option<&'a [u8]> {
         content.get(self.offset as usize..)?.get(..self.length as usize)
     }
@@ -62,7 +63,7 @@ impl DiskMap {
             || self.blobs.len() as u64 > 2 * n_whole + 16
     }
 
-    /// Replaces the parts that have `changed`, which are sorted, with the extents of `new`.
+    /// Replaces the `changed` ranges, which must be sorted, with the extents of `new`.
     pub(crate) fn patched(self, changed: &[Range<u64>], new: Self) -> Self {
         let mut extents = Vec::with_capacity(self.extents.len() + new.extents.len());
         for old in &self.extents {

@@ -1,5 +1,7 @@
-//! The client's side of NBD, for reading with block status. The server is a QEMU that its guest may
-//! have taken over, so every length is checked. The numbers are from `doc/proto.md` of nbd.
+//! An NBD client that reads data and block status.
+//!
+//! The server is a QEMU that its guest may have compromised, so every length is checked. The
+//! constants are from `doc/proto.md` of the NBD project.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -10,13 +12,13 @@ use std::time::Duration;
 
 use crate::source::Source;
 
-/// How long the server may be silent. Lower fails backups while a storage recovers.
+/// The socket's read and write timeout. A lower value fails backups while storage recovers.
 const SILENCE: Duration = Duration::from_secs(300);
 
-/// Longest reply without data of the disk. QEMU sends at most 1 MiB of extents.
+/// The longest reply other than disk data. QEMU sends at most 1 MiB of extents.
 const REPLY_BYTES_MAX: usize = 2 << 20;
 
-/// How many bytes one question about the status covers.
+/// How many bytes one block status request covers.
 const STATUS_BYTES: u64 = 1 << 30;
 
 const OPTION_GO: u32 = 7;
@@ -30,13 +32,13 @@ const CHUNK_NONE: u16 = 0;
 const CHUNK_DATA: u16 = 1;
 const CHUNK_STATUS: u16 = 5;
 
-/// An export of QEMU.
+/// Reads a disk from an NBD export of QEMU.
 pub struct NbdSource<S = UnixStream> {
     stream: S,
     length: u64,
     has_bitmap: bool,
     piece_bytes: Option<u64>,
-    /// What has to be read before `known_until`.
+    /// The ranges below `known_until` that have to be read.
     parts: VecDeque<Range<u64>>,
     known_until: u64,
 }
@@ -55,10 +57,12 @@ fn counted(text: &str) -> Vec<u8> {
 }
 
 impl NbdSource {
-    /// Its parts are those that are set in the dirty `bitmap`, or without one those with data.
+    /// Connects to `export`. The source yields the ranges that are set in the dirty `bitmap`, or
+    /// without a bitmap all ranges that contain data.
     ///
     /// # Errors
-    /// When the server does not offer that.
+    /// An I/O error if the connection fails, or if the server violates the protocol or does not
+    /// offer the export or the bitmap.
     pub fn connect(socket: &Path, export: &str, bitmap: Option<&str>) -> io::Result<Self> {
         let stream = UnixStream::connect(socket)?;
         stream.set_read_timeout(Some(SILENCE)).and(stream.set_write_timeout(Some(SILENCE)))?;
@@ -66,7 +70,7 @@ impl NbdSource {
         if source.take::<18>()?[..16] != *b"NBDMAGICIHAVEOPT" {
             return Err(broken());
         }
-        // The newer form of the handshake, without the zeros at its end.
+        // Client flags: fixed newstyle handshake, without the trailing zeros.
         source.stream.write_all(&3_u32.to_be_bytes())?;
         source.option(OPTION_STRUCTURED, &[])?;
         let context =
@@ -89,8 +93,8 @@ impl<S: Read + Write> NbdSource<S> {
         Self { stream, length, has_bitmap, piece_bytes, parts, known_until: 0 }
     }
 
-    /// For a server that answers correctly only within aligned pieces of this size. It is not asked
-    /// for holes, so they are read too.
+    /// Keeps each read within an aligned block of `piece_bytes`, for servers that otherwise answer
+    /// incorrectly. Such a server is not asked for holes, so they are read too.
     #[must_use]
     pub fn in_pieces(self, piece_bytes: Option<u64>) -> Self {
         Self { piece_bytes, ..self }
@@ -118,7 +122,7 @@ impl<S: Read + Write> NbdSource<S> {
         self.stream.read_exact(&mut bytes).map(|()| bytes)
     }
 
-    /// Returns the replies before the acknowledgement.
+    /// Negotiates an option and returns the replies that precede the acknowledgement.
     fn option(&mut self, option: u32, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         let head = [option, data.len() as u32].map(u32::to_be_bytes);
         self.stream.write_all(&[b"IHAVEOPT", head.as_flattened(), data].concat())?;
@@ -135,8 +139,8 @@ impl<S: Read + Write> NbdSource<S> {
         Err(broken())
     }
 
-    /// Sends a request that has one chunk as its answer. Returns the chunk's length, and whether
-    /// the reply ends with it.
+    /// Sends a request whose reply is one chunk. Returns the chunk's length and whether it is the
+    /// last of the reply.
     fn request(
         &mut self,
         command: [u16; 2],
@@ -177,7 +181,7 @@ impl<S: Read + Write> NbdSource<S> {
             let [length, flags] = [0, 1].map(|n| u32::from_be_bytes(extent.as_chunks().0[n]));
             let part = at..end.min(at.saturating_add(length.into()));
             at = part.end;
-            // A bitmap says dirty in bit 0; the allocation says zeros in bit 1.
+            // For a bitmap, bit 0 means dirty. For `base:allocation`, bit 1 means zeros.
             let is_wanted = if self.has_bitmap { flags & 1 != 0 } else { flags & 2 == 0 };
             self.parts.extend(Some(part).filter(|part| is_wanted && !part.is_empty()));
         }

@@ -1,7 +1,7 @@
-//! Removing backups, and then the blobs that no backup needs.
+//! Removes backups, and then the blobs that no backup needs.
 //!
-//! *Invariant: if a backup that expires could be restored, so can the latest one of its instance.*
-//! To know that, it is enough to read the blobs of the latest one that the expiring ones lack.
+//! *Invariant: if an expiring backup can be restored, so can the latest backup of its instance.*
+//! To check that, it is enough to read the latest backup's blobs that the expiring ones lack.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -20,26 +20,27 @@ use crate::{Progress, Work};
 /// How many objects a step removes.
 const STEP_OBJECTS: usize = 256;
 
-/// How many removed backups are named. The others are counted.
+/// How many removed backups the summary lists. The others are only counted.
 const NAMED_MAX: usize = 10;
 
-/// A prune under way. No backup can be made meanwhile.
+/// A prune in progress. No backup can be created meanwhile.
 pub struct Prune {
     archive: Arc<Archive>,
     mark: Pruning,
     doomed: Vec<Entry>,
-    /// Whether somebody has named them. Others only go if all that remain can be read.
+    /// Whether the user named the backups. Otherwise they are only removed if all remaining
+    /// backups are readable.
     is_chosen: bool,
-    /// The series whose expired backups wait for a check of those that are kept.
+    /// The series whose expired backups wait until the retained ones have been verified.
     unchecked: Vec<Series>,
     checking: Option<(Verify, Vec<Entry>)>,
-    /// The damage for which expired backups are kept.
+    /// Descriptions of the damage because of which expired backups are kept.
     findings: Vec<String>,
     removed: Vec<BackupId>,
-    /// The backups that remain, and whose blobs are not marked yet.
+    /// The remaining backups whose blobs are not yet marked as used.
     unmarked: Vec<Entry>,
     n_kept: usize,
-    /// To save memory, only the beginnings of the ids: a collision only keeps a blob.
+    /// Prefixes of the ids of used blobs, to save memory. A collision merely keeps an unused blob.
     used: HashSet<u64>,
     unswept: Vec<String>,
     unused: Vec<String>,
@@ -68,7 +69,7 @@ fn expired(mut all: Vec<Entry>, keep: Retention) -> Vec<Entry> {
 }
 
 impl Archive {
-    /// Sorted.
+    /// The backups that `selection` selects for removal, sorted.
     fn doomed(&self, victims: &Victims, keep: Retention) -> Result<Vec<Entry>, BackupError> {
         let mut doomed = match victims {
             Victims::Expired => expired(self.entries(None)?, keep),
@@ -91,7 +92,8 @@ impl Archive {
     /// The backups that a [`Prune`] would remove now, unless it finds new damage.
     ///
     /// # Errors
-    /// When an id is ambiguous, or the repository is out of reach.
+    /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
+    /// is unreachable.
     pub fn victims(
         &self,
         victims: &Victims,
@@ -112,10 +114,11 @@ impl Archive {
 }
 
 impl Prune {
-    /// Chooses the backups, and marks the repository.
+    /// Selects the backups and marks the repository as being pruned.
     ///
     /// # Errors
-    /// When an id is ambiguous, or the repository is out of reach.
+    /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
+    /// is unreachable.
     pub fn new(archive: Archive, victims: &Victims, keep: Retention) -> Result<Self, BackupError> {
         // A repeated call finds its victims gone.
         let doomed = archive.doomed(victims, keep)?;
@@ -135,7 +138,7 @@ impl Prune {
             unused: Vec::new(),
             n_freed: 0,
         };
-        // A backup that ends after this listing sees the mark, and removes itself.
+        // A backup that finishes after this listing sees the marker and removes itself.
         let all = prune.archive.entries(None);
         prune.unmarked = all.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.doomed.binary_search(entry).is_err());
@@ -159,7 +162,7 @@ impl Prune {
         self.unchecked = all.into_values().collect();
     }
 
-    /// What must be intact before backups of this series expire.
+    /// Builds the verification that must pass before backups of this series expire.
     fn check_of(&self, series: &Series) -> Result<Verify, BackupError> {
         let mut backups = Vec::new();
         for entry in &series.kept {
@@ -167,7 +170,7 @@ impl Prune {
                 backups.push(entry.clone());
             }
         }
-        // Known damage may be anywhere.
+        // Known damage may be in any blob, so none is skipped in that case.
         let shared =
             if backups.is_empty() { self.shared_blobs(&series.expired)? } else { HashSet::new() };
         backups.extend(series.kept.last().cloned());
@@ -175,7 +178,7 @@ impl Prune {
         Ok(Verify::of(Arc::clone(&self.archive), backups, shared))
     }
 
-    /// The blobs that each of these backups needs, as far as they are readable.
+    /// The blobs that all of these backups have in common. Unreadable backups are ignored.
     fn shared_blobs(&self, backups: &[Entry]) -> Result<HashSet<BlobId>, BackupError> {
         let mut shared: Option<HashSet<BlobId>> = None;
         for entry in backups {
@@ -209,12 +212,12 @@ impl Prune {
     }
 
     fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
-        // Another prune has taken over, and may have let backups begin again.
+        // Another prune has taken over, and may have allowed backups to start again.
         if self.archive.pruning()? != self.mark {
             return Err(BackupError::Pruning);
         }
         if self.mark == Pruning::UNWRITTEN {
-            // There may be space by now for a marker that tells this prune from others.
+            // There may now be space for a marker that distinguishes this prune from others.
             self.mark = self.archive.begin_pruning()?;
         }
         let store = &self.archive.store;

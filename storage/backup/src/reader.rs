@@ -1,4 +1,4 @@
-//! Reading any part of the disks of a backup, without restoring them.
+//! Random read access to the disks of a backup, without restoring them.
 
 use std::collections::VecDeque;
 
@@ -11,24 +11,25 @@ use crate::map::DiskMap;
 use crate::repository::{Archive, blob_name};
 use crate::seal::BlobId;
 
-/// How many blobs stay in memory. A file system reads its directories again and again.
+/// How many blobs are cached. A file system reads its directories repeatedly.
 const CACHED_BLOBS: usize = 64;
 
-/// The disks that the guest of a backup saw, numbered from 0.
+/// Reads the guest-visible disks of a backup, numbered from 0.
 pub struct Reader {
     archive: Archive,
     id: BackupId,
-    /// With their lengths.
+    /// The length in bytes and the map of each disk.
     disks: Vec<(u64, DiskMap)>,
-    /// The one that was used last is at the back.
+    /// The most recently used blob is at the back.
     cache: VecDeque<(BlobId, Vec<u8>)>,
 }
 
 impl Reader {
-    /// Of the backup with this id, by default the latest.
+    /// Opens the instance's backup `id`, or its latest backup.
     ///
     /// # Errors
-    /// When there is none, or its header or a map cannot be read.
+    /// [`BackupError::NoBackup`] if there is none. [`BackupError::Io`], [`BackupError::Missing`] or
+    /// [`BackupError::Damaged`] if its header or a map cannot be read.
     pub fn new(
         archive: Archive,
         name: &InstanceName,
@@ -45,7 +46,7 @@ impl Reader {
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
     }
 
-    /// Of a single disk, by the id that it had.
+    /// Opens a single disk of a backup. `disk` is the UUID that the disk had.
     pub(crate) fn of_disk(
         archive: Archive,
         (name, id, disk): (&InstanceName, BackupId, &str),
@@ -57,22 +58,23 @@ impl Reader {
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
     }
 
-    /// Which backup it is.
+    /// The id of the backup that is being read.
     #[must_use]
     pub fn id(&self) -> BackupId {
         self.id
     }
 
-    /// The bytes of each disk.
+    /// The length of each disk in bytes.
     #[must_use]
     pub fn lengths(&self) -> Vec<u64> {
         self.disks.iter().map(|(length, _)| *length).collect()
     }
 
-    /// Fills the buffer. What the backup does not cover is zeros.
+    /// Fills `bytes` from byte offset `start`. Ranges that the backup does not cover read as zeros.
     ///
     /// # Errors
-    /// When a blob cannot be read.
+    /// [`BackupError::Io`], [`BackupError::Missing`] or [`BackupError::Damaged`] if a blob cannot
+    /// be read.
     pub fn read(&mut self, disk: usize, start: u64, bytes: &mut [u8]) -> Result<(), BackupError> {
         bytes.fill(0);
         let Some((_, map)) = self.disks.get(disk) else { return Ok(()) };

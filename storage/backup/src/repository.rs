@@ -34,7 +34,7 @@ const FIRST_COPY: &str = "repository-copy";
 const PRUNING: &str = "pruning";
 pub(crate) const BACKUPS: &str = "backups";
 
-/// What a backup consists of. It is stored as JSON.
+/// The description of one backup, stored as JSON.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) instance: InstanceName,
@@ -48,13 +48,13 @@ pub(crate) struct Header {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct StoredDisk {
     pub(crate) uuid: DiskUuid,
-    /// As its guest saw it: a storage may have rounded it up.
+    /// The size that the guest saw. The storage may have rounded it up.
     pub(crate) bytes: u64,
-    /// The blobs that contain its map.
+    /// The blobs that contain the disk's map.
     pub(crate) map: Vec<BlobId>,
 }
 
-/// A backup is only valid if this was the same, and not active, from its start to its end.
+/// The prune marker. A backup is only valid if the marker was inactive and unchanged throughout.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pruning {
     pub(crate) is_active: bool,
@@ -65,7 +65,7 @@ impl Pruning {
     pub(crate) const UNWRITTEN: Self = Self { is_active: true, token: Uuid::nil() };
 }
 
-/// The name of a header.
+/// A backup in the repository's listing, identified by the parts of its header's name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {
     pub(crate) owner: String,
@@ -79,12 +79,12 @@ impl Entry {
         format!("{BACKUPS}/{}-{}-{:x}", self.owner, self.id, self.series)
     }
 
-    /// The object that says that this backup was found damaged.
+    /// The name of the marker that flags this backup as damaged.
     pub(crate) fn own_damage(&self) -> String {
         format!("{BACKUPS}/{}-{}-damaged", self.owner, self.id)
     }
 
-    /// The object that says that a backup of this name was found damaged.
+    /// The name of the marker that flags some backup with this instance name as damaged.
     pub(crate) fn damage(&self) -> String {
         format!("{BACKUPS}/{}-damage", self.owner)
     }
@@ -102,7 +102,8 @@ struct Keyring {
     keys: Keys,
 }
 
-/// A node has the node key, and `gantry backup extract` the operator's.
+/// The keys that encrypt the keyring. A node has the node key; `gantry backup extract` has the
+/// operator's key and derives the node key from it.
 fn outer_keys(key: &SecretParams) -> Done<Keys> {
     if let Some(node_key) = key.reveal(NODE_KEY) {
         return Ok(Keys::of_node_key(node_key));
@@ -144,10 +145,11 @@ impl Archive {
         })
     }
 
-    /// Opens a repository that exists.
+    /// Opens an existing repository.
     ///
     /// # Errors
-    /// When it is out of reach or does not exist, or has another key.
+    /// [`BackupError::NoRepository`], [`BackupError::WrongKey`], [`BackupError::Io`] if it is
+    /// unreachable, and [`BackupError::Settings`] if its settings or its format are not usable.
     pub fn open(repository: &Repository) -> Done<Self> {
         let archive = Self::unchecked(repository)?;
         let place = repository.place.clone();
@@ -166,10 +168,10 @@ impl Archive {
         }
     }
 
-    /// Creates a repository, and returns true; or checks the key of one that exists.
+    /// Creates a repository and returns true. If it exists, checks the key and returns false.
     ///
     /// # Errors
-    /// Those of [`Archive::open`], or when its place contains something else.
+    /// As for [`Archive::open`], and [`BackupError::NotEmpty`] if the location has other content.
     pub fn create(repository: &Repository) -> Done<bool> {
         let place = match Self::open(repository) {
             Err(BackupError::NoRepository(place)) => place,
@@ -184,10 +186,10 @@ impl Archive {
         Self::open(repository)?.set_pruning(Pruning::default()).map(|()| true)
     }
 
-    /// Makes `new` the only key that opens the repository. It can be repeated.
+    /// Makes `new` the only key that opens the repository. Safe to repeat.
     ///
     /// # Errors
-    /// Those of [`Archive::open`], if neither key opens it.
+    /// As for [`Archive::open`]; [`BackupError::WrongKey`] means that neither key opens it.
     pub fn change_key(repository: &Repository, new: &SecretParams) -> Done {
         let changed = Repository { key: new.clone(), ..repository.clone() };
         let Self { id, keys, .. } = match Self::open(&changed) {
@@ -201,13 +203,13 @@ impl Archive {
         Self::unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT, id, keys })
     }
 
-    /// Twice, because no backup can be read without it.
+    /// Writes two copies, because no backup can be read without the keyring.
     fn write_keyring(&self, keyring: &Keyring) -> Done {
         self.write(FIRST, keyring)?;
         self.write(FIRST_COPY, keyring)
     }
 
-    /// Tells it from other repositories, whatever their names are.
+    /// The repository's unique id, which does not depend on its name.
     #[must_use]
     pub fn id(&self) -> Uuid {
         self.id
@@ -274,7 +276,7 @@ impl Archive {
         }
     }
 
-    /// For the catalog, the next prune and the next backup.
+    /// Flags a backup as damaged, for the catalog, the next prune and the next backup.
     pub(crate) fn record_damage(&self, entry: &Entry) -> Done {
         self.write(&entry.own_damage(), &())?;
         self.write(&entry.damage(), &())
@@ -299,11 +301,11 @@ impl Archive {
 
     pub(crate) fn entry(&self, uuid: InstanceUuid, name: &InstanceName, id: BackupId) -> Entry {
         let series = u64::from_le_bytes(self.keys.id_of(uuid.0.as_bytes()).as_chunks().0[0]);
-        // JSON has numbers of 53 bits.
+        // Keep the series below 53 bits, the precision of JSON numbers.
         Entry { owner: self.keys.hide(name.as_str()), id, series: series >> 16 }
     }
 
-    /// The backup with this id, by default the latest.
+    /// Reads the header of the instance's backup `id`, or of its latest backup.
     pub(crate) fn header(
         &self,
         name: &InstanceName,
@@ -314,7 +316,7 @@ impl Archive {
         Ok((entry.id, self.read(&entry.name())?))
     }
 
-    /// The backups of an instance or of all, sorted by instance and time.
+    /// The backups of one instance or of all instances, sorted by instance and time.
     pub(crate) fn entries(&self, instance: Option<&InstanceName>) -> Done<Vec<Entry>> {
         let prefix = instance.map(|name| self.keys.hide(name.as_str())).unwrap_or_default();
         let names = self.store.list(BACKUPS, &prefix).map_err(failed("list", BACKUPS))?;
@@ -329,7 +331,7 @@ impl Archive {
         Ok(all)
     }
 
-    /// The same, or only the one with this id. It is an error if a choice matches nothing.
+    /// Like [`Self::entries`], optionally filtered by `id`. Fails if a filter matches nothing.
     pub(crate) fn chosen(
         &self,
         instance: Option<&InstanceName>,
@@ -347,19 +349,20 @@ impl Archive {
         Ok(all)
     }
 
-    /// Whether a backup is complete.
+    /// Whether the repository has a complete backup `id` of the instance.
     ///
     /// # Errors
-    /// When the repository is out of reach.
+    /// [`BackupError::Io`] if the repository is unreachable.
     pub fn has(&self, instance: &InstanceName, id: BackupId) -> Done<bool> {
         Ok(self.entries(Some(instance))?.iter().any(|entry| entry.id == id))
     }
 
-    /// Describes a backup, by default the latest, like an export of whole disks. Its stamp is the
-    /// id, and its dumps are named after the disks.
+    /// Describes backup `id`, or the latest backup, as an export of whole disks. The export's stamp
+    /// is the backup id, and its dumps are named after the disks' UUIDs.
     ///
     /// # Errors
-    /// When there is none, or its header cannot be read.
+    /// [`BackupError::NoBackup`] if there is none. [`BackupError::Io`], [`BackupError::Missing`] or
+    /// [`BackupError::Damaged`] if its header cannot be read.
     pub fn find(&self, instance: &InstanceName, id: Option<BackupId>) -> Done<FoundExport> {
         let (id, Header { mut config, disks, .. }) = self.header(instance, id)?;
         let mut dump_bytes = BTreeMap::new();
@@ -380,10 +383,11 @@ impl Archive {
         })
     }
 
-    /// All backups of an instance, or the latest of each instance.
+    /// Lists all backups of `instance`, or without one the latest backup of each instance.
     ///
     /// # Errors
-    /// When the repository is out of reach, or there are too many.
+    /// [`BackupError::Io`] if the repository is unreachable, and [`BackupError::Settings`] if there
+    /// are more than [`CATALOG_ROWS_MAX`] rows.
     pub fn catalog(&self, instance: Option<&InstanceName>) -> Done<Vec<BackupInfo>> {
         let all = self.entries(instance)?;
         let groups = all.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);

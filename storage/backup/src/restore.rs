@@ -1,4 +1,4 @@
-//! Writing one disk of a backup to a device. Each blob is fetched once.
+//! Restores one disk of a backup to a device. Each blob is fetched once.
 
 use std::fs::File;
 use std::ops::Range;
@@ -18,15 +18,15 @@ use crate::{Progress, Work, in_mib};
 /// How many blobs a step keeps in memory.
 const STEP_BLOBS: usize = 32;
 
-/// How many bytes a step clears. A storage may have to write them.
+/// How many bytes a step zeroes. Some storage has to write them all.
 const STEP_ZERO_BYTES: u64 = 256 << 20;
 
-/// A restore under way.
+/// A restore in progress.
 pub struct Restore {
     archive: Archive,
     entry: Option<Entry>,
     target: File,
-    /// Its extents are sorted by blob.
+    /// The disk's map, with the extents sorted by blob.
     map: DiskMap,
     n_done: usize,
     /// The length of the first `n_done` extents.
@@ -37,10 +37,12 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// `disk` is the id that the disk had. Unless `target` is blank, all the rest of it is cleared.
+    /// Prepares the restore. `disk` is the UUID that the disk had. Unless `is_blank`, all ranges of
+    /// `target` that the backup does not cover are zeroed.
     ///
     /// # Errors
-    /// When the backup cannot be read, or does not fit. Nothing is written then.
+    /// [`BackupError::NoBackup`], [`BackupError::TooSmall`], or an error from reading the header or
+    /// the map. Nothing has been written in that case.
     pub fn new(
         archive: Archive,
         (instance, id, disk): (&InstanceName, BackupId, &str),
@@ -78,7 +80,7 @@ impl Restore {
             let _recorded = self.archive.record_damage(entry);
         }
         let fetched = fetched?;
-        // On this thread, which stops writing when its job has given up.
+        // Write on this thread, so that writing stops when the job is abandoned.
         let writer = BulkWriter::new(&self.target);
         for (id, content, extents) in fetched {
             for extent in extents {

@@ -1,5 +1,5 @@
-//! A repository below a prefix of an S3 bucket. Listings must be strongly consistent, as those of
-//! AWS and Ceph are.
+//! Stores a repository under a prefix of an S3 bucket. Listings must be strongly consistent, as
+//! they are in AWS and Ceph.
 
 use std::io;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use ureq::{Agent, Body};
 
 use crate::store::{OBJECT_BYTES_MAX, Store};
 
-/// How long a signed address is valid. Lower fails with a clock that is slightly off.
+/// How long a presigned URL is valid. A lower value fails if a clock is slightly off.
 const SIGNED_FOR: Duration = Duration::from_secs(900);
 
-/// For one object: lower fails on links below 1 Mbit/s.
+/// The timeout for one object. A lower value fails on links slower than 1 Mbit/s.
 const REQUEST_TIME: Duration = Duration::from_secs(90);
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 
-/// Before each repetition. Together they outlast the restart of a gateway.
+/// The delay before each retry. Together they outlast the restart of a gateway.
 const PAUSES_MS: [u64; 4] = [200, 1_000, 4_000, 10_000];
 
 const N_WORKERS: usize = 8;
 
-/// Where Debian and Red Hat keep the authorities that they trust.
+/// Where Debian and Red Hat keep their trusted CA certificates.
 const AUTHORITIES: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
@@ -34,7 +34,7 @@ pub(crate) struct S3 {
     agent: Agent,
     bucket: Bucket,
     credentials: Credentials,
-    /// Empty, or with a slash at its end.
+    /// Empty, or ending with a slash.
     prefix: String,
 }
 
@@ -48,7 +48,7 @@ fn authorities() -> io::Result<RootCerts> {
     Ok(RootCerts::from(all))
 }
 
-/// The rest of an error document may repeat the signed request.
+/// Extracts only the error code, because the rest of the document may repeat the signed request.
 fn code_of(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     let code = text.split_once("<Code>").unwrap_or_default().1;
@@ -84,7 +84,8 @@ impl S3 {
         format!("{}{name}", self.prefix)
     }
 
-    /// The body of the answer; `None` if there is no such object.
+    /// Sends a request with retries and returns the response body; `None` if there is no such
+    /// object.
     #[expect(clippy::disallowed_methods, reason = "all calls of this crate block their thread")]
     fn ask(send: &dyn Fn() -> Result<Response<Body>, ureq::Error>) -> io::Result<Option<Vec<u8>>> {
         let mut pauses = PAUSES_MS.into_iter();
@@ -163,7 +164,7 @@ impl Store for S3 {
         loop {
             let (keys, next) = self.page(&format!("{directory}{prefix}"), token.as_deref())?;
             for key in keys {
-                // To skip it could make a backup look forgotten.
+                // Skipping such a key could make a backup look as if it had been removed.
                 let name = key.strip_prefix(&directory);
                 let strange = || io::Error::other("the server lists keys that were not asked for");
                 names.push(name.ok_or_else(strange)?.to_owned());
@@ -176,7 +177,7 @@ impl Store for S3 {
         }
     }
 
-    /// S3 confirms only what is durable.
+    /// S3 only acknowledges writes that are durable.
     fn flush(&self, _directory: &str) -> io::Result<()> {
         Ok(())
     }

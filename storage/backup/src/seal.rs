@@ -1,8 +1,8 @@
-//! How objects are named, compressed and encrypted.
+//! Names, compresses and encrypts repository objects.
 //!
-//! An object is the number of a key, 24 random bytes, and the AES-256-GCM of a codec byte and the
-//! data, with its tag. Its key is derived from the random bytes, so no key is used twice; its name
-//! is authenticated, so objects cannot be exchanged.
+//! An object consists of a key index, 24 random bytes, and the AES-256-GCM ciphertext and tag of a
+//! codec byte and the data. The object's key is derived from the random bytes, so no key is used
+//! twice. Its name is authenticated, so objects cannot be swapped.
 
 use std::io;
 
@@ -21,7 +21,8 @@ const LZ4: u8 = 1;
 /// The keyed hash of a blob's content.
 pub(crate) type BlobId = [u8; 32];
 
-/// The keys of a repository's content. They are stored in it, encrypted with the node key.
+/// The keys for a repository's content. They are stored in its keyring, encrypted with the node
+/// key.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Keys {
     blobs: [u8; 32],
@@ -43,7 +44,7 @@ impl Keys {
         Ok(Self { blobs: random_key()?, instances: random_key()?, objects: vec![random_key()?] })
     }
 
-    /// Only for the object that contains the others.
+    /// The keys that encrypt only the keyring.
     pub(crate) fn of_node_key(node_key: &str) -> Self {
         let key = blake3::derive_key("gantry backup 1: keyring", node_key.as_bytes());
         Self { blobs: [0; 32], instances: [0; 32], objects: vec![key] }
@@ -72,7 +73,7 @@ impl Keys {
         Some((LessSafeKey::new(key.ok()?), Nonce::assume_unique_for_key([0; 12])))
     }
 
-    /// The object is made in `buffer`, whose old content does not matter.
+    /// Builds the object in `buffer`, whose previous content is ignored.
     pub(crate) fn seal<'a>(
         &self,
         name: &str,
@@ -101,7 +102,7 @@ impl Keys {
         Ok(&buffer[..HEAD_BYTES + length + TAG_BYTES])
     }
 
-    /// `None` if the object is damaged, or belongs to another name or key.
+    /// Decrypts an object. Returns `None` if it is damaged or belongs to another name or key.
     pub(crate) fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
         let (head, body) = object.split_at_mut_checked(HEAD_BYTES)?;
         let (key, nonce) = self.cipher(head)?;

@@ -1,4 +1,4 @@
-//! What a backup reads.
+//! The sources from which a backup reads disks.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
@@ -7,14 +7,14 @@ use std::os::unix::fs::FileExt;
 
 /// A disk that does not change while it is read.
 pub trait Source: Send + Sync {
-    /// Its length in bytes.
+    /// Returns the disk's length in bytes.
     fn length(&mut self) -> io::Result<u64>;
 
-    /// The first part that ends after `from` and has to be read: one that may contain data, or
-    /// for an incremental backup one that has changed. `from` never decreases.
+    /// Returns the first range that ends after `from` and has to be read: one that may contain
+    /// data or, for an incremental backup, one that has changed. `from` never decreases.
     fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>>;
 
-    /// Fills the buffer from this offset on.
+    /// Fills `bytes` with the data at `offset`.
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 }
 
@@ -32,7 +32,7 @@ impl Source for File {
     }
 }
 
-/// A file, up to this length.
+/// Reads a file only up to the given length in bytes.
 pub struct Head(pub File, pub u64);
 
 impl Source for Head {
@@ -49,7 +49,7 @@ impl Source for Head {
     }
 }
 
-/// A file of which only these parts are read. They are sorted by their starts.
+/// Reads only the given byte ranges of a file. They must be sorted by their starts.
 pub struct Parts(pub File, pub std::collections::VecDeque<Range<u64>>);
 
 impl Source for Parts {

@@ -1,5 +1,7 @@
-//! Backups of disks in memory, in a directory. With `GANTRY_TEST_S3=PLACE,ACCESS_KEY,SECRET_KEY`
-//! they use that bucket instead; `tests/lab/scripts/s3` does that with Ceph's gateway.
+//! Tests that back up in-memory disks to a directory.
+//!
+//! With `GANTRY_TEST_S3=LOCATION,ACCESS_KEY,SECRET_KEY` they use that bucket instead.
+//! `tests/lab/scripts/s3` runs them this way against Ceph's gateway.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -19,10 +21,9 @@ use crate::store::blob_directories;
 const MIB: usize = 1 << 20;
 const DISK: DiskUuid = DiskUuid(Uuid::from_u128(7));
 
-/// With the id of the instance `web1`.
 struct Bench(Repository, tempfile::TempDir, InstanceUuid);
 
-/// A disk with the parts that have changed.
+/// The content of a disk and the ranges that have changed.
 struct Changed(Vec<u8>, Vec<Range<u64>>);
 
 impl Source for Changed {
@@ -132,7 +133,7 @@ impl Bench {
         blob_directories().flat_map(of).collect()
     }
 
-    /// What the latest backup has read and sent.
+    /// The bytes that the latest backup has read and sent.
     fn costs(&self) -> [usize; 2] {
         let latest = self.open().catalog(None).expect("listed").remove(0);
         [latest.read_bytes as usize, latest.sent_bytes as usize]
@@ -350,7 +351,7 @@ fn a_listing_has_more_than_one_page() {
     assert_eq!(store.list("backups", "").expect("listed").len(), 1_001);
 }
 
-/// Backup 1 is good, and backup 2 has a blob of its own that `harm` has got.
+/// Creates a good backup 1 and a backup 2, and applies `damage` to a blob that only 2 uses.
 fn with_bad_latest(harm: fn(&Archive, &str) -> io::Result<()>) -> Bench {
     let bench = Bench::new();
     bench.back_up(1, &[noise(1, MIB), noise(2, MIB)].concat());

@@ -1,4 +1,4 @@
-//! Reading everything that backups need, each blob once. Damage is recorded in the repository.
+//! Verifies backups by reading each of their blobs once. Damage is recorded in the repository.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,31 +15,31 @@ use crate::{Progress, Work, in_mib};
 
 const STEP_BLOBS: usize = 64;
 
-/// How many damaged backups are named. The others are counted.
+/// How many damaged backups the error lists. The others are only counted.
 const NAMED_MAX: usize = 20;
 
-/// A verification under way.
+/// A verification in progress.
 pub struct Verify {
     archive: Arc<Archive>,
     waiting: Vec<Entry>,
     n_backups: usize,
-    /// Only these are read, unless there are none.
+    /// The UUIDs of the disks to verify. If empty, all disks are verified.
     disks: Vec<String>,
     entry: Option<Entry>,
-    /// The name of the backup that is being read, its number of blobs, and those that are left.
     current: (String, usize, Vec<BlobId>),
-    /// With what is wrong with each.
+    /// The blobs read so far, each with a description of its damage, if any.
     checked: HashMap<BlobId, Option<Box<str>>>,
     read_bytes: u64,
     findings: Vec<String>,
 }
 
 impl Verify {
-    /// Of all backups, or only those of this instance or with this id. If there are `disks`, only
-    /// the disks that had these ids are read.
+    /// Prepares to verify all backups, or only those that match `instance` and `id`. If `disks` is
+    /// not empty, only the disks that had these UUIDs are read.
     ///
     /// # Errors
-    /// When the choice matches nothing, or the repository is out of reach.
+    /// [`BackupError::NoBackup`] if a filter matches nothing, and [`BackupError::Io`] if the
+    /// repository is unreachable.
     pub fn new(
         archive: Archive,
         instance: Option<&InstanceName>,
@@ -80,7 +80,7 @@ impl Verify {
         Ok(())
     }
 
-    /// Returns the first damage.
+    /// Reads the next batch of blobs and returns the first damage found.
     fn check_blobs(&mut self) -> Result<Option<Box<str>>, BackupError> {
         let left = &mut self.current.2;
         let next = left.split_off(left.len().saturating_sub(STEP_BLOBS));
