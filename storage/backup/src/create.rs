@@ -50,13 +50,14 @@ impl Base {
     /// prune, and [`BackupError::Settings`] if the latest backup is dated after `id`.
     pub fn of(
         archive: &Archive,
-        (instance, id): (&InstanceName, BackupId),
+        instance: &InstanceName,
+        id: BackupId,
         full: bool,
     ) -> Result<Self, BackupError> {
-        let pruning = Some(archive.pruning()?).filter(|it| !it.is_active);
+        let pruning = Some(archive.pruning()?).filter(|marker| !marker.is_active);
         let pruning = pruning.ok_or(BackupError::Pruning)?;
-        let none = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
-        let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(none) };
+        let empty = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
+        let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(empty) };
         // A later backup would be restored instead of the new one, and would make the new one
         // expire.
         if entry.id > id {
@@ -66,18 +67,18 @@ impl Base {
                 entry.id
             )));
         } else if full {
-            return Ok(none);
+            return Ok(empty);
         } else if archive.store.has(&entry.damage()).map_err(failed("look for", "damage"))? {
             let warning = "A verification has found damage, so everything is sent".to_owned();
-            return Ok(Self { warning: Some(warning), rewrites: true, ..none });
+            return Ok(Self { warning: Some(warning), rewrites: true, ..empty });
         }
         let with_map = |disk| archive.map(&disk).map(|map| (disk, map));
         let header = archive.read::<Header>(&entry.name());
-        match header.and_then(|it| it.disks.into_iter().map(with_map).collect()) {
-            Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..none }),
+        match header.and_then(|header| header.disks.into_iter().map(with_map).collect()) {
+            Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..empty }),
             Err(error) if error.is_loss() => {
                 let warning = format!("Backup {} cannot be restored: {error}", entry.id);
-                Ok(Self { warning: Some(warning), rewrites: true, ..none })
+                Ok(Self { warning: Some(warning), rewrites: true, ..empty })
             }
             Err(error) => Err(error),
         }
@@ -100,6 +101,18 @@ pub struct DiskSource {
     pub source: Box<dyn Source>,
     /// Whether the source yields only the ranges that changed since [`Base::continues`].
     pub is_incremental: bool,
+}
+
+/// Identifies a new backup and says how its disks were captured.
+pub struct BackupMetadata {
+    /// The instance's id, which tells it apart from earlier instances with the same name.
+    pub uuid: InstanceUuid,
+    /// The instance's name, by which its backups are looked up.
+    pub instance: InstanceName,
+    /// The id of the new backup.
+    pub id: BackupId,
+    /// The state of the guest when its disks were read.
+    pub capture: Capture,
 }
 
 /// The content of a blob, and the extents of the disk that it holds.
@@ -152,7 +165,7 @@ impl Cutter {
             }
             let extent =
                 Extent { start: piece.start, length: content.len() as u32, blob: 0, offset: 0 };
-            if content.chunks(ZEROS.len()).all(|it| it == &ZEROS[..it.len()]) {
+            if content.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
                 return Ok(Some(Cut::default()));
             } else if content.len() as u64 == BLOB_BYTES {
                 return Ok(Some(Cut { content, extents: vec![extent] }));
@@ -191,30 +204,35 @@ impl Create {
     pub fn new(
         archive: Archive,
         mut base: Base,
-        (uuid, instance, id, capture): (InstanceUuid, InstanceName, BackupId, Capture),
+        metadata: BackupMetadata,
         config: ExportConfig,
         disks: Vec<DiskSource>,
     ) -> Result<Self, BackupError> {
+        let BackupMetadata { uuid, instance, id, capture } = metadata;
         let known = base.disks.iter().flat_map(|(_, map)| map.blobs.iter().copied()).collect();
         let mut cutters = VecDeque::new();
         for (index, mut disk) in disks.into_iter().enumerate() {
-            let refuse = |why| Err(BackupError::Settings(format!("disk {index} {why}")));
+            let reject = |reason| Err(BackupError::Settings(format!("disk {index} {reason}")));
             let length = disk.source.length().map_err(failed("measure", "a disk"))?;
             let is_same =
-                |it: &&mut (StoredDisk, _)| (it.0.uuid, it.0.bytes) == (disk.uuid, length);
+                |entry: &&mut (StoredDisk, _)| (entry.0.uuid, entry.0.bytes) == (disk.uuid, length);
             let old = match base.disks.iter_mut().find(is_same) {
-                _ if length > DISK_SIZE_MAX.bytes() => return refuse("is larger than 16 TiB"),
+                _ if length > DISK_SIZE_MAX.bytes() => return reject("is larger than 16 TiB"),
                 _ if !disk.is_incremental => DiskMap::default(),
                 Some((_, map)) => std::mem::take(map),
-                None => return refuse("has another size than in the previous backup"),
+                None => return reject("has another size than in the previous backup"),
             };
-            let (changed, small, new) = Default::default();
-            let position = 0;
-            let part = 0..0;
-            let read_bytes = 0;
-            let cutter =
-                Cutter { disk, length, position, part, changed, small, old, new, read_bytes };
-            cutters.push_back(cutter);
+            cutters.push_back(Cutter {
+                disk,
+                length,
+                position: 0,
+                part: 0..0,
+                changed: Vec::new(),
+                small: Cut::default(),
+                old,
+                new: DiskMap::default(),
+                read_bytes: 0,
+            });
         }
         Ok(Self {
             entry: archive.entry(uuid, &instance, id),
@@ -226,7 +244,7 @@ impl Create {
                 read_bytes: 0,
                 sent_bytes: 0,
             },
-            total_bytes: cutters.iter().map(|it| it.length).sum(),
+            total_bytes: cutters.iter().map(|cutter| cutter.length).sum(),
             pruning: base.pruning,
             rewrites: base.rewrites,
             known: Mutex::new(known),
@@ -249,8 +267,8 @@ impl Create {
     fn advance(&mut self, cutter: &mut Cutter) -> Result<bool, BackupError> {
         let disk = format!("disk {}", self.header.disks.len());
         let buffers = Buffers::default();
-        let cuts = std::iter::from_fn(|| cutter.cut(buffers.take()).transpose()).take(STEP_BLOBS);
-        let stored = in_parallel(self.archive.store.n_workers(), cuts, |cut| {
+        let chunks = std::iter::from_fn(|| cutter.cut(buffers.take()).transpose()).take(STEP_BLOBS);
+        let stored = in_parallel(self.archive.store.n_workers(), chunks, |cut| {
             let Cut { content, extents } = cut.map_err(failed("read", &disk))?;
             let blob = (!content.is_empty()).then(|| self.store(&content)).transpose()?;
             buffers.give(content);
@@ -260,7 +278,7 @@ impl Create {
         for ((id, sent_bytes), extents) in stored.into_iter().flatten() {
             let blob = cutter.new.blobs.len() as u32;
             cutter.new.blobs.push(id);
-            cutter.new.extents.extend(extents.into_iter().map(|it| Extent { blob, ..it }));
+            cutter.new.extents.extend(extents.into_iter().map(|extent| Extent { blob, ..extent }));
             self.header.sent_bytes += sent_bytes;
         }
         Ok(has_ended)
@@ -284,13 +302,14 @@ impl Create {
     fn finish(&self) -> Result<String, BackupError> {
         let archive = &self.archive;
         let name = self.entry.name();
-        blob_directories()
-            .try_for_each(|it| archive.store.flush(&it).map_err(failed("flush", &it)))?;
-        // The cluster's lock does not hold back another cluster, or a node that was given up.
-        let unpruned =
+        for directory in blob_directories() {
+            archive.store.flush(&directory).map_err(failed("flush", &directory))?;
+        }
+        // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
+        let check_not_pruned =
             || if archive.pruning()? == self.pruning { Ok(()) } else { Err(BackupError::Pruning) };
-        unpruned()?;
-        if let Err(error) = archive.write(&name, &self.header).and_then(|()| unpruned()) {
+        check_not_pruned()?;
+        if let Err(error) = archive.write(&name, &self.header).and_then(|()| check_not_pruned()) {
             archive.store.remove(&name).map_err(failed("remove", &name))?;
             return Err(error);
         }
@@ -299,8 +318,8 @@ impl Create {
             let _removed = archive.store.remove(&self.entry.damage());
         }
         let Header { read_bytes, sent_bytes, .. } = self.header;
-        let [all, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(in_mib);
-        Ok(format!("Backup {} is complete: read {read} of {all}, sent {sent}", self.entry.id))
+        let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(in_mib);
+        Ok(format!("Backup {} is complete: read {read} of {total}, sent {sent}", self.entry.id))
     }
 }
 
@@ -314,7 +333,8 @@ impl Work for Create {
         } else {
             self.cutters.push_front(cutter);
         }
-        let left: u64 = self.cutters.iter().map(|it| it.length.saturating_sub(it.position)).sum();
-        Ok(Progress::of(Activity::Backup, self.total_bytes - left, self.total_bytes))
+        let remaining: u64 =
+            self.cutters.iter().map(|cutter| cutter.length.saturating_sub(cutter.position)).sum();
+        Ok(Progress::of(Activity::Backup, self.total_bytes - remaining, self.total_bytes))
     }
 }

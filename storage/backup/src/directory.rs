@@ -25,18 +25,19 @@ impl Store for Directory {
     fn create(&self) -> io::Result<bool> {
         let make = |name: &str| match DirBuilder::new().mode(0o700).create(self.0.join(name)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            made => made,
+            result => result,
         };
         make("")?;
-        let own = [TEMPORARY, "backups", "blobs"];
-        let is_foreign = |name: &String| name != "lost+found" && !own.contains(&name.as_str());
+        let subdirectories = [TEMPORARY, "backups", "blobs"];
+        let is_foreign =
+            |name: &String| name != "lost+found" && !subdirectories.contains(&name.as_str());
         if self.list("", "")?.iter().any(is_foreign) {
             return Ok(false);
         }
-        for name in own.map(String::from).into_iter().chain(blob_directories()) {
+        for name in subdirectories.map(String::from).into_iter().chain(blob_directories()) {
             // An interrupted earlier attempt leaves only empty directories.
-            let found = unless_missing(self.list(&name, ""))?.unwrap_or_default();
-            if found.iter().any(|it| name != "blobs" || it.len() != 2) {
+            let entries = unless_missing(self.list(&name, ""))?.unwrap_or_default();
+            if entries.iter().any(|entry| name != "blobs" || entry.len() != 2) {
                 return Ok(false);
             }
             make(&name)?;
@@ -46,12 +47,12 @@ impl Store for Directory {
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(file) = unless_missing(File::open(self.0.join(name)))? else { return Ok(None) };
-        let about = file.metadata()?;
+        let metadata = file.metadata()?;
         // Anything but a file is reported as an empty object, which counts as damage.
-        if !about.is_file() {
+        if !metadata.is_file() {
             return Ok(Some(Vec::new()));
         }
-        let mut bytes = Vec::with_capacity(about.len().min(OBJECT_BYTES_MAX) as usize);
+        let mut bytes = Vec::with_capacity(metadata.len().min(OBJECT_BYTES_MAX) as usize);
         file.take(OBJECT_BYTES_MAX).read_to_end(&mut bytes).map(|_| Some(bytes))
     }
 
@@ -64,8 +65,8 @@ impl Store for Directory {
         let temporary = self.0.join(TEMPORARY).join(uuid::Uuid::new_v4().to_string());
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         // Blobs must leave a reserve, so that pruning still works when no more of them fit.
-        let room = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
-        let written = room.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
+        let reserve = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
+        let written = reserve.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
         // Leave the node's page cache to its guests.
         let written = written.and_then(|()| sparse::drop_cache(&file));
         written.and_then(|()| fs::rename(&temporary, self.0.join(name))).inspect_err(|_| {
@@ -81,7 +82,9 @@ impl Store for Directory {
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(self.0.join(directory))? {
-            names.extend(entry?.file_name().into_string().ok().filter(|it| it.starts_with(prefix)));
+            names.extend(
+                entry?.file_name().into_string().ok().filter(|name| name.starts_with(prefix)),
+            );
         }
         Ok(names)
     }
@@ -91,9 +94,12 @@ impl Store for Directory {
     }
 
     fn clean(&self) -> io::Result<()> {
-        let mut own = self.list(TEMPORARY, "")?;
-        own.retain(|name| name.parse::<uuid::Uuid>().is_ok());
-        own.iter().try_for_each(|name| self.remove(&format!("{TEMPORARY}/{name}")))
+        for name in self.list(TEMPORARY, "")? {
+            if name.parse::<uuid::Uuid>().is_ok() {
+                self.remove(&format!("{TEMPORARY}/{name}"))?;
+            }
+        }
+        Ok(())
     }
 
     fn n_workers(&self) -> usize {

@@ -85,6 +85,6 @@ impl BackupError {
     }
 }
 
-pub(crate) fn failed(verb: &str, what: &str) -> impl FnOnce(io::Error) -> BackupError {
-    move |source| BackupError::Io { attempt: format!("{verb} {what}"), source }
+pub(crate) fn failed(verb: &str, object: &str) -> impl FnOnce(io::Error) -> BackupError {
+    move |source| BackupError::Io { attempt: format!("{verb} {object}"), source }
 }

@@ -69,11 +69,13 @@ impl Lender {
     /// [`BackupError::Io`] if the thread cannot be started.
     pub fn start(
         archive: Archive,
-        disk: (&InstanceName, BackupId, &str),
+        instance: &InstanceName,
+        id: BackupId,
+        disk: &str,
         listener: UnixListener,
     ) -> Result<Self, BackupError> {
         let (sender, alive) = channel();
-        let reader = RefCell::new(Reader::of_disk(archive, disk)?);
+        let reader = RefCell::new(Reader::of_disk(archive, instance, id, disk)?);
         let socket = listener.try_clone().map_err(failed("serve", "the backup"))?;
         let serve = move || {
             let disk = Disk { reader, alive };

@@ -29,7 +29,7 @@ mod store;
 mod tests;
 mod verify;
 
-pub use create::{Base, Create, DiskSource};
+pub use create::{BackupMetadata, Base, Create, DiskSource};
 pub use error::BackupError;
 pub use lend::Lender;
 pub use nbd::NbdSource;

@@ -76,14 +76,16 @@ impl DiskMap {
             extents.extend(old.part(from..old.end()));
         }
         let shift = self.blobs.len() as u32;
-        extents.extend(new.extents.iter().map(|it| Extent { blob: it.blob + shift, ..*it }));
+        extents.extend(
+            new.extents.iter().map(|extent| Extent { blob: extent.blob + shift, ..*extent }),
+        );
         extents.sort_unstable_by_key(|extent| extent.start);
-        let all = [self.blobs, new.blobs].concat();
+        let all_blobs = [self.blobs, new.blobs].concat();
         let mut blobs = vec![];
-        let mut places = HashMap::new();
+        let mut indexes = HashMap::new();
         for extent in &mut extents {
-            let id = &all[extent.blob as usize];
-            extent.blob = *places.entry(id).or_insert_with(|| {
+            let id = &all_blobs[extent.blob as usize];
+            extent.blob = *indexes.entry(id).or_insert_with(|| {
                 blobs.push(*id);
                 blobs.len() as u32 - 1
             });
@@ -111,7 +113,7 @@ impl DiskMap {
         for record in records {
             let (start, rest) = record.split_first_chunk()?;
             let [length, blob, offset] =
-                [0, 1, 2].map(|n| u32::from_le_bytes(rest.as_chunks().0[n]));
+                [0, 1, 2].map(|index| u32::from_le_bytes(rest.as_chunks().0[index]));
             let start = Some(u64::from_le_bytes(*start)).filter(|start| *start >= end)?;
             end = start.checked_add(length.into()).filter(|end| *end <= disk_bytes)?;
             map.blobs.get(blob as usize)?;
@@ -128,10 +130,10 @@ mod fuzz {
     #[test]
     fn any_map_stays_inside_the_disk() {
         bolero::check!().for_each(|bytes: &[u8]| {
-            let small = bytes.iter().map(|it| it.saturating_sub(240));
+            let small = bytes.iter().map(|byte| byte.saturating_sub(240));
             let bytes: Vec<u8> = [1, 0, 0, 0].into_iter().chain([0; 32]).chain(small).collect();
             let map = DiskMap::decode(&bytes, 4096).unwrap_or_default();
-            assert!(map.extents.iter().all(|it| it.end() <= 4096));
+            assert!(map.extents.iter().all(|extent| extent.end() <= 4096));
         });
     }
 }

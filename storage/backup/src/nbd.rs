@@ -74,7 +74,7 @@ impl NbdSource {
         source.stream.write_all(&3_u32.to_be_bytes())?;
         source.option(OPTION_STRUCTURED, &[])?;
         let context =
-            bitmap.map_or("base:allocation".into(), |it| format!("qemu:dirty-bitmap:{it}"));
+            bitmap.map_or("base:allocation".into(), |name| format!("qemu:dirty-bitmap:{name}"));
         let query = [counted(export), 1_u32.to_be_bytes().to_vec(), counted(&context)].concat();
         if source.option(OPTION_CONTEXT, &query)?.len() != 1 {
             return Err(io::Error::other(format!("the hypervisor does not offer {context}")));
@@ -88,9 +88,14 @@ impl NbdSource {
 
 impl<S: Read + Write> NbdSource<S> {
     fn on(stream: S, length: u64, has_bitmap: bool) -> Self {
-        let piece_bytes = None;
-        let parts = VecDeque::new();
-        Self { stream, length, has_bitmap, piece_bytes, parts, known_until: 0 }
+        Self {
+            stream,
+            length,
+            has_bitmap,
+            piece_bytes: None,
+            parts: VecDeque::new(),
+            known_until: 0,
+        }
     }
 
     /// Keeps each read within an aligned block of `piece_bytes`, for servers that otherwise answer
@@ -124,12 +129,13 @@ impl<S: Read + Write> NbdSource<S> {
 
     /// Negotiates an option and returns the replies that precede the acknowledgement.
     fn option(&mut self, option: u32, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        let head = [option, data.len() as u32].map(u32::to_be_bytes);
-        self.stream.write_all(&[b"IHAVEOPT", head.as_flattened(), data].concat())?;
+        let header = [option, data.len() as u32].map(u32::to_be_bytes);
+        self.stream.write_all(&[b"IHAVEOPT", header.as_flattened(), data].concat())?;
         let mut replies = Vec::new();
         while replies.len() < 8 {
-            let head = self.take::<20>()?;
-            let [kind, length] = [3, 4].map(|n| u32::from_be_bytes(head.as_chunks().0[n]));
+            let header = self.take::<20>()?;
+            let [kind, length] =
+                [3, 4].map(|index| u32::from_be_bytes(header.as_chunks().0[index]));
             match (kind, self.payload(length as usize)?) {
                 (REPLY_ACK, _) => return Ok(replies),
                 (0x8000_0000.., text) => return Err(said(&text)),
@@ -157,8 +163,9 @@ impl<S: Read + Write> NbdSource<S> {
     }
 
     fn chunk(&mut self, expected: u16) -> io::Result<(usize, bool)> {
-        let head = self.take::<20>()?;
-        let [magic, kind, length] = [0, 1, 4].map(|n| u32::from_be_bytes(head.as_chunks().0[n]));
+        let header = self.take::<20>()?;
+        let [magic, kind, length] =
+            [0, 1, 4].map(|index| u32::from_be_bytes(header.as_chunks().0[index]));
         match kind as u16 {
             _ if magic != 0x668e_33ef => Err(broken()),
             0x8000.. => Err(said(self.payload(length as usize)?.get(6..).unwrap_or_default())),
@@ -178,12 +185,15 @@ impl<S: Read + Write> NbdSource<S> {
         let mut at = from;
         self.end(is_done)?;
         for extent in payload.get(4..).unwrap_or_default().as_chunks::<8>().0 {
-            let [length, flags] = [0, 1].map(|n| u32::from_be_bytes(extent.as_chunks().0[n]));
+            let [length, flags] =
+                [0, 1].map(|index| u32::from_be_bytes(extent.as_chunks().0[index]));
             let part = at..end.min(at.saturating_add(length.into()));
             at = part.end;
             // For a bitmap, bit 0 means dirty. For `base:allocation`, bit 1 means zeros.
             let is_wanted = if self.has_bitmap { flags & 1 != 0 } else { flags & 2 == 0 };
-            self.parts.extend(Some(part).filter(|part| is_wanted && !part.is_empty()));
+            if is_wanted && !part.is_empty() {
+                self.parts.push_back(part);
+            }
         }
         self.known_until = at;
         if at == from { Err(broken()) } else { Ok(()) }
@@ -211,8 +221,8 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
 
     fn read(&mut self, mut offset: u64, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let room = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
-            let (piece, rest) = bytes.split_at_mut(room.min(bytes.len() as u64) as usize);
+            let limit = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
+            let (piece, rest) = bytes.split_at_mut(limit.min(bytes.len() as u64) as usize);
             self.read_piece(offset, piece)?;
             offset = offset + piece.len() as u64;
             bytes = rest;
@@ -268,7 +278,9 @@ mod fuzz {
             let head = [0x668e_33ef, 0x1_0005, 0, 0, bytes.len() as u32].map(u32::to_be_bytes);
             let reply = [head.as_flattened(), bytes].concat();
             let part = NbdSource::on(Script(&reply), 1 << 28, true).next_part(0);
-            assert!(part.ok().flatten().is_none_or(|it| !it.is_empty() && it.end <= 1 << 28));
+            assert!(
+                part.ok().flatten().is_none_or(|range| !range.is_empty() && range.end <= 1 << 28)
+            );
         });
     }
 }

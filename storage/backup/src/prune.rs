@@ -27,7 +27,7 @@ const NAMED_MAX: usize = 10;
 pub struct Prune {
     archive: Arc<Archive>,
     mark: Pruning,
-    doomed: Vec<Entry>,
+    to_remove: Vec<Entry>,
     /// Whether the user named the backups. Otherwise they are only removed if all remaining
     /// backups are readable.
     is_chosen: bool,
@@ -58,35 +58,35 @@ fn short(id: &BlobId) -> u64 {
     u64::from_le_bytes(id.as_chunks().0[0])
 }
 
-fn expired(mut all: Vec<Entry>, keep: Retention) -> Vec<Entry> {
-    let of_instance = |own: &[Entry]| {
-        let kept = keep.kept(own.iter().map(|entry| entry.id));
-        own.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
+fn expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
+    let of_instance = |backups: &[Entry]| {
+        let kept = keep.kept(backups.iter().map(|entry| entry.id));
+        backups.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
     };
-    all.sort_by(|a, b| (&a.owner, a.series).cmp(&(&b.owner, b.series)));
-    let series = all.chunk_by(|a, b| (&a.owner, a.series) == (&b.owner, b.series));
+    entries.sort_by(|a, b| (&a.owner, a.series).cmp(&(&b.owner, b.series)));
+    let series = entries.chunk_by(|a, b| (&a.owner, a.series) == (&b.owner, b.series));
     series.flat_map(of_instance).collect()
 }
 
 impl Archive {
     /// The backups that `selection` selects for removal, sorted.
-    fn doomed(&self, victims: &Victims, keep: Retention) -> Result<Vec<Entry>, BackupError> {
-        let mut doomed = match victims {
+    fn doomed(&self, selection: &Victims, keep: Retention) -> Result<Vec<Entry>, BackupError> {
+        let mut selected = match selection {
             Victims::Expired => expired(self.entries(None)?, keep),
             Victims::Instance(name) => self.entries(Some(name))?,
             Victims::Backups(ids) => {
-                let mut all = self.entries(None)?;
-                all.retain(|entry| ids.contains(&entry.id));
+                let mut entries = self.entries(None)?;
+                entries.retain(|entry| ids.contains(&entry.id));
                 let is_ambiguous =
-                    |id: &&BackupId| all.iter().filter(|it| it.id == **id).count() > 1;
+                    |id: &&BackupId| entries.iter().filter(|entry| entry.id == **id).count() > 1;
                 if let Some(id) = ids.iter().find(is_ambiguous) {
                     return Err(BackupError::Settings(format!("several backups have the id {id}")));
                 }
-                all
+                entries
             }
         };
-        doomed.sort();
-        Ok(doomed)
+        selected.sort();
+        Ok(selected)
     }
 
     /// The backups that a [`Prune`] would remove now, unless it finds new damage.
@@ -96,20 +96,20 @@ impl Archive {
     /// is unreachable.
     pub fn victims(
         &self,
-        victims: &Victims,
+        selection: &Victims,
         keep: Retention,
     ) -> Result<Vec<BackupId>, BackupError> {
-        let mut doomed = self.doomed(victims, keep)?;
-        if *victims == Victims::Expired {
+        let mut selected = self.doomed(selection, keep)?;
+        if *selection == Victims::Expired {
             let mut spared = HashSet::new();
             for entry in self.entries(None)? {
-                if doomed.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
+                if selected.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
                     spared.insert((entry.owner, entry.series));
                 }
             }
-            doomed.retain(|entry| !spared.contains(&(entry.owner.clone(), entry.series)));
+            selected.retain(|entry| !spared.contains(&(entry.owner.clone(), entry.series)));
         }
-        Ok(doomed.into_iter().map(|entry| entry.id).collect())
+        Ok(selected.into_iter().map(|entry| entry.id).collect())
     }
 }
 
@@ -119,14 +119,18 @@ impl Prune {
     /// # Errors
     /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
     /// is unreachable.
-    pub fn new(archive: Archive, victims: &Victims, keep: Retention) -> Result<Self, BackupError> {
-        // A repeated call finds its victims gone.
-        let doomed = archive.doomed(victims, keep)?;
+    pub fn new(
+        archive: Archive,
+        selection: &Victims,
+        keep: Retention,
+    ) -> Result<Self, BackupError> {
+        // A repeated call finds that its backups are already gone, which is not an error.
+        let to_remove = archive.doomed(selection, keep)?;
         let mut prune = Self {
             mark: archive.begin_pruning()?,
             archive: Arc::new(archive),
-            doomed,
-            is_chosen: *victims != Victims::Expired,
+            to_remove,
+            is_chosen: *selection != Victims::Expired,
             unchecked: Vec::new(),
             checking: None,
             findings: Vec::new(),
@@ -139,9 +143,9 @@ impl Prune {
             n_freed: 0,
         };
         // A backup that finishes after this listing sees the marker and removes itself.
-        let all = prune.archive.entries(None);
-        prune.unmarked = all.inspect_err(|_| drop(prune.abandon()))?;
-        prune.unmarked.retain(|entry| prune.doomed.binary_search(entry).is_err());
+        let entries = prune.archive.entries(None);
+        prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
+        prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
         if !prune.is_chosen {
             prune.hold_back_expired();
@@ -150,16 +154,16 @@ impl Prune {
     }
 
     fn hold_back_expired(&mut self) {
-        let mut all: BTreeMap<_, Series> = BTreeMap::new();
-        for entry in std::mem::take(&mut self.doomed) {
-            all.entry((entry.owner.clone(), entry.series)).or_default().expired.push(entry);
+        let mut by_series: BTreeMap<_, Series> = BTreeMap::new();
+        for entry in std::mem::take(&mut self.to_remove) {
+            by_series.entry((entry.owner.clone(), entry.series)).or_default().expired.push(entry);
         }
         for entry in &self.unmarked {
-            if let Some(series) = all.get_mut(&(entry.owner.clone(), entry.series)) {
+            if let Some(series) = by_series.get_mut(&(entry.owner.clone(), entry.series)) {
                 series.kept.push(entry.clone());
             }
         }
-        self.unchecked = all.into_values().collect();
+        self.unchecked = by_series.into_values().collect();
     }
 
     /// Builds the verification that must pass before backups of this series expire.
@@ -199,7 +203,7 @@ impl Prune {
     ) -> Result<(), BackupError> {
         match check.step() {
             Ok(Progress::Part(_)) => self.checking = Some((check, expired)),
-            Ok(Progress::Done(_)) => self.doomed.extend(expired),
+            Ok(Progress::Done(_)) => self.to_remove.extend(expired),
             Err(BackupError::Unsound(lines)) => {
                 self.findings.extend(lines.into_iter().skip(1));
                 self.findings.truncate(NAMED_MAX);
@@ -260,17 +264,17 @@ impl Work for Prune {
             self.continue_check(check, expired)?;
         } else if let Some(series) = self.unchecked.pop() {
             self.checking = Some((self.check_of(&series)?, series.expired));
-        } else if !self.doomed.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
-            let next = self.doomed.split_off(self.doomed.len().saturating_sub(STEP_OBJECTS));
+        } else if !self.to_remove.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
+            let next = self.to_remove.split_off(self.to_remove.len().saturating_sub(STEP_OBJECTS));
             self.remove(next.iter().map(Entry::name))?;
             self.remove(next.iter().map(Entry::own_damage))?;
             self.removed.extend(next.iter().map(|entry| entry.id));
         } else if let Some(entry) = self.unmarked.pop() {
             match self.mark_blobs(&entry) {
                 Err(error) if error.is_loss() && self.is_chosen => {
-                    let why =
+                    let note =
                         format!(". No space is freed while backup {} is unreadable", entry.id);
-                    return self.abandon().map(|()| Progress::Done(self.summary() + &why));
+                    return self.abandon().map(|()| Progress::Done(self.summary() + &note));
                 }
                 Err(error) if error.is_loss() => {
                     return Err(BackupError::Unreadable(entry.id, Box::new(error)));
@@ -295,11 +299,11 @@ impl Work for Prune {
                 [vec![self.summary()], self.findings.clone()].concat(),
             ));
         }
-        let all = self.n_kept + 256;
+        let total = self.n_kept + 256;
         Ok(Progress::of(
             Activity::RepositoryScan,
-            (all - self.unmarked.len() - self.unswept.len()) as u64,
-            all as u64,
+            (total - self.unmarked.len() - self.unswept.len()) as u64,
+            total as u64,
         ))
     }
 

@@ -49,10 +49,12 @@ impl Reader {
     /// Opens a single disk of a backup. `disk` is the UUID that the disk had.
     pub(crate) fn of_disk(
         archive: Archive,
-        (name, id, disk): (&InstanceName, BackupId, &str),
+        name: &InstanceName,
+        id: BackupId,
+        disk: &str,
     ) -> Result<Self, BackupError> {
         let (_, header) = archive.header(name, Some(id))?;
-        let stored = header.disks.iter().find(|it| it.uuid.to_string() == disk);
+        let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
         let disks = vec![(stored.bytes, archive.map(stored)?)];
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
@@ -79,17 +81,16 @@ impl Reader {
         bytes.fill(0);
         let Some((_, map)) = self.disks.get(disk) else { return Ok(()) };
         let first = map.extents.partition_point(|extent| extent.end() <= start);
-        let wanted = start..start.saturating_add(bytes.len() as u64);
-        for part in map.extents[first..].iter().map_while(|extent| extent.part(wanted.clone())) {
+        let range = start..start.saturating_add(bytes.len() as u64);
+        for part in map.extents[first..].iter().map_while(|extent| extent.part(range.clone())) {
             let id = map.blobs[part.blob as usize];
             let cached = self.cache.iter().position(|(cached, _)| *cached == id);
-            let content = match cached.and_then(|place| self.cache.remove(place)) {
+            let content = match cached.and_then(|index| self.cache.remove(index)) {
                 Some((_, content)) => content,
                 None => self.archive.blob(&id)?,
             };
-            let found =
-                part.within(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
-            bytes[(part.start - start) as usize..][..found.len()].copy_from_slice(found);
+            let data = part.within(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
+            bytes[(part.start - start) as usize..][..data.len()].copy_from_slice(data);
             self.cache.push_back((id, content));
             if self.cache.len() > CACHED_BLOBS {
                 self.cache.pop_front();

@@ -132,8 +132,8 @@ impl Archive {
             Ok(Place::Directory(path)) => Box::new(Directory(path.into())),
             Ok(Place::S3(place)) => {
                 let keys = [secret(ACCESS_KEY)?, secret(SECRET_KEY)?];
-                let made = S3::new(&place, &repository.region, keys);
-                Box::new(made.map_err(failed("use", &repository.place))?)
+                let s3 = S3::new(&place, &repository.region, keys);
+                Box::new(s3.map_err(failed("use", &repository.place))?)
             }
             Err(error) => return Err(BackupError::Settings(error.to_string())),
         };
@@ -152,7 +152,7 @@ impl Archive {
     /// unreachable, and [`BackupError::Settings`] if its settings or its format are not usable.
     pub fn open(repository: &Repository) -> Done<Self> {
         let archive = Self::unchecked(repository)?;
-        let place = repository.place.clone();
+        let location = repository.place.clone();
         let keyring = archive.read(FIRST).or_else(|error| {
             if error.is_loss() { archive.read(FIRST_COPY).or(Err(error)) } else { Err(error) }
         });
@@ -161,9 +161,9 @@ impl Archive {
             Ok(Keyring { format, .. }) => Err(BackupError::Settings(format!(
                 "the repository has format {format}, which needs a newer Gantry"
             ))),
-            Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(place)),
-            Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(place)),
-            Err(BackupError::Io { source, .. }) => Err(failed("open", &place)(source)),
+            Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(location)),
+            Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(location)),
+            Err(BackupError::Io { source, .. }) => Err(failed("open", &location)(source)),
             Err(error) => Err(error),
         }
     }
@@ -173,15 +173,15 @@ impl Archive {
     /// # Errors
     /// As for [`Archive::open`], and [`BackupError::NotEmpty`] if the location has other content.
     pub fn create(repository: &Repository) -> Done<bool> {
-        let place = match Self::open(repository) {
-            Err(BackupError::NoRepository(place)) => place,
+        let location = match Self::open(repository) {
+            Err(BackupError::NoRepository(location)) => location,
             opened => return opened.map(|_| false),
         };
         let archive = Self::unchecked(repository)?;
-        if !archive.store.create().map_err(failed("create", &place))? {
-            return Err(BackupError::NotEmpty(place));
+        if !archive.store.create().map_err(failed("create", &location))? {
+            return Err(BackupError::NotEmpty(location));
         }
-        let keys = Keys::generate().map_err(failed("create", &place))?;
+        let keys = Keys::generate().map_err(failed("create", &location))?;
         archive.write_keyring(&Keyring { format: FORMAT, id: Uuid::new_v4(), keys })?;
         Self::open(repository)?.set_pruning(Pruning::default()).map(|()| true)
     }
@@ -236,7 +236,8 @@ impl Archive {
 
     /// Writes an object durably.
     pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> Done {
-        let text = serde_json::to_vec(value).map_err(|it| failed("write", name)(it.into()))?;
+        let text =
+            serde_json::to_vec(value).map_err(|error| failed("write", name)(error.into()))?;
         self.put(name, &text)?;
         self.store.flush(name.rsplit_once('/').unwrap_or_default().0).map_err(failed("flush", name))
     }
@@ -263,8 +264,8 @@ impl Archive {
 
     /// Marks the repository as being pruned, even if it has no space left. Returns the marker.
     pub(crate) fn begin_pruning(&self) -> Done<Pruning> {
-        let own = Pruning { is_active: true, token: Uuid::new_v4() };
-        match self.set_pruning(own) {
+        let marker = Pruning { is_active: true, token: Uuid::new_v4() };
+        match self.set_pruning(marker) {
             Err(error) if error.is_full() => {
                 self.store
                     .remove(PRUNING)
@@ -272,7 +273,7 @@ impl Archive {
                     .map_err(failed("remove", PRUNING))?;
                 Ok(Pruning::UNWRITTEN)
             }
-            written => written.map(|()| own),
+            written => written.map(|()| marker),
         }
     }
 
@@ -326,9 +327,9 @@ impl Archive {
             let series = u64::from_str_radix(series, 16).ok()?;
             (owner.len() == 32).then(|| Entry { owner: owner.to_owned(), id, series })
         };
-        let mut all: Vec<_> = names.iter().filter_map(parse).collect();
-        all.sort();
-        Ok(all)
+        let mut entries: Vec<_> = names.iter().filter_map(parse).collect();
+        entries.sort();
+        Ok(entries)
     }
 
     /// Like [`Self::entries`], optionally filtered by `id`. Fails if a filter matches nothing.
@@ -337,16 +338,16 @@ impl Archive {
         instance: Option<&InstanceName>,
         id: Option<BackupId>,
     ) -> Done<Vec<Entry>> {
-        let mut all = self.entries(instance)?;
-        all.retain(|entry| id.is_none_or(|id| id == entry.id));
-        if all.is_empty() && (id.is_some() || instance.is_some()) {
+        let mut entries = self.entries(instance)?;
+        entries.retain(|entry| id.is_none_or(|id| id == entry.id));
+        if entries.is_empty() && (id.is_some() || instance.is_some()) {
             let id = id.map(|id| format!(" {id}")).unwrap_or_default();
-            let of = instance
+            let owner = instance
                 .map(|name| format!(" of an instance with the full name {name}"))
                 .unwrap_or_default();
-            return Err(BackupError::NoBackup(format!("backup{id}{of}")));
+            return Err(BackupError::NoBackup(format!("backup{id}{owner}")));
         }
-        Ok(all)
+        Ok(entries)
     }
 
     /// Whether the repository has a complete backup `id` of the instance.
@@ -368,7 +369,7 @@ impl Archive {
         let mut dump_bytes = BTreeMap::new();
         for (index, disk) in disks.iter().enumerate() {
             let key = format!("disk{index}_size");
-            let configured = config.get("instance", &key).and_then(|it| it.parse().ok());
+            let configured = config.get("instance", &key).and_then(|text| text.parse().ok());
             let size = MiB(disk.bytes.div_ceil(1 << 20).max(configured.unwrap_or_default()));
             config.set("instance", key, size.0);
             dump_bytes.insert(disk.uuid.to_string(), size.bytes());
@@ -389,9 +390,9 @@ impl Archive {
     /// [`BackupError::Io`] if the repository is unreachable, and [`BackupError::Settings`] if there
     /// are more than [`CATALOG_ROWS_MAX`] rows.
     pub fn catalog(&self, instance: Option<&InstanceName>) -> Done<Vec<BackupInfo>> {
-        let all = self.entries(instance)?;
-        let groups = all.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
-        let rows: Vec<_> = groups.filter_map(|it| Some((it.last()?, it.len()))).collect();
+        let entries = self.entries(instance)?;
+        let groups = entries.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
+        let rows: Vec<_> = groups.filter_map(|group| Some((group.last()?, group.len()))).collect();
         if rows.len() > CATALOG_ROWS_MAX {
             let text = format!("the catalog has more than {CATALOG_ROWS_MAX} rows");
             return Err(BackupError::Settings(text));

@@ -45,20 +45,22 @@ impl Restore {
     /// the map. Nothing has been written in that case.
     pub fn new(
         archive: Archive,
-        (instance, id, disk): (&InstanceName, BackupId, &str),
+        instance: &InstanceName,
+        id: BackupId,
+        disk: &str,
         mut target: File,
         is_blank: bool,
     ) -> Result<Self, BackupError> {
         let (_, header) = archive.header(instance, Some(id))?;
-        let stored = header.disks.iter().find(|it| it.uuid.to_string() == disk);
+        let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
         let present = target.length().map_err(failed("measure", "the disk"))?;
         if present < stored.bytes {
             return Err(BackupError::TooSmall { needed: stored.bytes, present });
         }
         let mut map = archive.map(stored)?;
-        let ends = [0].into_iter().chain(map.extents.iter().map(|it| it.end()));
-        let starts = map.extents.iter().map(|it| it.start).chain([present]);
+        let ends = [0].into_iter().chain(map.extents.iter().map(|extent| extent.end()));
+        let starts = map.extents.iter().map(|extent| extent.start).chain([present]);
         let gaps = ends.zip(starts).map(|(end, start)| end..start);
         let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
         map.extents.sort_by_key(|extent| extent.blob);
@@ -69,10 +71,11 @@ impl Restore {
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
         let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
-        let fetched = in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |same| {
-            let id = &self.map.blobs[same[0].blob as usize];
-            self.archive.blob(id).map(|content| (id, content, same))
-        });
+        let fetched =
+            in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |extents| {
+                let id = &self.map.blobs[extents[0].blob as usize];
+                self.archive.blob(id).map(|content| (id, content, extents))
+            });
         if let (Err(error), Some(entry)) = (&fetched, &self.entry)
             && error.is_loss()
         {
@@ -96,12 +99,14 @@ impl Restore {
 
     fn write_zeros(&mut self) -> Result<(), BackupError> {
         let writer = BulkWriter::new(&self.target);
-        let mut left = STEP_ZERO_BYTES;
-        while let Some(gap) = self.zeros.pop_if(|_| left > 0) {
-            let end = gap.end.min(gap.start + left);
-            left -= end - gap.start;
+        let mut budget = STEP_ZERO_BYTES;
+        while let Some(gap) = self.zeros.pop_if(|_| budget > 0) {
+            let end = gap.end.min(gap.start + budget);
+            budget -= end - gap.start;
             writer.zero(gap.start..end).map_err(failed("clear", "the disk"))?;
-            self.zeros.extend(Some(end..gap.end).filter(|rest| !rest.is_empty()));
+            if end < gap.end {
+                self.zeros.push(end..gap.end);
+            }
         }
         Ok(())
     }

@@ -41,11 +41,11 @@ pub(crate) struct S3 {
 fn authorities() -> io::Result<RootCerts> {
     let pem = AUTHORITIES.iter().find_map(|path| std::fs::read(path).ok());
     let pem = pem.ok_or_else(|| io::Error::other("this node lacks the package ca-certificates"))?;
-    let all = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
+    let certificates = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
         Ok(PemItem::Certificate(certificate)) => Some(certificate),
         _ => None,
     });
-    Ok(RootCerts::from(all))
+    Ok(RootCerts::from(certificates))
 }
 
 /// Extracts only the error code, because the rest of the document may repeat the signed request.
@@ -56,13 +56,13 @@ fn code_of(body: &[u8]) -> String {
 }
 
 impl S3 {
-    pub(crate) fn new(place: &S3Place<'_>, region: &str, keys: [&str; 2]) -> io::Result<Self> {
-        let endpoint = place.endpoint.parse().map_err(io::Error::other)?;
+    pub(crate) fn new(location: &S3Place<'_>, region: &str, keys: [&str; 2]) -> io::Result<Self> {
+        let endpoint = location.endpoint.parse().map_err(io::Error::other)?;
         let bucket =
-            Bucket::new(endpoint, UrlStyle::Path, place.bucket.to_owned(), region.to_owned());
+            Bucket::new(endpoint, UrlStyle::Path, location.bucket.to_owned(), region.to_owned());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
-        if place.endpoint.starts_with("https:") {
+        if location.endpoint.starts_with("https:") {
             tls = tls.root_certs(authorities()?);
         }
         let config = Agent::config_builder()
@@ -76,7 +76,7 @@ impl S3 {
             agent: Agent::new_with_config(config.build()),
             bucket: bucket.map_err(io::Error::other)?,
             credentials: Credentials::new(keys[0], keys[1]),
-            prefix: place.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
+            prefix: location.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
         })
     }
 
@@ -88,13 +88,14 @@ impl S3 {
     /// object.
     #[expect(clippy::disallowed_methods, reason = "all calls of this crate block their thread")]
     fn ask(send: &dyn Fn() -> Result<Response<Body>, ureq::Error>) -> io::Result<Option<Vec<u8>>> {
-        let mut pauses = PAUSES_MS.into_iter();
+        let mut delays = PAUSES_MS.into_iter();
         loop {
-            let answer = send().and_then(|mut it| {
-                let body = it.body_mut().with_config().limit(OBJECT_BYTES_MAX).read_to_vec()?;
-                Ok((it.status(), body))
+            let result = send().and_then(|mut response| {
+                let body =
+                    response.body_mut().with_config().limit(OBJECT_BYTES_MAX).read_to_vec()?;
+                Ok((response.status(), body))
             });
-            let (error, may_pass) = match answer {
+            let (error, is_transient) = match result {
                 Ok((status, body)) if status.is_success() => return Ok(Some(body)),
                 Ok((StatusCode::NOT_FOUND, body)) if code_of(&body) != "NoSuchBucket" => {
                     return Ok(None);
@@ -109,20 +110,25 @@ impl S3 {
                     (error, !is_certificate)
                 }
             };
-            let pause = pauses.next().filter(|_| may_pass).ok_or(error)?;
-            std::thread::sleep(Duration::from_millis(pause));
+            let delay = delays.next().filter(|_| is_transient).ok_or(error)?;
+            std::thread::sleep(Duration::from_millis(delay));
         }
     }
 
     fn page(&self, prefix: &str, token: Option<&str>) -> io::Result<(Vec<String>, Option<String>)> {
         let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
         action.with_prefix(prefix);
-        token.into_iter().for_each(|token| action.with_continuation_token(token));
+        if let Some(token) = token {
+            action.with_continuation_token(token);
+        }
         let body = Self::ask(&|| self.agent.get(action.sign(SIGNED_FOR).as_str()).call())?;
         let body = body.ok_or_else(|| io::Error::other("the server has no such bucket"))?;
         let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
         let page = page.map_err(io::Error::other)?;
-        Ok((page.contents.into_iter().map(|it| it.key).collect(), page.next_continuation_token))
+        Ok((
+            page.contents.into_iter().map(|object| object.key).collect(),
+            page.next_continuation_token,
+        ))
     }
 }
 
@@ -140,8 +146,8 @@ impl Store for S3 {
     fn has(&self, name: &str) -> io::Result<bool> {
         let key = self.key(name);
         let action = self.bucket.head_object(Some(&self.credentials), &key);
-        let found = Self::ask(&|| self.agent.head(action.sign(SIGNED_FOR).as_str()).call());
-        found.map(|it| it.is_some())
+        let response = Self::ask(&|| self.agent.head(action.sign(SIGNED_FOR).as_str()).call());
+        response.map(|body| body.is_some())
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
@@ -166,8 +172,9 @@ impl Store for S3 {
             for key in keys {
                 // Skipping such a key could make a backup look as if it had been removed.
                 let name = key.strip_prefix(&directory);
-                let strange = || io::Error::other("the server lists keys that were not asked for");
-                names.push(name.ok_or_else(strange)?.to_owned());
+                let unexpected =
+                    || io::Error::other("the server lists keys that were not asked for");
+                names.push(name.ok_or_else(unexpected)?.to_owned());
             }
             match next {
                 None => return Ok(names),

@@ -67,9 +67,9 @@ impl Keys {
         blake3::keyed_hash(&self.instances, instance.as_bytes()).to_hex()[..32].to_owned()
     }
 
-    fn cipher(&self, head: &[u8]) -> Option<(LessSafeKey, Nonce)> {
-        let numbered = self.objects.get(usize::from(head[0]))?;
-        let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(numbered, head).as_bytes());
+    fn cipher(&self, header: &[u8]) -> Option<(LessSafeKey, Nonce)> {
+        let parent_key = self.objects.get(usize::from(header[0]))?;
+        let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(parent_key, header).as_bytes());
         Some((LessSafeKey::new(key.ok()?), Nonce::assume_unique_for_key([0; 12])))
     }
 
@@ -80,32 +80,33 @@ impl Keys {
         content: &[u8],
         buffer: &'a mut Vec<u8>,
     ) -> io::Result<&'a [u8]> {
-        let unable = || io::Error::other("encryption has failed");
-        let room = lz4_flex::block::get_maximum_output_size(content.len());
-        buffer.resize(buffer.len().max(HEAD_BYTES + 5 + room + TAG_BYTES), 0);
-        let (head, rest) = buffer.split_at_mut(HEAD_BYTES);
-        head[0] = self.objects.len().saturating_sub(1) as u8;
-        SystemRandom::new().fill(&mut head[1..]).map_err(|_| unable())?;
-        let packed = lz4_flex::block::compress_into(content, &mut rest[5..]);
-        let length = if let Some(n_bytes) = packed.ok().filter(|it| it + 4 < content.len()) {
-            rest[0] = LZ4;
-            rest[1..5].copy_from_slice(&(content.len() as u32).to_le_bytes());
-            5 + n_bytes
-        } else {
-            rest[0] = PLAIN;
-            rest[1..=content.len()].copy_from_slice(content);
-            1 + content.len()
-        };
-        let (key, nonce) = self.cipher(head).ok_or_else(unable)?;
+        let encryption_error = || io::Error::other("encryption has failed");
+        let compressed_max = lz4_flex::block::get_maximum_output_size(content.len());
+        buffer.resize(buffer.len().max(HEAD_BYTES + 5 + compressed_max + TAG_BYTES), 0);
+        let (header, rest) = buffer.split_at_mut(HEAD_BYTES);
+        header[0] = self.objects.len().saturating_sub(1) as u8;
+        SystemRandom::new().fill(&mut header[1..]).map_err(|_| encryption_error())?;
+        let compressed = lz4_flex::block::compress_into(content, &mut rest[5..]);
+        let length =
+            if let Some(n_bytes) = compressed.ok().filter(|n_bytes| n_bytes + 4 < content.len()) {
+                rest[0] = LZ4;
+                rest[1..5].copy_from_slice(&(content.len() as u32).to_le_bytes());
+                5 + n_bytes
+            } else {
+                rest[0] = PLAIN;
+                rest[1..=content.len()].copy_from_slice(content);
+                1 + content.len()
+            };
+        let (key, nonce) = self.cipher(header).ok_or_else(encryption_error)?;
         let tag = key.seal_in_place_separate_tag(nonce, Aad::from(name), &mut rest[..length]);
-        rest[length..][..TAG_BYTES].copy_from_slice(tag.map_err(|_| unable())?.as_ref());
+        rest[length..][..TAG_BYTES].copy_from_slice(tag.map_err(|_| encryption_error())?.as_ref());
         Ok(&buffer[..HEAD_BYTES + length + TAG_BYTES])
     }
 
     /// Decrypts an object. Returns `None` if it is damaged or belongs to another name or key.
     pub(crate) fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
-        let (head, body) = object.split_at_mut_checked(HEAD_BYTES)?;
-        let (key, nonce) = self.cipher(head)?;
+        let (header, body) = object.split_at_mut_checked(HEAD_BYTES)?;
+        let (key, nonce) = self.cipher(header)?;
         match key.open_in_place(nonce, Aad::from(name), body).ok()?.split_first()? {
             (&PLAIN, content) => Some(content.to_vec()),
             (&LZ4, rest) => {

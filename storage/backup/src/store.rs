@@ -63,16 +63,16 @@ pub(crate) fn in_parallel<I: Iterator + Send, T: Send, E: Send>(
     let items = Mutex::new(Some(items));
     let lock = || items.lock().unwrap_or_else(PoisonError::into_inner);
     let worker = || {
-        let all: Result<Vec<T>, E> =
+        let results: Result<Vec<T>, E> =
             std::iter::from_fn(|| lock().as_mut()?.next()).map(&work).collect();
-        all.inspect_err(|_| *lock() = None)
+        results.inspect_err(|_| *lock() = None)
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..n_workers).map(|_| scope.spawn(worker)).collect();
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         for thread in threads {
-            all.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
         }
-        Ok(all)
+        Ok(results)
     })
 }

@@ -21,7 +21,12 @@ use crate::store::blob_directories;
 const MIB: usize = 1 << 20;
 const DISK: DiskUuid = DiskUuid(Uuid::from_u128(7));
 
-struct Bench(Repository, tempfile::TempDir, InstanceUuid);
+struct Bench {
+    repository: Repository,
+    dir: tempfile::TempDir,
+    /// The id of the instance `web1`.
+    instance: InstanceUuid,
+}
 
 /// The content of a disk and the ranges that have changed.
 struct Changed(Vec<u8>, Vec<Range<u64>>);
@@ -32,7 +37,7 @@ impl Source for Changed {
     }
 
     fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
-        Ok(self.1.iter().filter(|it| it.end > from).min_by_key(|it| it.start).cloned())
+        Ok(self.1.iter().filter(|range| range.end > from).min_by_key(|range| range.start).cloned())
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
@@ -50,9 +55,11 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-fn run(mut work: impl Work) -> Result<String, BackupError> {
+fn run(mut operation: impl Work) -> Result<String, BackupError> {
     loop {
-        if let Progress::Done(summary) = work.step().inspect_err(|_| drop(work.abandon()))? {
+        if let Progress::Done(summary) =
+            operation.step().inspect_err(|_| drop(operation.abandon()))?
+        {
             return Ok(summary);
         }
     }
@@ -62,43 +69,52 @@ impl Bench {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("made");
         let s3 = std::env::var("GANTRY_TEST_S3").unwrap_or_default();
-        let (place, keys) = match s3.split(',').collect::<Vec<_>>()[..] {
-            [place, access, secret] => (format!("{place}/{}", Uuid::new_v4()), [access, secret]),
+        let (location, keys) = match s3.split(',').collect::<Vec<_>>()[..] {
+            [location, access, secret] => {
+                (format!("{location}/{}", Uuid::new_v4()), [access, secret])
+            }
             _ => (dir.path().display().to_string(), ["", ""]),
         };
         let key = "5e".repeat(32);
         let secrets = [(KEY, &*key), (ACCESS_KEY, keys[0]), (SECRET_KEY, keys[1])];
         let secrets =
             secrets.map(|(name, value)| (name.into(), value.into())).into_iter().collect();
-        let repository = Repository::new("main".parse().expect("a name"), place, secrets);
+        let repository = Repository::new("main".parse().expect("a name"), location, secrets);
         assert!(Archive::create(&repository).expect("created"));
-        Self(repository, dir, InstanceUuid(Uuid::nil()))
+        Self { repository, dir, instance: InstanceUuid(Uuid::nil()) }
     }
 
     fn open(&self) -> Archive {
-        Archive::open(&self.0).expect("opens")
+        Archive::open(&self.repository).expect("opens")
     }
 
-    fn begin(&self, id: u64, disk: Box<dyn Source>, [is_incremental, full]: [bool; 2]) -> Create {
-        let base = Base::of(&self.open(), (&web1(), BackupId(id)), full).expect("read");
+    fn begin(&self, id: u64, disk: Box<dyn Source>, is_incremental: bool, full: bool) -> Create {
+        let base = Base::of(&self.open(), &web1(), BackupId(id), full).expect("read");
         let disks = vec![DiskSource { uuid: DISK, source: disk, is_incremental }];
-        let name = (self.2, web1(), BackupId(id), Capture::Stopped);
-        Create::new(self.open(), base, name, Default::default(), disks).expect("begun")
+        let metadata = BackupMetadata {
+            uuid: self.instance,
+            instance: web1(),
+            id: BackupId(id),
+            capture: Capture::Stopped,
+        };
+        Create::new(self.open(), base, metadata, Default::default(), disks).expect("begun")
     }
 
     fn back_up(&self, id: u64, disk: &[u8]) {
-        run(self.begin(id, Box::new(disk.to_vec()), [false; 2])).expect("stored");
+        run(self.begin(id, Box::new(disk.to_vec()), false, false)).expect("stored");
     }
 
     fn restore(&self, id: u64, length: usize) -> Result<Vec<u8>, BackupError> {
-        let path = self.1.path().join("target");
+        let path = self.dir.path().join("target");
         std::fs::File::create(&path)
-            .and_then(|mut it| it.write_all(&vec![9; length]))
+            .and_then(|mut file| file.write_all(&vec![9; length]))
             .expect("made");
         let target = std::fs::File::options().write(true).open(&path).expect("opens");
-        run(Restore::new(self.open(), (&web1(), BackupId(id), &DISK.to_string()), target, false)?)?;
+        run(Restore::new(self.open(), &web1(), BackupId(id), &DISK.to_string(), target, false)?)?;
         let mut content = Vec::new();
-        std::fs::File::open(&path).and_then(|mut it| it.read_to_end(&mut content)).expect("read");
+        std::fs::File::open(&path)
+            .and_then(|mut file| file.read_to_end(&mut content))
+            .expect("read");
         Ok(content)
     }
 
@@ -112,25 +128,29 @@ impl Bench {
     }
 
     fn ids(&self) -> Vec<u64> {
-        self.open().entries(None).expect("listed").iter().map(|it| it.id.0).collect()
+        self.open().entries(None).expect("listed").iter().map(|entry| entry.id.0).collect()
     }
 
     fn damage_header(&self, id: u64) {
-        let name = self.open().entry(self.2, &web1(), BackupId(id)).name();
+        let name = self.open().entry(self.instance, &web1(), BackupId(id)).name();
         self.open().store.put(&name, b"damage").expect("written");
     }
 
     fn forget(&self, ids: &[u64]) -> Result<String, BackupError> {
-        let victims = Victims::Backups(ids.iter().copied().map(BackupId).collect());
-        run(Prune::new(self.open(), &victims, Retention::default())?)
+        let selection = Victims::Backups(ids.iter().copied().map(BackupId).collect());
+        run(Prune::new(self.open(), &selection, Retention::default())?)
     }
 
     fn blobs(&self) -> Vec<String> {
         let store = self.open().store;
-        let of = |dir: String| {
-            store.list(&dir, "").expect("listed").into_iter().map(move |it| format!("{dir}/{it}"))
+        let blobs_in = |dir: String| {
+            store
+                .list(&dir, "")
+                .expect("listed")
+                .into_iter()
+                .map(move |name| format!("{dir}/{name}"))
         };
-        blob_directories().flat_map(of).collect()
+        blob_directories().flat_map(blobs_in).collect()
     }
 
     /// The bytes that the latest backup has read and sent.
@@ -142,267 +162,280 @@ impl Bench {
 
 #[test]
 fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_gone() {
-    let bench = Bench::new();
-    let mut dice = fastrand::Rng::with_seed(1);
+    let fixture = Bench::new();
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut disk = [noise(1, 2 * MIB), vec![0; MIB], noise(2, MIB + 512)].concat();
     let mut versions = vec![disk.clone()];
-    bench.back_up(0, &disk);
+    fixture.back_up(0, &disk);
     for id in 1..8 {
         let mut changes = Vec::new();
-        for _ in 0..dice.usize(..20) {
-            let start = dice.usize(..=disk.len() / 8192) * 8192;
-            let end = disk.len().min(start + dice.choice([8192, 40960, 2 * MIB]).expect("one"));
+        for _ in 0..rng.usize(..20) {
+            let start = rng.usize(..=disk.len() / 8192) * 8192;
+            let end = disk.len().min(start + rng.choice([8192, 40960, 2 * MIB]).expect("one"));
             let new =
-                if dice.bool() { vec![0; end - start] } else { noise(dice.u64(..), end - start) };
+                if rng.bool() { vec![0; end - start] } else { noise(rng.u64(..), end - start) };
             disk[start..end].copy_from_slice(&new);
             changes.push(start as u64..end as u64);
         }
-        run(bench.begin(id, Box::new(Changed(disk.clone(), changes)), [true, false]))
+        run(fixture.begin(id, Box::new(Changed(disk.clone(), changes)), true, false))
             .expect("stored");
         versions.push(disk.clone());
     }
     for (id, version) in (0..).zip(&versions) {
-        assert!(bench.restore(id, disk.len()).expect("restored") == *version, "{id}");
-        let mut reader = Reader::new(bench.open(), &web1(), Some(BackupId(id))).expect("opens");
+        assert!(fixture.restore(id, disk.len()).expect("restored") == *version, "{id}");
+        let mut reader = Reader::new(fixture.open(), &web1(), Some(BackupId(id))).expect("opens");
         for (start, part) in (0..).step_by(70_001).zip(version.chunks(70_001)) {
             let mut bytes = vec![9; part.len()];
             reader.read(0, start, &mut bytes).expect("read");
             assert!(bytes == part, "{id} at {start}");
         }
-        bench.forget(&[id]).expect("forgotten");
+        fixture.forget(&[id]).expect("forgotten");
     }
-    assert_eq!(bench.blobs(), [""; 0]);
+    assert_eq!(fixture.blobs(), [""; 0]);
 }
 
 #[test]
 fn scattered_changes_cost_only_their_own_size() {
-    let bench = Bench::new();
+    let fixture = Bench::new();
     let mut disk = noise(1, 4 * MIB);
-    bench.back_up(1, &disk);
-    let starts = (0..4).map(|n| n * MIB + 8192);
-    starts.clone().for_each(|at| disk[at] ^= 1);
-    let changes = starts.map(|at| at as u64..at as u64 + 8192).collect();
-    run(bench.begin(2, Box::new(Changed(disk, changes)), [true, false])).expect("stored");
-    let [read, sent] = bench.costs();
+    fixture.back_up(1, &disk);
+    let starts = (0..4).map(|index| index * MIB + 8192);
+    for start in starts.clone() {
+        disk[start] ^= 1;
+    }
+    let changes = starts.map(|start| start as u64..start as u64 + 8192).collect();
+    run(fixture.begin(2, Box::new(Changed(disk, changes)), true, false)).expect("stored");
+    let [read, sent] = fixture.costs();
     assert!(read == 4 * 8192 && sent < 5 * 8192, "{read} {sent}");
 }
 
 #[test]
 fn equal_content_is_sent_once_however_many_steps_it_takes() {
-    let bench = Bench::new();
+    let fixture = Bench::new();
     let disk = noise(1, MIB).repeat(65);
-    bench.back_up(1, &disk);
-    assert!(bench.costs()[1] < MIB + 4096);
-    bench.back_up(2, &disk);
-    assert!(bench.costs()[1] < 4096 && bench.restore(2, disk.len()).expect("restored") == disk);
+    fixture.back_up(1, &disk);
+    assert!(fixture.costs()[1] < MIB + 4096);
+    fixture.back_up(2, &disk);
+    assert!(fixture.costs()[1] < 4096 && fixture.restore(2, disk.len()).expect("restored") == disk);
 }
 
 #[test]
 fn a_larger_target_is_cleared_and_a_smaller_one_is_refused() {
-    let bench = Bench::new();
-    bench.back_up(1, b"content");
-    assert_eq!(bench.restore(1, 9).expect("restored"), b"content\0\0");
-    assert!(matches!(bench.restore(1, 6), Err(BackupError::TooSmall { .. })));
+    let fixture = Bench::new();
+    fixture.back_up(1, b"content");
+    assert_eq!(fixture.restore(1, 9).expect("restored"), b"content\0\0");
+    assert!(matches!(fixture.restore(1, 6), Err(BackupError::TooSmall { .. })));
 }
 
 #[test]
 fn nothing_can_be_read_without_the_key() {
-    let bench = Bench::new();
-    bench.back_up(1, b"sesame");
-    let archive = bench.open();
-    let header = archive.entry(bench.2, &web1(), BackupId(1)).name();
-    for name in bench.blobs().into_iter().chain([header]) {
+    let fixture = Bench::new();
+    fixture.back_up(1, b"sesame");
+    let archive = fixture.open();
+    let header = archive.entry(fixture.instance, &web1(), BackupId(1)).name();
+    for name in fixture.blobs().into_iter().chain([header]) {
         let object = archive.store.get(&name).expect("read").expect("exists");
         let text = name + &String::from_utf8_lossy(&object);
         assert!(!text.contains("sesame") && !text.contains("web1"));
     }
     let key = other_key();
-    let other = Repository { key, ..bench.0.clone() };
+    let other = Repository { key, ..fixture.repository.clone() };
     assert!(matches!(Archive::create(&other), Err(BackupError::WrongKey(_))));
 }
 
 #[test]
 fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repairs_it() {
-    let bench = Bench::new();
+    let fixture = Bench::new();
     let disk = noise(1, MIB + 512);
-    bench.back_up(1, &disk);
-    let store = bench.open().store;
-    let blobs = bench.blobs();
-    for (n, name) in blobs.iter().enumerate() {
+    fixture.back_up(1, &disk);
+    let store = fixture.open().store;
+    let blobs = fixture.blobs();
+    for (index, name) in blobs.iter().enumerate() {
         let get = |name| store.get(name).expect("read").expect("exists");
         let mut changed = get(name);
-        let other = get(&blobs[(n + 1) % blobs.len()]);
+        let other = get(&blobs[(index + 1) % blobs.len()]);
         changed[30] ^= 1;
         for object in [Some(changed), Some(other), Some(Vec::new()), None] {
-            object.map_or_else(|| store.remove(name), |it| store.put(name, &it)).expect("done");
-            assert!(matches!(bench.verify(), Err(BackupError::Unsound(_))));
-            assert!(bench.restore(1, disk.len()).is_err());
+            match object {
+                Some(bytes) => store.put(name, &bytes).expect("written"),
+                None => store.remove(name).expect("removed"),
+            }
+            assert!(matches!(fixture.verify(), Err(BackupError::Unsound(_))));
+            assert!(fixture.restore(1, disk.len()).is_err());
         }
-        run(bench.begin(2, Box::new(disk.clone()), [false, true])).expect("stored");
-        bench.verify().expect("both are intact");
+        run(fixture.begin(2, Box::new(disk.clone()), false, true)).expect("stored");
+        fixture.verify().expect("both are intact");
     }
 }
 
 #[test]
 fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
-    let bench = Bench::new();
-    let mut create = bench.begin(1, Box::new(noise(1, MIB)), [false; 2]);
+    let fixture = Bench::new();
+    let mut create = fixture.begin(1, Box::new(noise(1, MIB)), false, false);
     create.step().expect("its blobs are stored");
-    bench.forget(&[]).expect("pruned");
+    fixture.forget(&[]).expect("pruned");
     assert!(matches!(run(create), Err(BackupError::Pruning)));
-    assert_eq!(bench.open().catalog(None).expect("listed"), []);
+    assert_eq!(fixture.open().catalog(None).expect("listed"), []);
 }
 
 #[test]
-fn an_interrupted_prune_holds_backups_back_and_cannot_continue_after_the_next_one() {
-    let bench = Bench::new();
-    bench.back_up(1, b"content");
-    let all = Victims::Instance(web1());
-    let interrupted = Prune::new(bench.open(), &all, Retention::default()).expect("begun");
+fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune() {
+    let fixture = Bench::new();
+    fixture.back_up(1, b"content");
+    let selection = Victims::Instance(web1());
+    let interrupted = Prune::new(fixture.open(), &selection, Retention::default()).expect("begun");
     assert!(matches!(
-        Base::of(&bench.open(), (&web1(), BackupId(2)), false),
+        Base::of(&fixture.open(), &web1(), BackupId(2), false),
         Err(BackupError::Pruning)
     ));
-    bench.forget(&[]).expect("pruned");
-    bench.back_up(2, b"content");
+    fixture.forget(&[]).expect("pruned");
+    fixture.back_up(2, b"content");
     assert!(matches!(run(interrupted), Err(BackupError::Pruning)));
-    bench.verify().expect("intact");
+    fixture.verify().expect("intact");
 }
 
 #[test]
 fn no_blob_is_removed_while_a_backup_is_unreadable() {
-    let bench = Bench::new();
-    bench.back_up(1, b"content");
-    let before = bench.blobs();
-    bench.damage_header(1);
-    assert!(bench.forget(&[]).expect("done").contains("No space is freed"));
-    assert_eq!(bench.blobs(), before);
-    let base = Base::of(&bench.open(), (&web1(), BackupId(2)), false);
+    let fixture = Bench::new();
+    fixture.back_up(1, b"content");
+    let before = fixture.blobs();
+    fixture.damage_header(1);
+    assert!(fixture.forget(&[]).expect("done").contains("No space is freed"));
+    assert_eq!(fixture.blobs(), before);
+    let base = Base::of(&fixture.open(), &web1(), BackupId(2), false);
     assert!(base.expect("not held back").warning.is_some());
 }
 
 #[test]
 fn good_backups_do_not_expire_in_favour_of_an_unreadable_one() {
-    let bench = Bench::new();
-    (1..3).for_each(|id| bench.back_up(id, b"content"));
-    bench.damage_header(2);
-    assert!(matches!(bench.keep_last(), Err(BackupError::Unreadable(BackupId(2), _))));
-    assert_eq!(bench.ids(), [1, 2]);
+    let fixture = Bench::new();
+    for id in 1..3 {
+        fixture.back_up(id, b"content");
+    }
+    fixture.damage_header(2);
+    assert!(matches!(fixture.keep_last(), Err(BackupError::Unreadable(BackupId(2), _))));
+    assert_eq!(fixture.ids(), [1, 2]);
 }
 
 #[test]
 fn a_new_instance_does_not_make_the_backups_of_its_namesake_expire() {
-    let mut bench = Bench::new();
+    let mut fixture = Bench::new();
     for id in 1..5 {
-        bench.2 = InstanceUuid(Uuid::from_u128((id / 3).into()));
-        bench.back_up(id, b"content");
+        fixture.instance = InstanceUuid(Uuid::from_u128((id / 3).into()));
+        fixture.back_up(id, b"content");
     }
-    bench.keep_last().expect("pruned");
-    assert_eq!(bench.ids(), [2, 4]);
+    fixture.keep_last().expect("pruned");
+    assert_eq!(fixture.ids(), [2, 4]);
 }
 
 #[test]
 fn only_the_first_backup_after_a_failed_verification_sends_everything() {
-    let bench = Bench::new();
+    let fixture = Bench::new();
     let disk = noise(1, MIB);
-    bench.back_up(1, &disk);
-    let archive = bench.open();
+    fixture.back_up(1, &disk);
+    let archive = fixture.open();
     archive.store.remove(&repository::blob_name(&archive.keys.id_of(&disk))).expect("removed");
-    bench.verify().expect_err("a blob is missing");
-    bench.back_up(2, &disk);
-    bench.verify().expect("both are intact");
-    bench.back_up(3, &disk);
-    assert!(bench.costs()[1] < 4096);
+    fixture.verify().expect_err("a blob is missing");
+    fixture.back_up(2, &disk);
+    fixture.verify().expect("both are intact");
+    fixture.back_up(3, &disk);
+    assert!(fixture.costs()[1] < 4096);
 }
 
 #[test]
-fn no_backup_is_made_behind_one_from_the_future() {
-    let bench = Bench::new();
-    bench.back_up(2, b"content");
-    assert!(Base::of(&bench.open(), (&web1(), BackupId(1)), true).is_err());
+fn a_backup_is_rejected_if_the_latest_one_is_dated_later() {
+    let fixture = Bench::new();
+    fixture.back_up(2, b"content");
+    assert!(Base::of(&fixture.open(), &web1(), BackupId(1), true).is_err());
 }
 
 #[test]
 fn padding_is_not_backed_up() {
-    let bench = Bench::new();
+    let fixture = Bench::new();
     let mut file = tempfile::tempfile().expect("made");
     file.write_all(b"content and padding").expect("written");
-    run(bench.begin(1, Box::new(Head(file, 7)), [false; 2])).expect("stored");
-    assert_eq!(bench.restore(1, 7).expect("fits"), b"content");
+    run(fixture.begin(1, Box::new(Head(file, 7)), false, false)).expect("stored");
+    assert_eq!(fixture.restore(1, 7).expect("fits"), b"content");
 }
 
 #[test]
-fn a_place_with_other_content_does_not_become_a_repository() {
-    let bench = Bench::new();
-    bench.back_up(1, b"content");
-    let store = bench.open().store;
+fn a_location_with_other_content_does_not_become_a_repository() {
+    let fixture = Bench::new();
+    fixture.back_up(1, b"content");
+    let store = fixture.open().store;
     for keyring in ["repository", "repository-copy"] {
         store.remove(keyring).expect("removed");
     }
-    assert!(matches!(Archive::create(&bench.0), Err(BackupError::NotEmpty(_))));
+    assert!(matches!(Archive::create(&fixture.repository), Err(BackupError::NotEmpty(_))));
 }
 
 #[test]
 fn a_listing_has_more_than_one_page() {
-    let archive = Bench::new();
-    let store = archive.open().store;
+    let fixture = Bench::new();
+    let store = fixture.open().store;
     let put = |n: u32| store.put(&format!("backups/{n}"), b"");
     crate::store::in_parallel(8, 0..1_001, put).expect("written");
     assert_eq!(store.list("backups", "").expect("listed").len(), 1_001);
 }
 
 /// Creates a good backup 1 and a backup 2, and applies `damage` to a blob that only 2 uses.
-fn with_bad_latest(harm: fn(&Archive, &str) -> io::Result<()>) -> Bench {
-    let bench = Bench::new();
-    bench.back_up(1, &[noise(1, MIB), noise(2, MIB)].concat());
-    bench.back_up(2, &[noise(1, MIB), noise(3, MIB)].concat());
-    let archive = bench.open();
-    harm(&archive, &repository::blob_name(&archive.keys.id_of(&noise(3, MIB)))).expect("changed");
-    bench
+fn with_bad_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Bench {
+    let fixture = Bench::new();
+    fixture.back_up(1, &[noise(1, MIB), noise(2, MIB)].concat());
+    fixture.back_up(2, &[noise(1, MIB), noise(3, MIB)].concat());
+    let archive = fixture.open();
+    damage(&archive, &repository::blob_name(&archive.keys.id_of(&noise(3, MIB)))).expect("changed");
+    fixture
 }
 
-fn damaged_in_catalog(bench: &Bench) -> Vec<bool> {
-    bench.open().catalog(Some(&web1())).expect("listed").iter().map(|row| row.is_damaged).collect()
+fn damaged_in_catalog(fixture: &Bench) -> Vec<bool> {
+    fixture
+        .open()
+        .catalog(Some(&web1()))
+        .expect("listed")
+        .iter()
+        .map(|row| row.is_damaged)
+        .collect()
 }
 
 #[test]
 fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
     let removed = with_bad_latest(|archive, name| archive.store.remove(name));
     let changed = with_bad_latest(|archive, name| archive.store.put(name, b"damage"));
-    for bench in [removed, changed] {
-        assert!(matches!(bench.keep_last(), Err(BackupError::Spared(_))));
-        bench.restore(1, 2 * MIB).expect("it was kept");
-        assert_eq!(damaged_in_catalog(&bench), [false, true]);
+    for fixture in [removed, changed] {
+        assert!(matches!(fixture.keep_last(), Err(BackupError::Spared(_))));
+        fixture.restore(1, 2 * MIB).expect("it was kept");
+        assert_eq!(damaged_in_catalog(&fixture), [false, true]);
     }
 }
 
 #[test]
-fn the_plan_of_a_prune_keeps_what_known_damage_keeps() {
-    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
+fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
+    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
-    let planned = || bench.open().victims(&Victims::Expired, keep).expect("listed");
+    let planned = || fixture.open().victims(&Victims::Expired, keep).expect("listed");
     assert_eq!(planned(), [BackupId(1)]);
-    bench.verify().expect_err("the latest is damaged");
+    fixture.verify().expect_err("the latest is damaged");
     assert_eq!(planned(), []);
 }
 
 #[test]
 fn the_next_good_backup_lets_the_others_expire() {
-    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
-    bench.keep_last().expect_err("the latest is damaged");
-    bench.back_up(3, &[noise(1, MIB), noise(3, MIB)].concat());
-    bench.keep_last().expect("the latest is good");
-    assert_eq!(bench.ids(), [3]);
+    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
+    fixture.keep_last().expect_err("the latest is damaged");
+    fixture.back_up(3, &[noise(1, MIB), noise(3, MIB)].concat());
+    fixture.keep_last().expect("the latest is good");
+    assert_eq!(fixture.ids(), [3]);
 }
 
 #[test]
 fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
-    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
-    bench.restore(2, 2 * MIB).expect_err("a blob is missing");
-    assert_eq!(damaged_in_catalog(&bench), [false, true]);
-    bench.back_up(3, &noise(3, MIB));
-    bench.verify().expect("the blob is back");
-    assert_eq!(damaged_in_catalog(&bench), [false; 3]);
+    let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
+    fixture.restore(2, 2 * MIB).expect_err("a blob is missing");
+    assert_eq!(damaged_in_catalog(&fixture), [false, true]);
+    fixture.back_up(3, &noise(3, MIB));
+    fixture.verify().expect("the blob is back");
+    assert_eq!(damaged_in_catalog(&fixture), [false; 3]);
 }
 
 fn other_key() -> SecretParams {
@@ -411,26 +444,26 @@ fn other_key() -> SecretParams {
 
 #[test]
 fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
-    let mut bench = Bench::new();
-    bench.back_up(1, &noise(1, MIB));
-    let with_old_keys = bench.open();
+    let mut fixture = Bench::new();
+    fixture.back_up(1, &noise(1, MIB));
+    let with_old_keys = fixture.open();
     for _repetition in 0..2 {
-        Archive::change_key(&bench.0, &other_key()).expect("changed");
+        Archive::change_key(&fixture.repository, &other_key()).expect("changed");
     }
-    assert!(matches!(Archive::open(&bench.0), Err(BackupError::WrongKey(_))));
+    assert!(matches!(Archive::open(&fixture.repository), Err(BackupError::WrongKey(_))));
 
-    bench.0.key = other_key();
-    bench.back_up(2, &noise(2, MIB));
+    fixture.repository.key = other_key();
+    fixture.back_up(2, &noise(2, MIB));
     for id in [1, 2] {
-        assert!(bench.restore(id, MIB).expect("restored") == noise(id, MIB));
+        assert!(fixture.restore(id, MIB).expect("restored") == noise(id, MIB));
     }
     with_old_keys.blob(&with_old_keys.keys.id_of(&noise(2, MIB))).expect_err("it has another key");
 }
 
 #[test]
 fn a_damaged_keyring_is_read_from_its_copy() {
-    let bench = Bench::new();
-    bench.back_up(1, &noise(1, MIB));
-    bench.open().store.put("repository", b"damage").expect("written");
-    bench.restore(1, MIB).expect("restored");
+    let fixture = Bench::new();
+    fixture.back_up(1, &noise(1, MIB));
+    fixture.open().store.put("repository", b"damage").expect("written");
+    fixture.restore(1, MIB).expect("restored");
 }

@@ -18,6 +18,15 @@ const STEP_BLOBS: usize = 64;
 /// How many damaged backups the error lists. The others are only counted.
 const NAMED_MAX: usize = 20;
 
+/// The backup that is being verified.
+#[derive(Default)]
+struct CurrentBackup {
+    /// Names the backup in messages.
+    label: String,
+    n_blobs: usize,
+    unchecked: Vec<BlobId>,
+}
+
 /// A verification in progress.
 pub struct Verify {
     archive: Arc<Archive>,
@@ -26,7 +35,7 @@ pub struct Verify {
     /// The UUIDs of the disks to verify. If empty, all disks are verified.
     disks: Vec<String>,
     entry: Option<Entry>,
-    current: (String, usize, Vec<BlobId>),
+    current: CurrentBackup,
     /// The blobs read so far, each with a description of its damage, if any.
     checked: HashMap<BlobId, Option<Box<str>>>,
     read_bytes: u64,
@@ -58,7 +67,7 @@ impl Verify {
             waiting: backups,
             disks: Vec::new(),
             entry: None,
-            current: Default::default(),
+            current: CurrentBackup::default(),
             checked: skipped.into_iter().map(|id| (id, None)).collect(),
             read_bytes: 0,
             findings: Vec::new(),
@@ -66,24 +75,25 @@ impl Verify {
     }
 
     fn begin(&mut self, entry: &Entry) -> Result<(), BackupError> {
-        self.current = (format!("backup {}", entry.id), 0, Vec::new());
+        self.current =
+            CurrentBackup { label: format!("backup {}", entry.id), ..CurrentBackup::default() };
         self.entry = Some(entry.clone());
         let header: Header = self.archive.read(&entry.name())?;
-        self.current.0 = format!("backup {} of instance {}", entry.id, header.instance);
+        self.current.label = format!("backup {} of instance {}", entry.id, header.instance);
         for disk in &header.disks {
             if self.disks.is_empty() || self.disks.contains(&disk.uuid.to_string()) {
-                self.current.2.extend(self.archive.map(disk)?.blobs);
+                self.current.unchecked.extend(self.archive.map(disk)?.blobs);
             }
         }
-        self.current.2.retain(|id| self.checked.get(id) != Some(&None));
-        self.current.1 = self.current.2.len();
+        self.current.unchecked.retain(|id| self.checked.get(id) != Some(&None));
+        self.current.n_blobs = self.current.unchecked.len();
         Ok(())
     }
 
     /// Reads the next batch of blobs and returns the first damage found.
     fn check_blobs(&mut self) -> Result<Option<Box<str>>, BackupError> {
-        let left = &mut self.current.2;
-        let next = left.split_off(left.len().saturating_sub(STEP_BLOBS));
+        let unchecked = &mut self.current.unchecked;
+        let next = unchecked.split_off(unchecked.len().saturating_sub(STEP_BLOBS));
         let new = next.iter().filter(|id| !self.checked.contains_key(*id));
         let check = |id: &BlobId| match self.archive.blob(id) {
             Ok(content) => Ok((*id, content.len() as u64, None)),
@@ -104,32 +114,37 @@ impl Verify {
             let read = in_mib(self.read_bytes);
             return Ok(Progress::Done(format!("{n_backups} backup(s) are intact; read {read}")));
         }
-        let first = format!("{n_damaged} of {n_backups} backup(s) cannot be restored");
-        let named = self.findings.drain(..).take(NAMED_MAX);
-        Err(BackupError::Unsound([first].into_iter().chain(named).collect()))
+        let summary = format!("{n_damaged} of {n_backups} backup(s) cannot be restored");
+        let listed = self.findings.drain(..).take(NAMED_MAX);
+        Err(BackupError::Unsound([summary].into_iter().chain(listed).collect()))
     }
 }
 
 impl Work for Verify {
     fn step(&mut self) -> Result<Progress, BackupError> {
-        let damage = if !self.current.2.is_empty() {
+        let damage = if !self.current.unchecked.is_empty() {
             self.check_blobs()?
         } else if let Some(entry) = self.waiting.pop() {
             match self.begin(&entry) {
                 Err(error) if error.is_loss() => Some(error.to_string().into()),
-                begun => begun.map(|()| None)?,
+                result => result.map(|()| None)?,
             }
         } else {
             return self.verdict();
         };
         if let Some(damage) = damage {
-            let noted = self.entry.iter().try_for_each(|it| self.archive.record_damage(it));
-            let note =
-                noted.err().map(|_| "; it could not be noted, so use --full for the next backup");
-            self.findings.push(format!("{}: {damage}{}", self.current.0, note.unwrap_or_default()));
-            self.current.2.clear();
+            let recorded = match &self.entry {
+                Some(entry) => self.archive.record_damage(entry),
+                None => Ok(()),
+            };
+            let note = match recorded {
+                Ok(()) => "",
+                Err(_) => "; it could not be noted, so use --full for the next backup",
+            };
+            self.findings.push(format!("{}: {damage}{note}", self.current.label));
+            self.current.unchecked.clear();
         } else if let Some(entry) = &self.entry
-            && self.current.2.is_empty()
+            && self.current.unchecked.is_empty()
             && self.disks.is_empty()
             && self.archive.is_damaged(entry)?
         {
@@ -137,9 +152,10 @@ impl Work for Verify {
             let name = entry.own_damage();
             self.archive.store.remove(&name).map_err(failed("remove", &name))?;
         }
-        let each = self.current.1.max(1) as u64;
-        let all = self.n_backups as u64;
-        let left = self.waiting.len() as u64 * each + self.current.2.len() as u64;
-        Ok(Progress::of(Activity::RepositoryScan, all * each - left, all * each))
+        let per_backup = self.current.n_blobs.max(1) as u64;
+        let total = self.n_backups as u64 * per_backup;
+        let remaining =
+            self.waiting.len() as u64 * per_backup + self.current.unchecked.len() as u64;
+        Ok(Progress::of(Activity::RepositoryScan, total - remaining, total))
     }
 }
