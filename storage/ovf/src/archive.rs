@@ -12,11 +12,12 @@ use crate::error::OvfError;
 use crate::files;
 use crate::gzip::Gzip;
 
-/// Most members. Lower refuses packages with many translations; higher lets one use more inodes.
+/// The maximum number of members. A lower value rejects packages with many translations; a higher
+/// one lets an archive use more inodes.
 const MEMBERS_MAX: usize = 256;
 
-/// Most bytes between the contents of two members. The library keeps long names and extended
-/// headers in memory, whatever their size.
+/// The maximum number of bytes between the contents of two members. The `tar` crate keeps long
+/// names and extended headers in memory, whatever their size.
 const HEADER_BYTES_MAX: u64 = 1 << 20;
 
 /// Fails when more than `left` bytes are read.
@@ -34,7 +35,7 @@ impl Read for Limited<'_> {
     }
 }
 
-/// Why an archive is refused.
+/// The reason why an archive is rejected.
 #[derive(Debug, thiserror::Error)]
 enum ArchiveError {
     #[error("it is damaged or not a tar archive; copy it again")]
@@ -53,7 +54,7 @@ enum ArchiveError {
 pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     let failed = OvfError::io("unpack", path);
     let refuse = |problem: ArchiveError| OvfError::invalid(path, problem);
-    // The library's errors repeat bytes of the file, so only the system's are passed on.
+    // The `tar` crate's errors repeat bytes of the file, so only OS errors are passed on.
     let damaged = |error: io::Error| match error.raw_os_error() {
         Some(_) => failed(error),
         None => refuse(ArchiveError::Damaged),
@@ -85,7 +86,7 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
             return Err(refuse(ArchiveError::IncompleteMember { name: name.to_owned() }));
         }
         left.set(HEADER_BYTES_MAX);
-        // macOS adds a hidden companion to each file.
+        // macOS adds a hidden `._` file for each file.
         if name.to_ascii_lowercase().ends_with(".ovf") && !name.starts_with("._") {
             descriptors.push(name.to_owned());
         }
@@ -113,7 +114,7 @@ pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), OvfE
         header.set_uid(0);
         header.set_gid(0);
         archive.append_data(&mut header, name, file).map_err(&failed)?;
-        // Frees its space for the next one.
+        // Free the space for the next file.
         std::fs::remove_file(dir.join(name)).map_err(&failed)?;
     }
     archive.finish().map_err(failed)

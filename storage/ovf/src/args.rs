@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line arguments of `gantry ovf`.
 
 use std::path::PathBuf;
 
@@ -95,7 +95,7 @@ pub(crate) enum DiskFormat {
     Raw,
     Vmdk,
     Qcow2,
-    // Accepted only to explain the refusal.
+    // Accepted only so that the error can explain why it is not supported.
     #[value(hide = true)]
     Cow,
 }

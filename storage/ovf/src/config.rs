@@ -1,4 +1,4 @@
-//! A machine as the `config.ini` of an export, and back.
+//! Converts between a machine and the `config.ini` of an export.
 
 use gantry_model::config::exports::section::{
     BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
@@ -33,7 +33,7 @@ pub(crate) fn dump_name(index: usize) -> String {
     format!("disk{index}.raw")
 }
 
-/// The dumps must be raw, and as long as the capacities of their disks.
+/// Builds the `config.ini`. The dumps must be raw and as long as the capacities of their disks.
 pub(crate) fn write(machine: &Machine) -> ExportConfig {
     let mut config = ExportConfig::default();
     for (name, section) in [
@@ -73,7 +73,7 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
     config
 }
 
-/// The images of the result are the dumps.
+/// Reads a machine from a `config.ini`. Each disk's image refers to its dump.
 pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
     if config.get(EXPORT, "version") != Some("0") {
         return Err(ConfigError::Version);

@@ -17,7 +17,7 @@ use crate::machine::{Disk, Image};
 
 const QEMU_IMG: &str = "/usr/bin/qemu-img";
 
-/// Why a disk image of a package is refused. All sizes are in bytes.
+/// The reason why a disk image of a package is rejected. All sizes are in bytes.
 #[derive(Debug, thiserror::Error)]
 enum ImageError {
     #[error("it is shorter than its disk of {capacity} bytes; copy the package again")]
@@ -28,13 +28,14 @@ enum ImageError {
     Unfit(ImageProblem),
 }
 
-/// Writes a disk of the package in `dir` to a new, flushed file of whole MiB. Returns its length.
+/// Converts a disk of the package in `dir` to a new raw dump, rounded up to whole MiB, and flushes
+/// it. Returns the dump's length in bytes.
 pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
     let dump = files::create(path)?;
     let failed = OvfError::io("write", path);
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
-        // Nothing else tells that a raw image was cut short. Capacities are rounded up to MiB.
+        // Only its length reveals that a raw image is truncated. Capacities are rounded up to MiB.
         let is_raw = fill(image, &file, &dump, path)?;
         let found = dump.metadata().map_err(&failed)?.len();
         let whole = disk.capacity_bytes;
@@ -49,7 +50,7 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
     Ok(bytes)
 }
 
-/// A compressed image is unpacked into an unnamed file in `scratch`.
+/// Opens an image. A compressed one is first unpacked into an unnamed file in `scratch`.
 fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfError> {
     let file = files::open_in(dir, &image.file)?;
     let found = files::length(&file, &image.file)?;
@@ -67,7 +68,7 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfErro
     unpack().map_err(OvfError::io("decompress", Path::new(&image.file)))
 }
 
-/// Returns whether the image is raw.
+/// Writes the image's content to `dump`. Returns whether the image is raw.
 fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, OvfError> {
     // A guest can write the header of any format to its disk, so a raw image is never probed.
     if image.format == DiskFormat::Raw.uri() {
@@ -84,7 +85,7 @@ fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, Ov
     }
 }
 
-/// Uses the open file, because someone may have replaced its name with a link.
+/// Probes the format through the open file, because its path may have been replaced by a symlink.
 fn probe(file: &File) -> Result<ImageFile, StorageError> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     ImageFile::open(Path::new(&path), &ImagePaths::anywhere())
@@ -118,7 +119,7 @@ pub(crate) fn to_image(dump: File, format: DiskFormat, path: &Path) -> Result<()
     // With `-f raw`, QEMU does not interpret what the guest has written.
     command.args(["convert", "-f", "raw", "-O", format.name()]);
     if format == DiskFormat::Vmdk {
-        // The only kind that VMware accepts in a package.
+        // VMware accepts only this subformat in a package.
         command.args(["-o", "subformat=streamOptimized,adapter_type=lsilogic"]);
     }
     let output = command.arg("/proc/self/fd/0").arg(path).stdin(dump).output();
@@ -130,7 +131,7 @@ pub(crate) fn to_image(dump: File, format: DiskFormat, path: &Path) -> Result<()
     Err(OvfError::io("write", path)(io::Error::other(said)))
 }
 
-/// Writes the compressed content of a file to a new one.
+/// Compresses `file` into a new file at `path`.
 pub(crate) fn compress(file: File, path: &Path) -> Result<(), OvfError> {
     let packed = files::create(path)?;
     let written = Gzip::compress(file).and_then(|mut it| files::write_sparse(&mut it, &packed));

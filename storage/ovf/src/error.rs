@@ -1,4 +1,4 @@
-//! Why a conversion failed.
+//! The error type of OVF conversions.
 
 use std::error::Error;
 use std::io;
@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use gantry_storage::StorageError;
 
-/// Why a conversion failed. The text does not repeat the source; print the whole chain.
+/// A failed conversion. The message does not repeat the source, so print the whole chain.
 #[derive(Debug, thiserror::Error)]
 pub enum OvfError {
     /// A file could not be read or written, or a program failed on it.
     #[error("cannot {attempt} {path:?}")]
     Io {
-        /// What was tried, as a verb.
+        /// The action that failed, as a verb.
         attempt: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The content of a file is wrong, unsafe or not supported.
@@ -38,29 +38,29 @@ pub enum OvfError {
     /// A file differs from the manifest.
     #[error("{file:?} does not have the checksum that the manifest lists; copy the package again")]
     Checksum {
-        /// Its name in the package.
+        /// The file's name in the package.
         file: String,
     },
     /// An image is damaged, or could not be written as a raw disk.
     #[error("cannot convert the disk image {file:?}")]
     Image {
-        /// Its name in the package.
+        /// The image's name in the package.
         file: String,
-        /// The reason.
+        /// The error from probing or converting the image.
         source: Box<StorageError>,
     },
-    /// The export script of an OS wrote the dump, in a format of its own.
+    /// The dump was written by an OS export script, in that script's own format.
     #[error(
         "dump {file:?} is not a whole disk; export the instance with `gnt-backup export --raw`"
     )]
     NotWholeDisk {
-        /// Its name in the export.
+        /// The dump's name in the export.
         file: String,
     },
-    /// The result would replace something.
+    /// The result would overwrite an existing file or directory.
     #[error("{path:?} already exists; remove it, or use --name or --output-dir")]
     Exists {
-        /// What exists.
+        /// The path that already exists.
         path: PathBuf,
     },
 }

@@ -1,4 +1,4 @@
-//! From an export to a package.
+//! Converts an export to an OVF or OVA package.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportE
     }
 }
 
-/// Only the length tells whether an OS script has copied a whole disk.
+/// Opens a disk's dump. Only its length tells whether an OS script has copied the whole disk.
 fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError> {
     let Image { file, file_bytes, .. } = disk.image.take().unwrap_or_default();
     let dump = files::open_in(dir, &file)?;

@@ -10,7 +10,7 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::error::OvfError;
 
-/// Bytes that are copied at once. Lower takes more calls; higher finds fewer holes.
+/// The copy buffer's size. A lower value takes more system calls; a higher one finds fewer holes.
 pub(crate) const PIECE_BYTES: usize = 64 * 1024;
 
 /// Why a file of a package or export is not read.
@@ -26,7 +26,7 @@ enum FileError {
     NotUtf8,
 }
 
-/// Whether a name from a stranger stays in its directory, and is no URL.
+/// Whether an untrusted name stays within its directory and is not a URL.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     !["", ".", ".."].contains(&name)
         && !name.contains(|it: char| it.is_control() || "/\\:".contains(it))

@@ -1,4 +1,4 @@
-//! Runs `gzip`, confined, as a filter.
+//! Runs `gzip` as a sandboxed filter.
 
 use std::fs::File;
 use std::io::{self, PipeReader, Read, Seek};
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use gantry_host::{Command, Confined};
 
-/// How long gzip may produce nothing. Lower fails on busy disks; higher waits for one that hangs.
+/// How long gzip may produce no output. A lower value fails on busy disks; a higher one detects
+/// hangs later.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
-/// The output of gzip. If gzip fails, so does reading the end.
+/// Reads the output of gzip. If gzip fails, the read that reaches the end returns the error.
 pub(crate) struct Gzip {
     program: Option<Confined>,
     output: PipeReader,

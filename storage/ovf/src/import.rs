@@ -1,4 +1,4 @@
-//! From a package to an export.
+//! Converts an OVF or OVA package to an export.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -81,7 +81,7 @@ fn create_dir(path: &Path) -> Result<(), OvfError> {
     DirBuilder::new().mode(0o700).create(path).map_err(OvfError::io("create", path))
 }
 
-/// The directory with the files of the package, and the name of its descriptor.
+/// Unpacks the package if it is an OVA. Returns its directory and the name of its descriptor.
 fn locate(
     package: &Path,
     staging: &Staging,
@@ -90,7 +90,7 @@ fn locate(
     let has_extension = |it: &str| package.extension().is_some_and(|x| x.eq_ignore_ascii_case(it));
     if has_extension("ova") {
         report(Event::Progress(format!("Unpacking {package:?}")));
-        // No instance has this name.
+        // This is not a valid instance name, so it cannot collide with the export.
         let dir = staging.dir().join(".package");
         create_dir(&dir)?;
         return archive::unpack(package, &dir).map(|ovf| (dir, ovf));
@@ -136,7 +136,7 @@ fn write_dumps(
 
 fn config_text(machine: &Machine) -> Result<String, ImportError> {
     let text = config::write(machine).to_text();
-    // Ganeti would take a carriage return for the end of a line.
+    // Ganeti would treat a carriage return as the end of a line.
     let is_unsafe = |it: char| it.is_control() && it != '\n' && it != '\t';
     if let Some(line) = text.split('\n').find(|line| line.contains(is_unsafe)) {
         return Err(ImportError::ControlCharacters { line: line.to_owned() });

@@ -1,10 +1,11 @@
-//! Converts between OVF packages and exports: Ganeti's `ovfconverter` (C259).
+//! Converts between OVF packages and exports, like Ganeti's `ovfconverter`.
 //!
 //! Both directions go through one description of the machine. A package is untrusted: it can only
 //! name regular files beside its descriptor, and its images are read by confined programs
 //! ([`gantry_storage::ImageFile`]). The result is built in a hidden directory and then renamed.
 //!
-//! Deliberately absent: the cluster, downloads, signatures, and packages with several machines.
+//! The converter does not contact the cluster, download files or verify signatures, and it does
+//! not support packages with several machines.
 
 #![warn(missing_docs)]
 
@@ -28,10 +29,10 @@ use std::path::{Path, PathBuf};
 pub use args::{ExportArgs, ImportArgs, OvfCommand};
 pub use error::OvfError;
 
-/// What a conversion reports while it runs. Texts from a package are quoted and escaped.
+/// A message from a running conversion. Text from a package is quoted and escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A step that may take long has begun.
+    /// A potentially long step has started.
     Progress(String),
     /// The result may not be what the user expects.
     Warning(String),
@@ -40,10 +41,12 @@ pub enum Event {
 type Report<'a> = &'a mut dyn FnMut(Event);
 
 /// Runs a conversion, and returns the new export directory, `.ovf` file or `.ova` file.
-/// `exports` is this node's directory of exports. Blocks its thread.
+/// `exports` is this node's export directory. Blocks its thread.
 ///
 /// # Errors
-/// When the input is refused, or the result exists or cannot be written. Nothing is left behind.
+/// [`OvfError::Usage`] for a wrong option, [`OvfError::Exists`] if the result already exists, and
+/// [`OvfError::Io`] if a file cannot be read or written. The other variants reject the input.
+/// Nothing is left behind.
 pub fn run(
     command: &OvfCommand,
     exports: &Path,

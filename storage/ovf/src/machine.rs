@@ -1,4 +1,4 @@
-//! A virtual machine, as far as both an OVF descriptor and a `config.ini` can describe it.
+//! The description of a virtual machine that an OVF descriptor and a `config.ini` have in common.
 
 use gantry_model::config::exports::Section;
 use gantry_model::config::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
@@ -22,18 +22,19 @@ pub(crate) const NIC_FIELDS: [(&str, &str); 7] = [
 pub(crate) struct Machine {
     /// Not necessarily a valid instance name.
     pub(crate) name: String,
-    /// Empty if it has none.
+    /// Empty if the machine has no OS.
     pub(crate) os: String,
-    /// Only the public ones.
+    /// Only the public OS parameters.
     pub(crate) os_params: Section,
     pub(crate) hypervisor: Option<String>,
     pub(crate) hv_params: Section,
-    /// Parameters that nobody had changed. Ganeti must not see them, as it lacks some.
+    /// Parameters that still have their default values. They are hidden from Ganeti, which does not
+    /// know all of them.
     pub(crate) hv_defaults: Section,
     pub(crate) backend: Section,
     pub(crate) template: Option<String>,
     pub(crate) tags: Vec<String>,
-    /// With the keys of [`NIC_FIELDS`]; what is missing is left to the cluster.
+    /// Each has the keys of [`NIC_FIELDS`]. The cluster chooses the values of missing keys.
     pub(crate) nics: Vec<Section>,
     pub(crate) disks: Vec<Disk>,
 }
@@ -42,7 +43,7 @@ pub(crate) struct Machine {
 pub(crate) struct Disk {
     pub(crate) name: Option<String>,
     pub(crate) mode: Option<String>,
-    /// 0 if only the image knows it.
+    /// 0 if the capacity must be taken from the image.
     pub(crate) capacity_bytes: u64,
     /// `None` for an empty disk.
     pub(crate) image: Option<Image>,
@@ -85,7 +86,7 @@ pub(crate) enum MachineError {
     ParameterName(String),
 }
 
-/// Why the settings of a disk are refused.
+/// The reason why the settings of a disk are rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskError {
     #[error("name {0:?} must be a short text other than a number")]
@@ -96,7 +97,7 @@ pub(crate) enum DiskError {
     NoSize,
 }
 
-/// Which setting of an interface is refused, with its value.
+/// A rejected NIC setting, with its value.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NicError {
     #[error("mac {0:?} must be a unicast MAC address")]
@@ -109,7 +110,7 @@ pub(crate) enum NicError {
     Name(String),
 }
 
-/// `None` for the words with which Ganeti leaves a value open.
+/// Returns `text`, or `None` if it is one of Ganeti's words for an unset value.
 pub(crate) fn given(text: &str) -> Option<String> {
     let is_open = ["", "auto", "none"].iter().any(|word| text.eq_ignore_ascii_case(word));
     (!is_open).then(|| text.to_owned())
@@ -122,7 +123,7 @@ fn is_parameter_name(name: &str) -> bool {
 }
 
 impl Machine {
-    /// Refuses what an import would refuse, before any disk is converted.
+    /// Rejects what `gnt-backup import` would reject, before any disk is converted.
     pub(crate) fn check(&self) -> Result<(), MachineError> {
         let n_disks = self.disks.len();
         let n_nics = self.nics.len();

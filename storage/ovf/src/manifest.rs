@@ -10,17 +10,17 @@ use crate::error::OvfError;
 use crate::files::{self, PIECE_BYTES};
 use crate::{Event, Report};
 
-/// Largest manifest: hundreds of files. Higher only takes more memory.
+/// The maximum size of a manifest. It is enough for hundreds of files and limits memory use.
 const MANIFEST_BYTES_MAX: usize = 64 * 1024;
 
-/// A line of a manifest that cannot be read. Lines are counted from 1.
+/// A manifest line that cannot be parsed. Lines are counted from 1.
 #[derive(Debug, thiserror::Error)]
 #[error("line {number} must be SHA1, SHA256 or SHA512(FILE)= CHECKSUM")]
 struct MalformedLine {
     number: usize,
 }
 
-/// The manifest for these files of `dir`.
+/// Builds the manifest for these files in `dir`.
 pub(crate) fn of(dir: &Path, names: &[String]) -> Result<String, OvfError> {
     let line = |name: &String| {
         checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
@@ -28,7 +28,7 @@ pub(crate) fn of(dir: &Path, names: &[String]) -> Result<String, OvfError> {
     names.iter().map(line).collect()
 }
 
-/// Checks all files that the manifest lists, and warns about those in `used` that it omits.
+/// Checks all files that the manifest lists, and warns about files in `used` that it omits.
 pub(crate) fn verify(
     dir: &Path,
     manifest: &str,

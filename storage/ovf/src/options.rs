@@ -1,4 +1,4 @@
-//! Lets the options of an import override the package.
+//! Applies the import options that override settings of the package.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::exports::Section;
@@ -10,7 +10,7 @@ use crate::args::ImportArgs;
 use crate::error::OvfError;
 use crate::machine::{Disk, DiskError, Machine, NIC_FIELDS, NicError, check_nic, given};
 
-/// Why the value of an option is refused.
+/// The reason why the value of an option is rejected.
 #[derive(Debug, thiserror::Error)]
 enum OptionError {
     #[error("{0:?} is given twice")]
@@ -77,10 +77,10 @@ pub(crate) fn apply(args: &ImportArgs, machine: &mut Machine) -> Result<(), OvfE
     Ok(())
 }
 
-/// Reads `a=1,b,no_c`. A backslash protects a comma.
+/// Parses `a=1,b,no_c`. A backslash escapes a comma.
 fn key_values(text: &str) -> Result<Section, OptionError> {
     let mut pairs = Section::new();
-    // No argument of a program contains a NUL.
+    // NUL is a safe placeholder, because command-line arguments cannot contain it.
     for item in text.replace("\\,", "\0").split(',').filter(|item| !item.is_empty()) {
         let flag = item.strip_prefix("no_").map_or((item, "True"), |key| (key, "False"));
         let (key, value) = item.split_once('=').unwrap_or(flag);
@@ -101,7 +101,7 @@ fn size(text: &str) -> Result<MiB, OptionError> {
         _ => 0.0,
     };
     match number.trim().parse::<f64>().map(|number| number * factor) {
-        // Whole 4 MiB, like the sizes of all other commands.
+        // Round up to a multiple of 4 MiB, as all other commands do.
         Ok(mib) if mib > 0.0 && mib < 1e12 => Ok(MiB((mib.ceil() as u64).next_multiple_of(4))),
         _ => Err(OptionError::Size(text.to_owned())),
     }
@@ -158,7 +158,7 @@ fn template(name: &str) -> Result<String, OptionError> {
     }
 }
 
-/// Reads options of the form `N:KEY=VALUE,...`, and sorts them by N.
+/// Parses options of the form `N:KEY=VALUE,...` and sorts them by N.
 fn devices(options: &[String], keys: &[&'static str]) -> Result<Vec<Section>, OptionError> {
     let mut devices = vec![None; options.len()];
     for text in options {

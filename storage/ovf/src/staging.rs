@@ -10,11 +10,11 @@ use tempfile::TempDir;
 
 use crate::error::OvfError;
 
-/// Dropping it removes everything that was not published.
+/// The staging directory. Dropping it removes everything that was not published.
 pub(crate) struct Staging {
     hidden: TempDir,
     output: PathBuf,
-    // After `hidden`, which has to be dropped first.
+    // Declared after `hidden`, which must be dropped first.
     _created: Created,
 }
 
@@ -23,7 +23,7 @@ struct Created(Vec<PathBuf>);
 
 impl Drop for Created {
     fn drop(&mut self) {
-        // Fails if they contain a result.
+        // This fails, as intended, if the directories contain a published result.
         let _in_use = self.0.iter().try_for_each(fs::remove_dir);
     }
 }
@@ -41,18 +41,19 @@ impl Staging {
         Ok(Self { hidden, output, _created: created })
     }
 
-    /// An absolute path.
+    /// The absolute path of the staging directory.
     pub(crate) fn dir(&self) -> &Path {
         self.hidden.path()
     }
 
-    /// Fails early if publishing would.
+    /// Fails early if publishing `name` would fail because it already exists.
     pub(crate) fn check_free(&self, name: &str) -> Result<(), OvfError> {
         let path = self.output.join(name);
         if path.symlink_metadata().is_ok() { Err(OvfError::Exists { path }) } else { Ok(()) }
     }
 
-    /// Moves all these entries to the output directory or none, and returns the last one's path.
+    /// Moves either all of these entries to the output directory or none. Returns the path of the
+    /// last one.
     pub(crate) fn publish(self, names: &[String]) -> Result<PathBuf, OvfError> {
         let mut path = PathBuf::new();
         for (n_moved, name) in names.iter().enumerate() {
@@ -72,7 +73,7 @@ impl Staging {
     }
 }
 
-/// Claims the name first, because NFS has no rename that refuses to replace.
+/// Renames without replacing. It creates `to` first, because NFS lacks `RENAME_NOREPLACE`.
 fn move_new(from: &Path, to: &Path) -> io::Result<()> {
     File::open(from)?.sync_all()?;
     let is_dir = from.is_dir();

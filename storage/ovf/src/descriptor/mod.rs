@@ -1,7 +1,7 @@
 //! The `.ovf` file of a package.
 //!
-//! Ganeti's section has these elements that Ganeti ignores: `Backend`, `Disks`, `Defaults` in
-//! `Hypervisor`, `Label` in `OperatingSystem`, and `Name` and `Vlan` in `Nic`.
+//! Gantry adds these elements to Ganeti's section, which Ganeti ignores: `Backend`, `Disks`,
+//! `Defaults` in `Hypervisor`, `Label` in `OperatingSystem`, and `Name` and `Vlan` in `Nic`.
 
 mod read;
 mod write;

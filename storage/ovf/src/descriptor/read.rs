@@ -9,16 +9,16 @@ use roxmltree::{Document, Node, ParsingOptions};
 use super::{ETHERNET, MEMORY, PROCESSOR};
 use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
 
-/// Largest descriptor. Those with licenses in many languages have about 1 MiB.
+/// The maximum size of a descriptor. One with licenses in many languages has about 1 MiB.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
 
-/// Most elements and texts. Higher lets a hostile descriptor take more time and memory.
+/// The maximum number of XML nodes. It limits the time and memory that a hostile descriptor takes.
 const NODES_MAX: u32 = 50_000;
 
-/// Why a descriptor is refused.
+/// The reason why a descriptor is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DescriptorError {
-    /// The parser's text is escaped, because it repeats parts of the file.
+    /// The parser's message is escaped, because it repeats parts of the file.
     #[error("its XML is refused: {}", .problem.to_string().escape_debug())]
     Xml { problem: roxmltree::Error },
     #[error("it has a VirtualSystemCollection; export each machine separately")]
@@ -33,7 +33,7 @@ pub(crate) enum DescriptorError {
     Disk { id: String, problem: DiskElementError },
 }
 
-/// Why a `Disk` element, or the `File` that it refers to, is refused.
+/// The reason why a `Disk` element, or the `File` that it refers to, is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskElementError {
     #[error("parentRef is not supported; export the machine without snapshots")]
@@ -48,7 +48,7 @@ pub(crate) enum DiskElementError {
     Capacity(#[from] InvalidSize),
 }
 
-/// An amount and its units that do not make a number of bytes.
+/// An amount and units that cannot be converted to bytes.
 #[derive(Debug, thiserror::Error)]
 #[error("{amount:?} {units:?} must be a size like \"8\" \"byte * 2^20\"")]
 pub(crate) struct InvalidSize {
@@ -209,7 +209,7 @@ fn nic(item: Element<'_>) -> Section {
     fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
 
-/// As VMware or VirtualBox records it.
+/// Whether the machine uses UEFI, according to VMware's or VirtualBox's extension.
 fn has_uefi(system: Element<'_>) -> bool {
     let vmware = system.child("VirtualHardwareSection").find("Config", "key", Some("firmware"));
     let virtualbox = system.child("Machine").child("Hardware").child("Firmware");
@@ -244,11 +244,11 @@ fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementE
         format: disk.attribute("format").unwrap_or_default().to_owned(),
         is_gzip,
     };
-    // The capacity may be a variable; the image knows its own.
+    // The capacity may be a variable. Then the image's own size is used.
     Ok(Disk { capacity_bytes: capacity.unwrap_or(0), image: Some(image), ..Disk::default() })
 }
 
-/// An amount in units such as `byte * 2^20` or `MegaBytes`.
+/// Converts an amount in units such as `byte * 2^20` or `MegaBytes` to bytes.
 fn bytes(amount: &str, units: &str) -> Result<u64, InvalidSize> {
     let power = |text: &str| {
         let (base, exponent) = text.strip_prefix("byte*")?.split_once('^')?;

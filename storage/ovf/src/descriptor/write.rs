@@ -15,7 +15,7 @@ const OPTIONAL: (&str, &str) = ("ovf:required", "false");
 /// The SCSI controller's own address.
 const CONTROLLER_UNIT: usize = 7;
 
-/// An external descriptor lacks Ganeti's section.
+/// Renders the descriptor. With `is_external`, Ganeti's section is omitted.
 pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
     let mut xml = Xml::new();
     let namespaces = [
@@ -55,7 +55,7 @@ pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
     xml.finish()
 }
 
-/// Ganeti makes one interface of each network, and finds the mode in its name.
+/// Ganeti creates one NIC per network and takes the NIC's mode from the network's name.
 fn network_name(index: usize, nic: &Section) -> String {
     format!("{}{index}", nic.get("mode").map_or("network", String::as_str))
 }
@@ -142,7 +142,7 @@ fn ganeti(xml: &mut Xml, machine: &Machine) {
     xml.leaf("gnt:Tags", &machine.tags.join(" "));
     parameters(xml, "gnt:Backend", &machine.backend);
     xml.open("gnt:OperatingSystem", &[]);
-    // Ganeti gives the disks to the import script of this OS.
+    // Ganeti passes the disks to the import script of this OS.
     xml.leaf("gnt:Name", gantry_model::config::exports::RAW_OS);
     xml.leaf("gnt:Label", &machine.os);
     parameters(xml, "gnt:Parameters", &machine.os_params);

@@ -2,7 +2,7 @@
 
 pub(super) type Attributes<'a> = &'a [(&'a str, &'a str)];
 
-/// Names are written as they are; texts and values are escaped.
+/// An XML writer. Names are written unchanged; text and attribute values are escaped.
 pub(super) struct Xml {
     text: String,
     open: Vec<&'static str>,

@@ -1,4 +1,4 @@
-//! Exports become packages, and come back the same.
+//! Tests that exports convert to packages and back without changes.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ disk2_dump = three\ndisk2_size = 1\ndisk2_name = efivars
 [os_private]\nword = hunter2
 ";
 
-/// The guest has written the header of an image with a backing file to its second disk.
+/// An export whose guest has written a qcow2 header with a backing file to its second disk.
 fn rig() -> Rig {
     let rig = Rig::new();
     rig.write("in/config.ini", CONFIG);

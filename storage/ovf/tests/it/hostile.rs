@@ -1,4 +1,5 @@
-//! Packages that reach outside themselves, or are damaged, are refused without leaving anything.
+//! Tests that damaged packages, and packages that refer to outside files, are rejected without
+//! leaving anything behind.
 
 use crate::rig::{Rig, descriptor};
 

@@ -1,4 +1,4 @@
-//! Packages of other programs become exports.
+//! Tests that packages of other programs convert to exports.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! A temporary directory with `in`, the input, and `exports`, which does not exist yet.
+//! The test fixture: a temporary directory with the input in `in`. `exports` does not exist yet.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -73,7 +73,7 @@ impl Rig {
         rig
     }
 
-    /// With the package `in/vm.ovf`, whose image is `in/a.vmdk`.
+    /// A fixture with the package `in/vm.ovf`, whose image is `in/a.vmdk`.
     pub(crate) fn with_package() -> Self {
         let rig = Self::new();
         rig.write("plain", content());
@@ -105,7 +105,7 @@ impl Rig {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// A word that starts with `@` is a path in the temporary directory.
+    /// Runs a command line. An argument that starts with `@` is a path in the temporary directory.
     pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, OvfError> {
         let word = |it: &str| it.strip_prefix('@').map_or(it.into(), |name| self.path(name));
         let words = ["ovf"].into_iter().chain(line.split_whitespace()).map(word);
@@ -117,7 +117,7 @@ impl Rig {
         })
     }
 
-    /// The command fails with these words, and leaves all files as they were.
+    /// Asserts that the command fails with `message` and leaves all files unchanged.
     #[track_caller]
     pub(crate) fn refuses(&mut self, line: &str, words: &str) {
         let list = "find .. -type d -print -o -printf '%p %s %T@\n' | sort";
