@@ -53,11 +53,11 @@ enum ArchiveError {
 /// Unpacks an archive into an empty directory, and returns the name of its descriptor.
 pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     let failed = OvfError::io("unpack", path);
-    let refuse = |problem: ArchiveError| OvfError::invalid(path, problem);
+    let reject = |problem: ArchiveError| OvfError::invalid(path, problem);
     // The `tar` crate's errors repeat bytes of the file, so only OS errors are passed on.
     let damaged = |error: io::Error| match error.raw_os_error() {
         Some(_) => failed(error),
-        None => refuse(ArchiveError::Damaged),
+        None => reject(ArchiveError::Damaged),
     };
     let file = File::open(path).map_err(&failed)?;
     let mut content: Box<dyn Read> = if Gzip::recognizes(&file) {
@@ -71,19 +71,19 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     for (index, member) in archive.entries().map_err(damaged)?.enumerate() {
         let mut member = member.map_err(damaged)?;
         if index == MEMBERS_MAX {
-            return Err(refuse(ArchiveError::TooManyMembers));
+            return Err(reject(ArchiveError::TooManyMembers));
         }
         let name = String::from_utf8_lossy(&member.path_bytes()).into_owned();
         let name = name.strip_prefix("./").unwrap_or(&name);
         match member.header().entry_type() {
             EntryType::Directory | EntryType::XGlobalHeader => continue,
             EntryType::Regular if files::is_plain_name(name) && !dir.join(name).exists() => {}
-            _ => return Err(refuse(ArchiveError::UnsafeMember { name: name.to_owned() })),
+            _ => return Err(reject(ArchiveError::UnsafeMember { name: name.to_owned() })),
         }
         left.set(u64::MAX);
         let written = files::write_sparse(&mut member, &files::create(&dir.join(name))?);
         if written.map_err(&failed)? != member.size() {
-            return Err(refuse(ArchiveError::IncompleteMember { name: name.to_owned() }));
+            return Err(reject(ArchiveError::IncompleteMember { name: name.to_owned() }));
         }
         left.set(HEADER_BYTES_MAX);
         // macOS adds a hidden `._` file for each file.
@@ -95,7 +95,7 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     io::copy(&mut content.take(HEADER_BYTES_MAX), &mut io::sink()).map_err(&failed)?;
     match <[String; 1]>::try_from(descriptors) {
         Ok([descriptor]) => Ok(descriptor),
-        Err(all) => Err(refuse(ArchiveError::DescriptorCount { found: all.len() })),
+        Err(names) => Err(reject(ArchiveError::DescriptorCount { found: names.len() })),
     }
 }
 
@@ -107,9 +107,9 @@ pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), OvfE
         let file = files::open_in(dir, name)?;
         let mut header = Header::new_ustar();
         header.set_entry_type(EntryType::Regular);
-        let about = file.metadata().map_err(&failed)?;
-        header.set_size(about.len());
-        header.set_mtime(about.mtime().max(0).cast_unsigned());
+        let metadata = file.metadata().map_err(&failed)?;
+        header.set_size(metadata.len());
+        header.set_mtime(metadata.mtime().max(0).cast_unsigned());
         header.set_mode(0o600);
         header.set_uid(0);
         header.set_gid(0);

@@ -51,13 +51,17 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
     let mut set = |key: &str, value: &str| config.set(INSTANCE, key, value);
     set("name", &machine.name);
     set("tags", &machine.tags.join(" "));
-    machine.hypervisor.iter().for_each(|name| set(HYPERVISOR, name));
-    machine.template.iter().for_each(|name| set("disk_template", name));
+    if let Some(name) = &machine.hypervisor {
+        set(HYPERVISOR, name);
+    }
+    if let Some(name) = &machine.template {
+        set("disk_template", name);
+    }
     set("nic_count", &machine.nics.len().to_string());
     for (index, nic) in machine.nics.iter().enumerate() {
         for (key, _) in NIC_FIELDS {
-            let open = if key == "mac" { "auto" } else { "None" };
-            set(&format!("nic{index}_{key}"), nic.get(key).map_or(open, String::as_str));
+            let unset = if key == "mac" { "auto" } else { "None" };
+            set(&format!("nic{index}_{key}"), nic.get(key).map_or(unset, String::as_str));
         }
     }
     set("disk_count", &machine.disks.len().to_string());

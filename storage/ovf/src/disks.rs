@@ -37,10 +37,10 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
         // Only its length reveals that a raw image is truncated. Capacities are rounded up to MiB.
         let is_raw = fill(image, &file, &dump, path)?;
-        let found = dump.metadata().map_err(&failed)?.len();
-        let whole = disk.capacity_bytes;
-        if is_raw && image.file_bytes.is_none() && found + MiB(1).bytes() <= whole {
-            let problem = ImageError::ShorterThanDisk { capacity: whole };
+        let length = dump.metadata().map_err(&failed)?.len();
+        let capacity = disk.capacity_bytes;
+        if is_raw && image.file_bytes.is_none() && length + MiB(1).bytes() <= capacity {
+            let problem = ImageError::ShorterThanDisk { capacity };
             return Err(OvfError::invalid(&image.file, problem));
         }
     }
@@ -75,7 +75,7 @@ fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, Ov
         return copy(file, dump, path).map(|()| true);
     }
     let is_named_raw = image.file.trim_end_matches(".gz").ends_with(".raw");
-    match probe(file).and_then(|found| found.to_raw(dump, path)) {
+    match probe(file).and_then(|probed| probed.to_raw(dump, path)) {
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
         Err(StorageError::UnfitImage { problem, .. }) => {
@@ -101,7 +101,8 @@ pub(crate) fn has_unknown_content(path: &Path) -> bool {
 }
 
 fn copy(from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
-    let copied = from.metadata().and_then(|it| BulkWriter::sparse(to).copy(from, it.len()));
+    let copied =
+        from.metadata().and_then(|metadata| BulkWriter::sparse(to).copy(from, metadata.len()));
     copied.map_err(OvfError::io("write", path))
 }
 
@@ -127,13 +128,13 @@ pub(crate) fn to_image(dump: File, format: DiskFormat, path: &Path) -> Result<()
     if output.status.success() {
         return Ok(());
     }
-    let said = format!("qemu-img ended with {}: {}", output.status, tail(&output.stderr));
-    Err(OvfError::io("write", path)(io::Error::other(said)))
+    let message = format!("qemu-img ended with {}: {}", output.status, tail(&output.stderr));
+    Err(OvfError::io("write", path)(io::Error::other(message)))
 }
 
 /// Compresses `file` into a new file at `path`.
 pub(crate) fn compress(file: File, path: &Path) -> Result<(), OvfError> {
     let packed = files::create(path)?;
-    let written = Gzip::compress(file).and_then(|mut it| files::write_sparse(&mut it, &packed));
+    let written = Gzip::compress(file).and_then(|mut gzip| files::write_sparse(&mut gzip, &packed));
     written.map(drop).map_err(OvfError::io("write", path))
 }

@@ -41,12 +41,13 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     let file = File::open(&path).map_err(OvfError::io("open", &path))?;
     let config = ExportConfig::parse(&files::read_text(file, &path, CONFIG_BYTES_MAX)?);
     let config = config.map_err(|error| OvfError::invalid(&path, error.to_string()))?;
-    let mut machine = describe(args, &config).map_err(|why| OvfError::invalid(&path, why))?;
+    let mut machine = describe(args, &config).map_err(|error| OvfError::invalid(&path, error))?;
     let is_raw = config::has_whole_disks(&config);
     let dumps = machine.disks.iter_mut().map(|disk| open_dump(dir, disk, is_raw));
     let dumps = dumps.collect::<Result<Vec<_>, _>>()?;
 
-    let [ovf, mf, ova] = ["ovf", "mf", "ova"].map(|it| format!("{}.{it}", machine.name));
+    let [ovf, mf, ova] =
+        ["ovf", "mf", "ova"].map(|extension| format!("{}.{extension}", machine.name));
     let suffix = format!("{}{}", args.format.name(), if args.compress { ".gz" } else { "" });
     let images: Vec<String> =
         (0..dumps.len()).map(|index| format!("{}-disk{index}.{suffix}", machine.name)).collect();
@@ -57,20 +58,22 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
         [&images[..], &[mf.clone(), ovf.clone()]].concat()
     };
     let staging = Staging::new(args.output_dir.as_deref().unwrap_or(dir))?;
-    results.iter().try_for_each(|name| staging.check_free(name))?;
-    let work = staging.dir();
+    for name in &results {
+        staging.check_free(name)?;
+    }
+    let work_dir = staging.dir();
     for ((disk, dump), name) in machine.disks.iter_mut().zip(dumps).zip(&images) {
         report(Event::Progress(format!("Writing {name}")));
-        disk.image = Some(write_image(args, dump, work, name)?);
+        disk.image = Some(write_image(args, dump, work_dir, name)?);
     }
-    files::write_text(&work.join(&ovf), &descriptor::write(&machine, args.external))?;
+    files::write_text(&work_dir.join(&ovf), &descriptor::write(&machine, args.external))?;
     report(Event::Progress("Computing the checksums".to_owned()));
     let listed = [std::slice::from_ref(&ovf), &images].concat();
-    files::write_text(&work.join(&mf), &manifest::of(work, &listed)?)?;
+    files::write_text(&work_dir.join(&mf), &manifest::of(work_dir, &listed)?)?;
     if args.ova {
         report(Event::Progress(format!("Packing {ova}")));
         // The standard prescribes this order.
-        archive::pack(work, &[&[ovf, mf], &images[..]].concat(), &work.join(ova))?;
+        archive::pack(work_dir, &[&[ovf, mf], &images[..]].concat(), &work_dir.join(ova))?;
     }
     if config.private.names().next().is_some() {
         report(Event::Warning("The private OS parameters are left out".to_owned()));
@@ -83,8 +86,8 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportE
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     machine.name = name.map_err(MachineError::Name)?.into();
     for name in ["vcpus", "maxmem"] {
-        let value = machine.backend.get(name).and_then(|it| it.parse::<u32>().ok());
-        value.filter(|it| *it > 0).ok_or(ExportError::MissingBackendParameter { name })?;
+        let value = machine.backend.get(name).and_then(|value| value.parse::<u32>().ok());
+        value.filter(|value| *value > 0).ok_or(ExportError::MissingBackendParameter { name })?;
     }
     if args.external {
         // Other hypervisors would show them to the guest as ordinary disks.
@@ -104,15 +107,15 @@ fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError
     let Image { file, file_bytes, .. } = disk.image.take().unwrap_or_default();
     let dump = files::open_in(dir, &file)?;
     let found = files::length(&dump, &file)?;
-    let whole = disk.capacity_bytes;
-    let written = file_bytes.unwrap_or(if is_raw { found.max(whole) } else { found });
+    let capacity = disk.capacity_bytes;
+    let written = file_bytes.unwrap_or(if is_raw { found.max(capacity) } else { found });
     if found != written {
         return Err(OvfError::invalid(file, ExportError::DumpLength { found, written }));
     }
-    if !is_raw && found != whole {
+    if !is_raw && found != capacity {
         return Err(OvfError::NotWholeDisk { file });
     }
-    disk.capacity_bytes = found.max(whole);
+    disk.capacity_bytes = found.max(capacity);
     Ok(dump)
 }
 

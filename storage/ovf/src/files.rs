@@ -29,7 +29,7 @@ enum FileError {
 /// Whether an untrusted name stays within its directory and is not a URL.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     !["", ".", ".."].contains(&name)
-        && !name.contains(|it: char| it.is_control() || "/\\:".contains(it))
+        && !name.contains(|character: char| character.is_control() || "/\\:".contains(character))
 }
 
 /// Opens a regular file that is directly in `dir`.
@@ -77,17 +77,17 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), OvfError> {
 pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
     let writer = BulkWriter::sparse(to);
     let zeros = vec![0; PIECE_BYTES];
-    let mut done = 0;
-    let mut piece = Vec::with_capacity(PIECE_BYTES);
+    let mut offset = 0;
+    let mut chunk = Vec::with_capacity(PIECE_BYTES);
     loop {
-        piece.clear();
-        let n_bytes = from.take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
+        chunk.clear();
+        let n_bytes = from.take(PIECE_BYTES as u64).read_to_end(&mut chunk)?;
         if n_bytes == 0 {
-            return to.set_len(done).map(|()| done);
+            return to.set_len(offset).map(|()| offset);
         }
-        if piece != zeros[..n_bytes] {
-            writer.write(done, &piece)?;
+        if chunk != zeros[..n_bytes] {
+            writer.write(offset, &chunk)?;
         }
-        done += n_bytes as u64;
+        offset += n_bytes as u64;
     }
 }

@@ -19,8 +19,8 @@ pub(crate) struct Gzip {
 
 impl Gzip {
     pub(crate) fn recognizes(file: &File) -> bool {
-        let mut head = [0; 3];
-        file.read_exact_at(&mut head, 0).is_ok() && head == [0x1f, 0x8b, 8]
+        let mut magic = [0; 3];
+        file.read_exact_at(&mut magic, 0).is_ok() && magic == [0x1f, 0x8b, 8]
     }
 
     pub(crate) fn compress(file: File) -> io::Result<Self> {
@@ -46,7 +46,9 @@ impl Read for Gzip {
         if let Some(program) = self.program.take_if(|_| n_bytes == 0 && !bytes.is_empty()) {
             program.end().map_err(io::Error::other)?;
         }
-        self.program.iter().for_each(|program| program.progress().made());
+        if let Some(program) = &self.program {
+            program.progress().made();
+        }
         Ok(n_bytes)
     }
 }

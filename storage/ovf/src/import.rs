@@ -36,26 +36,28 @@ pub(crate) fn run(
     args.package.metadata().map_err(OvfError::io("open", &args.package))?;
     let output = args.output_dir.as_deref().unwrap_or(exports);
     let staging = Staging::new(output)?;
-    args.name.iter().try_for_each(|name| staging.check_free(name.as_str()))?;
+    if let Some(name) = &args.name {
+        staging.check_free(name.as_str())?;
+    }
     let (dir, ovf) = locate(&args.package, &staging, report)?;
     let text = files::open_in(&dir, &ovf)?;
     let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
-    let mut machine = descriptor::read(&text).map_err(|why| OvfError::invalid(&ovf, why))?;
+    let mut machine = descriptor::read(&text).map_err(|error| OvfError::invalid(&ovf, error))?;
     let had_disks = !machine.disks.is_empty();
     let changed = changed_parameters(&machine);
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
     let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
     machine.name = name.into();
-    machine.check().map_err(|why| OvfError::invalid(&ovf, why))?;
-    config_text(&machine).map_err(|why| OvfError::invalid(&ovf, why))?;
+    machine.check().map_err(|error| OvfError::invalid(&ovf, error))?;
+    config_text(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
     staging.check_free(&machine.name)?;
     verify(&dir, &ovf, &machine, report)?;
 
     let export = staging.dir().join(&machine.name);
     create_dir(&export)?;
     write_dumps(&dir, &mut machine, &export, report)?;
-    let text = config_text(&machine).map_err(|why| OvfError::invalid(&ovf, why))?;
+    let text = config_text(&machine).map_err(|error| OvfError::invalid(&ovf, error))?;
     let path = export.join(config::FILE);
     durable::write(&path, text.as_bytes()).map_err(OvfError::io("write", &path))?;
     let export = staging.publish(&[machine.name])?;
@@ -70,7 +72,7 @@ pub(crate) fn run(
              check them in config.ini: {changed:?}"
         ));
     }
-    let is_inside = |(new, all): (PathBuf, PathBuf)| new.starts_with(all);
+    let is_inside = |(path, parent): (PathBuf, PathBuf)| path.starts_with(parent);
     if !export.canonicalize().ok().zip(exports.canonicalize().ok()).is_some_and(is_inside) {
         warn(format!("Move the export to {} for `gnt-backup import`", exports.display()));
     }
@@ -87,7 +89,9 @@ fn locate(
     staging: &Staging,
     report: Report<'_>,
 ) -> Result<(PathBuf, String), OvfError> {
-    let has_extension = |it: &str| package.extension().is_some_and(|x| x.eq_ignore_ascii_case(it));
+    let has_extension = |expected: &str| {
+        package.extension().is_some_and(|actual| actual.eq_ignore_ascii_case(expected))
+    };
     if has_extension("ova") {
         report(Event::Progress(format!("Unpacking {package:?}")));
         // This is not a valid instance name, so it cannot collide with the export.
@@ -104,7 +108,9 @@ fn locate(
 fn verify(dir: &Path, ovf: &str, machine: &Machine, report: Report<'_>) -> Result<(), OvfError> {
     let images = machine.disks.iter().filter_map(|disk| Some(disk.image.as_ref()?.file.as_str()));
     let used: Vec<&str> = images.chain([ovf]).collect();
-    used.iter().try_for_each(|name| files::open_in(dir, name).map(drop))?;
+    for name in &used {
+        files::open_in(dir, name)?;
+    }
     let companion = |extension: &str| {
         let name = Path::new(ovf).with_extension(extension);
         dir.join(&name).symlink_metadata().ok().map(|_| name.to_string_lossy().into_owned())
@@ -112,7 +118,10 @@ fn verify(dir: &Path, ovf: &str, machine: &Machine, report: Report<'_>) -> Resul
     if let Some(name) = companion("cert") {
         report(Event::Warning(format!("The signature in {name:?} is not verified")));
     }
-    companion("mf").map_or(Ok(()), |name| manifest::verify(dir, &name, &used, report))
+    if let Some(name) = companion("mf") {
+        manifest::verify(dir, &name, &used, report)?;
+    }
+    Ok(())
 }
 
 fn write_dumps(
@@ -137,7 +146,8 @@ fn write_dumps(
 fn config_text(machine: &Machine) -> Result<String, ImportError> {
     let text = config::write(machine).to_text();
     // Ganeti would treat a carriage return as the end of a line.
-    let is_unsafe = |it: char| it.is_control() && it != '\n' && it != '\t';
+    let is_unsafe =
+        |character: char| character.is_control() && character != '\n' && character != '\t';
     if let Some(line) = text.split('\n').find(|line| line.contains(is_unsafe)) {
         return Err(ImportError::ControlCharacters { line: line.to_owned() });
     }
@@ -152,9 +162,11 @@ fn changed_parameters(machine: &Machine) -> Vec<String> {
     let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_word);
     let specs = kind.map_or(&[][..], HypervisorKind::specs);
     let is_risky = |(name, value): &(&String, &String)| {
-        let is_free = value.contains('/') || name.ends_with("_extra") || name.starts_with("extra_");
-        is_free && specs.iter().any(|it| it.name == *name && it.default.to_text() != **value)
+        let may_name_file =
+            value.contains('/') || name.ends_with("_extra") || name.starts_with("extra_");
+        may_name_file
+            && specs.iter().any(|spec| spec.name == *name && spec.default.to_text() != **value)
     };
-    let all = machine.hv_params.iter().chain(&machine.hv_defaults);
-    all.filter(is_risky).map(|(name, _)| name.clone()).collect()
+    let params = machine.hv_params.iter().chain(&machine.hv_defaults);
+    params.filter(is_risky).map(|(name, _)| name.clone()).collect()
 }

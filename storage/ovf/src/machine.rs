@@ -112,14 +112,16 @@ pub(crate) enum NicError {
 
 /// Returns `text`, or `None` if it is one of Ganeti's words for an unset value.
 pub(crate) fn given(text: &str) -> Option<String> {
-    let is_open = ["", "auto", "none"].iter().any(|word| text.eq_ignore_ascii_case(word));
-    (!is_open).then(|| text.to_owned())
+    let is_unset = ["", "auto", "none"].iter().any(|word| text.eq_ignore_ascii_case(word));
+    (!is_unset).then(|| text.to_owned())
 }
 
 /// Whether this can be both a key in `config.ini` and the name of an XML element.
 fn is_parameter_name(name: &str) -> bool {
-    name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it))
+    name.starts_with(|character: char| character.is_ascii_alphabetic() || character == '_')
+        && name
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "_-.".contains(character))
 }
 
 impl Machine {
@@ -150,8 +152,8 @@ impl Machine {
     }
 
     pub(crate) fn check_parameters(&self) -> Result<(), MachineError> {
-        let all = [&self.os_params, &self.hv_params, &self.hv_defaults, &self.backend];
-        match all.into_iter().flat_map(Section::keys).find(|name| !is_parameter_name(name)) {
+        let sections = [&self.os_params, &self.hv_params, &self.hv_defaults, &self.backend];
+        match sections.into_iter().flat_map(Section::keys).find(|name| !is_parameter_name(name)) {
             Some(name) => Err(MachineError::ParameterName(name.clone())),
             None => Ok(()),
         }

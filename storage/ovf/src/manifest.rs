@@ -72,11 +72,18 @@ fn entry(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
 fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<String, OvfError> {
     let mut file = files::open_in(dir, name)?;
     let mut sum = digest::Context::new(algorithm);
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; PIECE_BYTES];
     loop {
-        match file.read(&mut piece).map_err(OvfError::io("read", Path::new(name)))? {
-            0 => return Ok(sum.finish().as_ref().iter().map(|it| format!("{it:02x}")).collect()),
-            n_bytes => sum.update(&piece[..n_bytes]),
+        match file.read(&mut chunk).map_err(OvfError::io("read", Path::new(name)))? {
+            0 => {
+                return Ok(sum
+                    .finish()
+                    .as_ref()
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect());
+            }
+            n_bytes => sum.update(&chunk[..n_bytes]),
         }
     }
 }

@@ -62,8 +62,8 @@ struct Element<'a>(Option<Node<'a, 'a>>);
 
 impl<'a> Element<'a> {
     fn children(self) -> impl Iterator<Item = Self> {
-        let all = self.0.into_iter().flat_map(|node| node.children());
-        all.filter(Node::is_element).map(|node| Self(Some(node)))
+        let nodes = self.0.into_iter().flat_map(|node| node.children());
+        nodes.filter(Node::is_element).map(|node| Self(Some(node)))
     }
 
     fn name(self) -> &'a str {
@@ -79,13 +79,17 @@ impl<'a> Element<'a> {
     }
 
     fn attribute(self, name: &str) -> Option<&'a str> {
-        self.0?.attributes().find(|it| it.name() == name).map(|it| it.value())
+        self.0?
+            .attributes()
+            .find(|attribute| attribute.name() == name)
+            .map(|attribute| attribute.value())
     }
 
     /// The child `name` whose attribute `key` has this value.
     fn find(self, name: &'static str, key: &str, value: Option<&str>) -> Self {
-        let found = self.all(name).find(|it| value.is_some() && it.attribute(key) == value);
-        found.unwrap_or(Self(None))
+        let matching =
+            self.all(name).find(|child| value.is_some() && child.attribute(key) == value);
+        matching.unwrap_or(Self(None))
     }
 
     fn verbatim(self) -> &'a str {
@@ -98,7 +102,9 @@ impl<'a> Element<'a> {
     }
 
     fn parameters(self) -> Section {
-        self.children().map(|it| (it.name().to_owned(), it.verbatim().to_owned())).collect()
+        self.children()
+            .map(|child| (child.name().to_owned(), child.verbatim().to_owned()))
+            .collect()
     }
 }
 
@@ -130,8 +136,8 @@ pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
             id: id.unwrap_or_default().to_owned(),
             problem,
         })?;
-        let own = section.child("Disks").find("Disk", "diskId", id);
-        let text = |name| Some(own.text(name).to_owned()).filter(|it| !it.is_empty());
+        let extra = section.child("Disks").find("Disk", "diskId", id);
+        let text = |name| Some(extra.text(name).to_owned()).filter(|value| !value.is_empty());
         machine.disks.push(Disk { name: text("Name"), mode: text("Mode"), ..disk });
     }
     Ok(machine)
@@ -145,12 +151,14 @@ fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
     let os = section.child("OperatingSystem");
     let hypervisor = section.child("Hypervisor");
     let mut backend = section.child("Backend").parameters();
-    backend.extend(given(section.text("AutoBalance")).map(|it| ("auto_balance".to_owned(), it)));
+    backend
+        .extend(given(section.text("AutoBalance")).map(|value| ("auto_balance".to_owned(), value)));
     let nic = |nic: Element<'_>| {
         let field = |(key, name): (&str, _)| Some((key.to_owned(), given(nic.text(name))?));
         NIC_FIELDS.into_iter().filter_map(field).collect()
     };
-    let tags = section.text("Tags").split(|it: char| it == ',' || it.is_whitespace());
+    let tags =
+        section.text("Tags").split(|character: char| character == ',' || character.is_whitespace());
     Ok(Machine {
         os: os.text(if os.child("Label").0.is_some() { "Label" } else { "Name" }).to_owned(),
         os_params: os.child("Parameters").parameters(),
@@ -178,18 +186,18 @@ fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Descript
     };
     let lacks_nics = machine.nics.is_empty();
     let backend = &mut machine.backend;
-    let lowest = backend.get("minmem").and_then(|it| it.parse::<u64>().ok());
+    let minmem = backend.get("minmem").and_then(|value| value.parse::<u64>().ok());
     let items = envelope.child("VirtualSystem").child("VirtualHardwareSection").children();
     for item in items.filter(applies) {
         let quantity = item.text("VirtualQuantity");
         match item.text("ResourceType") {
-            PROCESSOR => backend.extend(given(quantity).map(|it| ("vcpus".to_owned(), it))),
+            PROCESSOR => backend.extend(given(quantity).map(|value| ("vcpus".to_owned(), value))),
             MEMORY => {
-                let units = Some(item.text("AllocationUnits")).filter(|it| !it.is_empty());
+                let units = Some(item.text("AllocationUnits")).filter(|value| !value.is_empty());
                 let memory = bytes(quantity, units.unwrap_or("MB"));
                 let mib = MiB::whole(memory.map_err(DescriptorError::Memory)?).0;
                 backend.insert("maxmem".to_owned(), mib.to_string());
-                backend.insert("minmem".to_owned(), lowest.unwrap_or(mib).min(mib).to_string());
+                backend.insert("minmem".to_owned(), minmem.unwrap_or(mib).min(mib).to_string());
             }
             ETHERNET if lacks_nics => machine.nics.push(nic(item)),
             _ => {}
@@ -214,7 +222,7 @@ fn has_uefi(system: Element<'_>) -> bool {
     let vmware = system.child("VirtualHardwareSection").find("Config", "key", Some("firmware"));
     let virtualbox = system.child("Machine").child("Hardware").child("Firmware");
     vmware.attribute("value") == Some("efi")
-        || virtualbox.attribute("type").is_some_and(|it| it.starts_with("EFI"))
+        || virtualbox.attribute("type").is_some_and(|value| value.starts_with("EFI"))
 }
 
 fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
@@ -240,7 +248,7 @@ fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementE
     };
     let image = Image {
         file: name.strip_prefix("./").unwrap_or(name).to_owned(),
-        file_bytes: file.attribute("size").and_then(|it| it.parse().ok()),
+        file_bytes: file.attribute("size").and_then(|size| size.parse().ok()),
         format: disk.attribute("format").unwrap_or_default().to_owned(),
         is_gzip,
     };

@@ -61,10 +61,10 @@ fn network_name(index: usize, nic: &Section) -> String {
 }
 
 fn disks(xml: &mut Xml, machine: &Machine) {
-    let all = machine.disks.iter().enumerate();
-    let all = all.filter_map(|(index, disk)| Some((index, disk, disk.image.as_ref()?)));
+    let images = machine.disks.iter().enumerate();
+    let images = images.filter_map(|(index, disk)| Some((index, disk, disk.image.as_ref()?)));
     xml.open("References", &[]);
-    for (index, _, image) in all.clone() {
+    for (index, _, image) in images.clone() {
         let id = format!("file{index}");
         let size = image.file_bytes.unwrap_or(0).to_string();
         let mut attributes = vec![("ovf:id", &*id), ("ovf:href", &image.file), ("ovf:size", &size)];
@@ -74,7 +74,7 @@ fn disks(xml: &mut Xml, machine: &Machine) {
     xml.close();
     xml.open("DiskSection", &[]);
     xml.leaf("Info", "The guest's disks");
-    for (index, disk, image) in all {
+    for (index, disk, image) in images {
         let attributes = [
             ("ovf:diskId", &*format!("disk{index}")),
             ("ovf:fileRef", &format!("file{index}")),
@@ -91,16 +91,22 @@ fn hardware(xml: &mut Xml, machine: &Machine) {
     let mut item = |kind: &str, name: &str, fields: &[(&str, &str)]| {
         n_items += 1;
         let id = n_items.to_string();
-        let own = [("ElementName", name), ("InstanceID", &id), ("ResourceType", kind)];
-        // The schema wants them in alphabetical order.
-        let sorted: Section =
-            own.iter().chain(fields).map(|it| (format!("rasd:{}", it.0), it.1.into())).collect();
+        let common = [("ElementName", name), ("InstanceID", &id), ("ResourceType", kind)];
+        // The schema requires the fields in alphabetical order.
+        let sorted: Section = common
+            .iter()
+            .chain(fields)
+            .map(|&(key, value)| (format!("rasd:{key}"), value.into()))
+            .collect();
         xml.open("Item", &[]);
-        sorted.iter().for_each(|(name, text)| xml.leaf(name, text));
+        for (name, text) in &sorted {
+            xml.leaf(name, text);
+        }
         xml.close();
         id
     };
-    let amount = |name: &str| ("VirtualQuantity", machine.backend.get(name).map_or("", |it| it));
+    let amount =
+        |name: &str| ("VirtualQuantity", machine.backend.get(name).map_or("", |value| value));
     item(PROCESSOR, "Processors", &[amount("vcpus")]);
     item(MEMORY, "Memory", &[("AllocationUnits", "byte * 2^20"), amount("maxmem")]);
     let mut controller = String::new();
@@ -126,10 +132,11 @@ fn hardware(xml: &mut Xml, machine: &Machine) {
             ("Connection", &network),
             ("ResourceSubType", "E1000"),
         ];
-        fields.extend(nic.get("mac").filter(|it| it.contains(':')).map(|it| ("Address", &**it)));
+        fields
+            .extend(nic.get("mac").filter(|mac| mac.contains(':')).map(|mac| ("Address", &**mac)));
         item(ETHERNET, &format!("nic{index}"), &fields);
     }
-    if machine.hv_params.get("firmware").is_some_and(|it| it.starts_with("uefi")) {
+    if machine.hv_params.get("firmware").is_some_and(|firmware| firmware.starts_with("uefi")) {
         xml.empty("vmw:Config", &[OPTIONAL, ("vmw:key", "firmware"), ("vmw:value", "efi")]);
     }
 }
@@ -175,11 +182,15 @@ fn ganeti(xml: &mut Xml, machine: &Machine) {
 }
 
 fn optional(xml: &mut Xml, name: &str, text: Option<&String>) {
-    text.into_iter().for_each(|text| xml.leaf(&format!("gnt:{name}"), text));
+    if let Some(text) = text {
+        xml.leaf(&format!("gnt:{name}"), text);
+    }
 }
 
 fn parameters(xml: &mut Xml, element: &'static str, parameters: &Section) {
     xml.open(element, &[]);
-    parameters.iter().for_each(|(name, value)| optional(xml, name, Some(value)));
+    for (name, value) in parameters {
+        optional(xml, name, Some(value));
+    }
     xml.close();
 }

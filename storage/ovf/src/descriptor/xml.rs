@@ -51,9 +51,9 @@ impl Xml {
 }
 
 fn escaped(text: &str) -> String {
-    let one = |it: char| match it {
-        '&' | '<' | '>' | '"' | '\t' | '\n' => format!("&#{};", u32::from(it)),
-        _ => it.to_string(),
+    let escape_char = |character: char| match character {
+        '&' | '<' | '>' | '"' | '\t' | '\n' => format!("&#{};", u32::from(character)),
+        _ => character.to_string(),
     };
-    text.chars().map(one).collect()
+    text.chars().map(escape_char).collect()
 }

@@ -22,12 +22,12 @@ disk2_dump = three\ndisk2_size = 1\ndisk2_name = efivars
 ";
 
 /// An export whose guest has written a qcow2 header with a backing file to its second disk.
-fn rig() -> Rig {
-    let rig = Rig::new();
-    rig.write("in/config.ini", CONFIG);
-    rig.write("in/one", content());
-    rig.shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
-    rig
+fn fixture() -> Rig {
+    let fixture = Rig::new();
+    fixture.write("in/config.ini", CONFIG);
+    fixture.write("in/one", content());
+    fixture.shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
+    fixture
 }
 
 // covers: C259
@@ -36,22 +36,22 @@ fn rig() -> Rig {
 fn a_round_trip_keeps_parameters_interfaces_and_disks() {
     for format in ["raw", "vmdk", "qcow2"] {
         for options in ["", "--ova", "--compress", "--ova --compress"] {
-            let mut rig = rig();
-            let package = rig.run(&format!("export @in -f {format} {options}")).unwrap();
-            let export = rig.run(&format!("import {}", package.display())).unwrap();
-            let mut old = config_in(&rig.path("in"));
+            let mut fixture = fixture();
+            let package = fixture.run(&format!("export @in -f {format} {options}")).unwrap();
+            let export = fixture.run(&format!("import {}", package.display())).unwrap();
+            let mut old = config_in(&fixture.path("in"));
             let new = config_in(&export);
             old.sections.get_mut("os").unwrap().remove("word");
             for name in ["backend", "hypervisor", "gantry_hypervisor_defaults", "os"] {
                 assert_eq!(old.sections[name], new.sections[name]);
             }
             for name in ["export", "instance"] {
-                for (key, value) in old.section(name).filter(|it| !it.0.ends_with("_dump")) {
+                for (key, value) in old.section(name).filter(|(key, _)| !key.ends_with("_dump")) {
                     assert_eq!(new.get(name, key), Some(value.as_str()), "{key}");
                 }
             }
             for ((_, old), (_, new)) in old.dumps().zip(new.dumps()) {
-                let old = fs::read(rig.path("in").join(old)).unwrap();
+                let old = fs::read(fixture.path("in").join(old)).unwrap();
                 assert!(old == fs::read(export.join(new)).unwrap(), "{format} {options} {new}");
             }
         }
@@ -61,31 +61,34 @@ fn a_round_trip_keeps_parameters_interfaces_and_disks() {
 #[test]
 #[ignore = "needs qemu-img"]
 fn other_programs_can_read_the_package_and_find_no_secret() {
-    let mut rig = rig();
-    let package = rig.run("export @in/config.ini -f vmdk -n vm --output-dir @out").unwrap();
-    rig.shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
+    let mut fixture = fixture();
+    let package = fixture.run("export @in/config.ini -f vmdk -n vm --output-dir @out").unwrap();
+    fixture.shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
     let text = fs::read_to_string(package).unwrap();
     assert!(text.contains("gnt:") && !text.contains("hunter2") && !text.contains("word"));
-    rig.refuses("export @in -f vmdk -n vm --output-dir @out", "already exists");
+    fixture.refuses("export @in -f vmdk -n vm --output-dir @out", "already exists");
 
-    rig.run("export @in -f vmdk -n vm --ova --external --output-dir @far").unwrap();
-    assert_eq!(names_in(&rig.path("far")), ["vm.ova"]);
-    assert_eq!(rig.shell("tar -tf ../far/vm.ova"), "vm.ovf\nvm.mf\nvm-disk0.vmdk\nvm-disk1.vmdk\n");
-    let text = rig.shell("tar -xOf ../far/vm.ova vm.ovf");
+    fixture.run("export @in -f vmdk -n vm --ova --external --output-dir @far").unwrap();
+    assert_eq!(names_in(&fixture.path("far")), ["vm.ova"]);
+    assert_eq!(
+        fixture.shell("tar -tf ../far/vm.ova"),
+        "vm.ovf\nvm.mf\nvm-disk0.vmdk\nvm-disk1.vmdk\n"
+    );
+    let text = fixture.shell("tar -xOf ../far/vm.ova vm.ovf");
     assert!(!text.contains("gnt") && text.contains("\"efi\""), "{text}");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn only_complete_whole_disks_are_exported() {
-    let mut rig = rig();
-    rig.refuses("export @in -f cow", "use qcow2");
-    rig.edit("in/config.ini", "os = noop\nos_label", "os");
-    rig.run("export @in -f raw --output-dir @out").unwrap();
-    rig.shell("truncate -s 10K one");
-    rig.refuses("export @in -f raw", "gnt-backup export --raw");
-    rig.write("in/config.ini", CONFIG);
-    rig.refuses("export @in -f raw", "10240 bytes instead of 2097152");
-    rig.edit("in/config.ini", "= one", "= ../in/one");
-    rig.refuses("export @in -f raw", "plain file name");
+    let mut fixture = fixture();
+    fixture.refuses("export @in -f cow", "use qcow2");
+    fixture.edit("in/config.ini", "os = noop\nos_label", "os");
+    fixture.run("export @in -f raw --output-dir @out").unwrap();
+    fixture.shell("truncate -s 10K one");
+    fixture.refuses("export @in -f raw", "gnt-backup export --raw");
+    fixture.write("in/config.ini", CONFIG);
+    fixture.refuses("export @in -f raw", "10240 bytes instead of 2097152");
+    fixture.edit("in/config.ini", "= one", "= ../in/one");
+    fixture.refuses("export @in -f raw", "plain file name");
 }

@@ -8,10 +8,10 @@ const IMPORT: &str = "import @in/vm.ovf";
 #[test]
 #[ignore = "needs qemu-img"]
 fn references_stay_in_the_package() {
-    let mut rig = Rig::with_package();
-    rig.shell("ln -s ../plain link; mkfifo pipe");
-    let absolute = rig.path("plain").display().to_string();
-    for (href, words) in [
+    let mut fixture = Rig::with_package();
+    fixture.shell("ln -s ../plain link; mkfifo pipe");
+    let absolute = fixture.path("plain").display().to_string();
+    for (href, message) in [
         ("../plain", "plain file name"),
         (&absolute, "plain file name"),
         ("http://192.0.2.1/a.vmdk", "plain file name"),
@@ -19,40 +19,40 @@ fn references_stay_in_the_package() {
         ("pipe", "regular file"),
         ("missing", "cannot open \"missing\""),
     ] {
-        rig.write("in/vm.ovf", descriptor(href));
-        rig.refuses(IMPORT, words);
+        fixture.write("in/vm.ovf", descriptor(href));
+        fixture.refuses(IMPORT, message);
     }
-    rig.write("in/vm.ovf", descriptor("a.vmdk"));
-    rig.shell("sha1sum --tag ../plain > vm.mf");
-    rig.refuses(IMPORT, "plain file name");
+    fixture.write("in/vm.ovf", descriptor("a.vmdk"));
+    fixture.shell("sha1sum --tag ../plain > vm.mf");
+    fixture.refuses(IMPORT, "plain file name");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn images_that_name_other_files_or_are_cut_short_are_refused() {
-    let mut rig = Rig::with_package();
-    for (script, words) in [
+    let mut fixture = Rig::with_package();
+    for (script, message) in [
         ("qemu-img create -f qcow2 -F raw -b ../plain x", "it has a backing file"),
         ("qemu-img create -f qcow2 -o data_file=y x 1M", "its data is in another file"),
         ("qemu-img create -f vmdk -o subformat=monolithicFlat x 1M", "only a descriptor"),
         ("qemu-img convert -O qcow2 ../plain x; truncate -s 300K x", "its end is missing"),
         ("echo '<html>' > x", "a text file"),
     ] {
-        rig.shell(script);
-        rig.write("in/vm.ovf", descriptor("x"));
-        rig.refuses(IMPORT, words);
+        fixture.shell(script);
+        fixture.write("in/vm.ovf", descriptor("x"));
+        fixture.refuses(IMPORT, message);
     }
-    rig.shell("gzip -c a.vmdk | head -c -4 > x");
-    rig.edit("in/vm.ovf", "o:href", "o:compression='gzip' o:href");
-    rig.refuses(IMPORT, "cannot decompress \"x\"");
+    fixture.shell("gzip -c a.vmdk | head -c -4 > x");
+    fixture.edit("in/vm.ovf", "o:href", "o:compression='gzip' o:href");
+    fixture.refuses(IMPORT, "cannot decompress \"x\"");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn members_stay_in_the_archive() {
-    let mut rig = Rig::with_package();
-    rig.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
-    for (members, words) in [
+    let mut fixture = Rig::with_package();
+    fixture.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
+    for (members, message) in [
         ("../plain", "must be a regular file"),
         ("$PWD/a.vmdk", "must be a regular file"),
         ("soft", "must be a regular file"),
@@ -62,28 +62,28 @@ fn members_stay_in_the_archive() {
         ("a.vmdk; truncate -s 8K ../vm.ova", "incomplete"),
         ("; yes | head -c 2000 > ../vm.ova", "not a tar archive"),
     ] {
-        rig.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
-        rig.refuses("import @vm.ova", words);
+        fixture.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
+        fixture.refuses("import @vm.ova", message);
     }
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_size(0);
     archive.append_data(&mut header, "n".repeat(2 << 20), std::io::empty()).unwrap();
-    rig.write("vm.ova", archive.into_inner().unwrap());
-    rig.refuses("import @vm.ova", "it is damaged");
+    fixture.write("vm.ova", archive.into_inner().unwrap());
+    fixture.refuses("import @vm.ova", "it is damaged");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn descriptors_are_limited() {
-    let mut rig = Rig::with_package();
+    let mut fixture = Rig::with_package();
     let good = descriptor("a.vmdk");
     let with_os = |parameters: &str| {
         let os =
             format!("<OperatingSystem><Parameters>{parameters}</Parameters></OperatingSystem>");
         good.replace("<References>", &format!("<GanetiSection>{os}</GanetiSection><References>"))
     };
-    for (text, words) in [
+    for (text, message) in [
         (format!("<!DOCTYPE a [<!ENTITY b 'c'>]>{good}"), "DTD"),
         (good.clone() + &" ".repeat(4 << 20), "must not exceed"),
         ("<a>".repeat(100_000), "its XML is refused"),
@@ -93,16 +93,16 @@ fn descriptors_are_limited() {
         (with_os("<a>b&#13;[hypervisor]</a>"), "control characters"),
         (with_os(&format!("<a>{}</a>", "b".repeat(300_000))), "parameters must not exceed"),
     ] {
-        rig.write("in/vm.ovf", text);
-        rig.refuses(IMPORT, words);
+        fixture.write("in/vm.ovf", text);
+        fixture.refuses(IMPORT, message);
     }
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn a_raw_image_that_is_shorter_than_its_disk_is_refused() {
-    let mut rig = Rig::with_package();
-    rig.shell("head -c 600000 ../plain > x.raw");
-    rig.write("in/vm.ovf", descriptor("x.raw").replace("${size}", "2097152"));
-    rig.refuses(IMPORT, "shorter than its disk of 2097152 bytes");
+    let mut fixture = Rig::with_package();
+    fixture.shell("head -c 600000 ../plain > x.raw");
+    fixture.write("in/vm.ovf", descriptor("x.raw").replace("${size}", "2097152"));
+    fixture.refuses(IMPORT, "shorter than its disk of 2097152 bytes");
 }

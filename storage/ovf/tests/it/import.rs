@@ -18,9 +18,9 @@ fn check(config: &ExportConfig, section: &str, pairs: &str) {
 #[test]
 #[ignore = "needs qemu-img"]
 fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
-    let mut rig = Rig::with_package();
-    let export = rig.run("import @in/vm.ovf").unwrap();
-    assert_eq!(names_in(&rig.path("exports")), ["shop"]);
+    let mut fixture = Rig::with_package();
+    let export = fixture.run("import @in/vm.ovf").unwrap();
+    assert_eq!(names_in(&fixture.path("exports")), ["shop"]);
     assert_eq!(names_in(&export), ["config.ini", "disk0.raw", "disk1.raw"]);
     assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
     assert!(export.join("disk0.raw").metadata().unwrap().blocks() * 512 < 1 << 20);
@@ -33,18 +33,18 @@ fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
     check(&config, "instance", "disk1_dump=disk1.raw disk1_dump_bytes=3145728");
     check(&config, "instance", "nic0_mac=00:50:56:01:ab:02 nic0_mode=bridged nic0_ip=");
     check(&config, "instance", "nic_count=2 nic1_mac=auto nic1_mode=");
-    assert_eq!(rig.warnings, [""; 0]);
-    rig.refuses("import @in/vm.ovf", "already exists");
+    assert_eq!(fixture.warnings, [""; 0]);
+    fixture.refuses("import @in/vm.ovf", "already exists");
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn options_override_the_package() {
-    let mut rig = Rig::with_package();
+    let mut fixture = Rig::with_package();
     let line = "import @in/vm.ovf -n web -o debian -O a=1\\,2 -B maxmem=0.5G,no_auto_balance \
                 -H kvm:disk_type=ide -t plain --tags x,y --net 0:link=br7,ip=192.0.2.1 \
                 --disk 1:size=8,name=logs --disk 0:size=4M --output-dir @else/where";
-    let config = config_in(&rig.run(line).unwrap());
+    let config = config_in(&fixture.run(line).unwrap());
     check(&config, "export", "os=noop os_label=debian");
     check(&config, "os", "a=1,2");
     check(&config, "backend", "vcpus=2 minmem=512 maxmem=512 auto_balance=False");
@@ -52,8 +52,9 @@ fn options_override_the_package() {
     check(&config, "instance", "name=web disk_template=plain disk0_size=4 disk1_name=logs");
     check(&config, "instance", "nic_count=1 nic0_link=br7 nic0_ip=192.0.2.1 nic0_mac=auto");
     assert_eq!(config.get("instance", "tags"), Some("x y"));
-    assert_eq!(rig.warnings.len(), 2, "{:?}", rig.warnings);
-    let config = config_in(&rig.run("import @in/vm.ovf --no-nics -t diskless -H fake").unwrap());
+    assert_eq!(fixture.warnings.len(), 2, "{:?}", fixture.warnings);
+    let config =
+        config_in(&fixture.run("import @in/vm.ovf --no-nics -t diskless -H fake").unwrap());
     check(&config, "instance", "nic_count=0 disk_count=0 hypervisor=fake");
     check(&config, "hypervisor", "firmware=");
 }
@@ -61,8 +62,8 @@ fn options_override_the_package() {
 #[test]
 #[ignore = "needs qemu-img"]
 fn wrong_options_are_named() {
-    let mut rig = Rig::with_package();
-    for (options, words) in [
+    let mut fixture = Rig::with_package();
+    for (options, message) in [
         ("--net 1", "--net: \"1\": number the devices"),
         ("--net 0:mac=zz", "--net: mac \"zz\""),
         ("--disk 0:name=a", "--disk: each disk needs a size"),
@@ -72,34 +73,34 @@ fn wrong_options_are_named() {
         ("-t paper", "--disk-template"),
         ("-O [a]=b", "parameter name"),
     ] {
-        rig.refuses(&format!("import @in/vm.ovf {options}"), words);
+        fixture.refuses(&format!("import @in/vm.ovf {options}"), message);
     }
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn each_kind_of_checksum_is_verified() {
-    let mut rig = Rig::with_package();
+    let mut fixture = Rig::with_package();
     for bits in [1, 256, 512] {
-        rig.shell(&format!("sha{bits}sum --tag vm.ovf a.vmdk > vm.mf"));
-        rig.run(&format!("import @in/vm.ovf -n sha{bits}")).unwrap();
-        rig.shell("echo >> vm.ovf");
-        rig.refuses("import @in/vm.ovf", "\"vm.ovf\" does not have the checksum");
+        fixture.shell(&format!("sha{bits}sum --tag vm.ovf a.vmdk > vm.mf"));
+        fixture.run(&format!("import @in/vm.ovf -n sha{bits}")).unwrap();
+        fixture.shell("echo >> vm.ovf");
+        fixture.refuses("import @in/vm.ovf", "\"vm.ovf\" does not have the checksum");
     }
-    rig.shell("md5sum --tag a.vmdk > vm.mf");
-    rig.refuses("import @in/vm.ovf", "line 1 must be SHA1");
-    rig.shell("sha1sum --tag vm.ovf > vm.mf");
-    rig.run("import @in/vm.ovf").unwrap();
-    assert_eq!(rig.warnings, ["The manifest has no checksum for \"a.vmdk\""]);
+    fixture.shell("md5sum --tag a.vmdk > vm.mf");
+    fixture.refuses("import @in/vm.ovf", "line 1 must be SHA1");
+    fixture.shell("sha1sum --tag vm.ovf > vm.mf");
+    fixture.run("import @in/vm.ovf").unwrap();
+    assert_eq!(fixture.warnings, ["The manifest has no checksum for \"a.vmdk\""]);
 }
 
 #[test]
 #[ignore = "needs qemu-img"]
 fn archives_of_tar_are_read() {
-    let mut rig = Rig::with_package();
+    let mut fixture = Rig::with_package();
     for (name, flags) in [("gnu", "-H gnu"), ("pax", "-H pax"), ("gzip", "-z")] {
-        rig.shell(&format!("tar {flags} -cf ../vm.ova ."));
-        let export = rig.run(&format!("import @vm.ova -n {name}")).unwrap();
+        fixture.shell(&format!("tar {flags} -cf ../vm.ova ."));
+        let export = fixture.run(&format!("import @vm.ova -n {name}")).unwrap();
         assert!(fs::read(export.join("disk0.raw")).unwrap() == content());
     }
 }

@@ -61,25 +61,25 @@ pub(crate) fn config_in(export: &Path) -> ExportConfig {
 pub(crate) fn names_in(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
     let mut names: Vec<_> =
-        entries.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
     names
 }
 
 impl Rig {
     pub(crate) fn new() -> Self {
-        let rig = Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new() };
-        fs::create_dir(rig.path("in")).unwrap();
-        rig
+        let fixture = Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new() };
+        fs::create_dir(fixture.path("in")).unwrap();
+        fixture
     }
 
     /// A fixture with the package `in/vm.ovf`, whose image is `in/a.vmdk`.
     pub(crate) fn with_package() -> Self {
-        let rig = Self::new();
-        rig.write("plain", content());
-        rig.shell("qemu-img convert -O vmdk -o subformat=streamOptimized ../plain a.vmdk");
-        rig.write("in/vm.ovf", descriptor("a.vmdk"));
-        rig
+        let fixture = Self::new();
+        fixture.write("plain", content());
+        fixture.shell("qemu-img convert -O vmdk -o subformat=streamOptimized ../plain a.vmdk");
+        fixture.write("in/vm.ovf", descriptor("a.vmdk"));
+        fixture
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -107,9 +107,9 @@ impl Rig {
 
     /// Runs a command line. An argument that starts with `@` is a path in the temporary directory.
     pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, OvfError> {
-        let word = |it: &str| it.strip_prefix('@').map_or(it.into(), |name| self.path(name));
-        let words = ["ovf"].into_iter().chain(line.split_whitespace()).map(word);
-        let command = Line::try_parse_from(words).unwrap().command;
+        let expand = |arg: &str| arg.strip_prefix('@').map_or(arg.into(), |name| self.path(name));
+        let args = ["ovf"].into_iter().chain(line.split_whitespace()).map(expand);
+        let command = Line::try_parse_from(args).unwrap().command;
         gantry_ovf::run(&command, &self.path("exports"), &mut |event| {
             if let Event::Warning(text) = event {
                 self.warnings.push(text);
@@ -119,11 +119,11 @@ impl Rig {
 
     /// Asserts that the command fails with `message` and leaves all files unchanged.
     #[track_caller]
-    pub(crate) fn refuses(&mut self, line: &str, words: &str) {
+    pub(crate) fn refuses(&mut self, line: &str, message: &str) {
         let list = "find .. -type d -print -o -printf '%p %s %T@\n' | sort";
         let before = self.shell(list);
-        let error = self.run(line).expect_err(words).to_string();
-        assert!(error.contains(words), "{error}");
+        let error = self.run(line).expect_err(message).to_string();
+        assert!(error.contains(message), "{error}");
         assert_eq!(self.shell(list), before);
     }
 }
