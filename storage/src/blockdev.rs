@@ -1,6 +1,6 @@
-//! Disks that are block devices which all nodes have (template `blockdev`, row D77).
+//! Storage for existing block devices that all nodes share (disk template `blockdev`).
 //!
-//! They belong to the administrator: Gantry never creates, grows or erases one.
+//! The devices belong to the administrator: Gantry never creates, grows or erases them.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Seek, SeekFrom};
@@ -17,10 +17,10 @@ use gantry_model::rpc::calls::{DiskCreate, Recovery};
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds};
 use crate::error::StorageError;
 
-/// Linux refuses to open a block device with this flag while it is mounted or part of another one.
+/// With this flag, Linux refuses to open a block device that is mounted or used by another device.
 const O_EXCL: i32 = 0o200;
 
-/// The devices below `/dev/disk`.
+/// The storage backend for devices under `/dev/disk`.
 pub struct BlockdevStorage(Arc<dyn Blocking>);
 
 fn inspect(path: &Path) -> io::Result<Option<Found>> {
@@ -36,7 +36,7 @@ fn inspect(path: &Path) -> io::Result<Option<Found>> {
     Ok(Some(Found { size_bytes: file.seek(SeekFrom::End(0))?, in_use }))
 }
 
-/// The block device at a path, if there is one.
+/// Inspects the block device at `path`. Returns `None` if the path does not exist.
 pub(crate) async fn find_device(
     blocking: &dyn Blocking,
     path: PathBuf,
@@ -58,7 +58,7 @@ fn path_of(disk: &Volume) -> Result<PathBuf, StorageError> {
 }
 
 impl BlockdevStorage {
-    /// Opens devices on these threads.
+    /// Creates the backend. It opens devices on the threads of `blocking`.
     #[must_use]
     pub fn new(blocking: Arc<dyn Blocking>) -> Self {
         Self(blocking)
@@ -90,7 +90,7 @@ impl Storage for BlockdevStorage {
         })
     }
 
-    /// The device stays, with its data.
+    /// Leaves the device and its data in place.
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         self.detach(disk)
     }
@@ -110,7 +110,7 @@ impl Storage for BlockdevStorage {
         Box::pin(async { path_of(disk).map(drop) })
     }
 
-    /// Nothing has an effect, so everything can be done again.
+    /// No operation changes anything, so all of them can be repeated.
     fn recover<'a>(&'a self, _intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async { Recovery::NotStarted })
     }

@@ -1,7 +1,7 @@
-//! Devices that are being worked on.
+//! Per-device locks for blocking work.
 //!
-//! If a future is dropped, its work continues in its thread. The next caller waits for that here.
-//! There is one list per process, because both the storage and `Content` work on a device.
+//! If a future is dropped, its blocking work continues on its thread, and the next caller waits for
+//! it here. The locks are process-wide, because both the storage and `Content` access a device.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,11 @@ use std::sync::{Condvar, Mutex, PoisonError};
 static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static RELEASED: Condvar = Condvar::new();
 
-/// The right to work on a device.
+/// An exclusive lock on a device, released on drop.
 pub(crate) struct Busy(PathBuf);
 
 impl Busy {
-    /// Waits until nobody else works on a device. Blocks its thread.
+    /// Blocks the thread until the device is free, and locks it.
     pub(crate) fn wait_for(path: &Path) -> Self {
         let paths = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
         let free = RELEASED.wait_while(paths, |paths| paths.contains(path));

@@ -1,8 +1,8 @@
-//! The tests that every storage passes.
+//! The conformance suite that every storage backend must pass.
 //!
 //! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
-//! makes one test per case. What needs real data is checked of storages that hold some. Optional
-//! abilities have tests of their own: [`growth_tests!`](crate::growth_tests),
+//! generates one test per case. Disk content is only checked for backends that store real data.
+//! Optional capabilities have their own suites: [`growth_tests!`](crate::growth_tests),
 //! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
@@ -27,29 +27,29 @@ use crate::content::Content;
 use crate::contract::{DiskIntent, Room, Storage};
 use crate::error::StorageError;
 
-/// A place to test a storage in.
+/// The fixture through which the suite tests a storage backend.
 pub trait Bench: Send {
     /// The storage under test.
     fn storage(&self) -> Arc<dyn Storage>;
 
-    /// A disk of this size that was never made.
+    /// Describes a new disk of this size without creating it.
     fn disk(&mut self, size: MiB) -> Volume;
 
-    /// A disk for which there is certainly no room.
+    /// Describes a disk that certainly exceeds the free space.
     fn too_large(&mut self) -> Volume;
 
-    /// A file on this node with this content.
+    /// Writes `bytes` to a new file on this node and returns its path.
     fn image(&mut self, bytes: &[u8]) -> PathBuf;
 
-    /// The daemon dies and another takes its place over the same world.
+    /// Simulates a restart of the daemon: replaces the backend and keeps the stored disks.
     fn restart(&mut self);
 
-    /// Leaves the disk as a daemon leaves it that dies while making it.
+    /// Leaves the disk in the state that a crash during its creation would leave.
     fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()>;
 }
 
-/// Makes one test per case: `conformance_tests!(bench)` where `bench()` returns a [`Bench`]. If the
-/// tests need a tool or a lab, write `conformance_tests!(bench, ignore = "needs LVM")`.
+/// Generates one test per case: `conformance_tests!(fixture)`, where `fixture()` returns a
+/// [`Bench`]. If the tests need a tool or a lab, append `, ignore = "needs LVM"`.
 #[macro_export]
 macro_rules! conformance_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -77,7 +77,7 @@ macro_rules! conformance_tests {
     };
 }
 
-/// The cases for a storage that knows its free space.
+/// Generates the tests for a backend that knows its free space.
 #[macro_export]
 macro_rules! capacity_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -87,7 +87,7 @@ macro_rules! capacity_tests {
     };
 }
 
-/// Used by [`conformance_tests!`](crate::conformance_tests) and its like.
+/// Used by [`conformance_tests!`](crate::conformance_tests) and the related macros.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_cases {
@@ -108,22 +108,22 @@ macro_rules! conformance_cases {
 
 const SIZE: MiB = MiB(2);
 
-/// Larger by more than any storage rounds up.
+/// Exceeds `SIZE` by more than any backend rounds up.
 const LARGER: MiB = MiB(SIZE.0 + 32);
 
-/// What creates a disk.
+/// Builds the call that creates `disk`.
 #[must_use]
 pub fn new_disk(disk: &Volume) -> DiskCreate {
     DiskCreate { disk: disk.clone(), owner: owner() }
 }
 
-/// The name of the instance that disks are made for.
+/// The name of the instance that owns the test disks.
 #[must_use]
 pub fn owner() -> InstanceName {
     InstanceName::new("web1.example").expect("valid")
 }
 
-/// What writes to disks.
+/// A [`Content`] that accepts images from any path.
 #[must_use]
 pub fn writer() -> Content {
     Content::new(Arc::new(Pool), ImagePaths::anywhere())
@@ -133,12 +133,12 @@ async fn write_image(bench: &dyn Bench, disk: &Volume, image: &Path) -> Result<(
     writer().write_image(&*bench.storage(), disk, image).await.map(drop)
 }
 
-/// A disk that reads as zeros.
+/// Creates a disk that reads as zeros.
 async fn made_of(bench: &mut dyn Bench, size: MiB) -> Volume {
     let disk = bench.disk(size);
     let storage = bench.storage();
     let made = storage.create(&new_disk(&disk)).await.expect("has room");
-    // Only such a replica may be written to.
+    // Only a primary replica may be written to.
     if let Some(mirror) = storage.capabilities().mirror {
         mirror.set_role(&disk, MirrorRole::Primary, false).await.expect("is the only replica");
     }
@@ -164,7 +164,7 @@ async fn exists(bench: &dyn Bench, disk: &Volume) -> bool {
     bench.storage().find(disk).await.expect("asks").is_some()
 }
 
-/// The data of a disk, where it has data. What a storage has added by rounding up is left out.
+/// Reads a disk, without any padding that the backend added. `None` if it stores no real data.
 async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
     let storage = bench.storage();
     match storage.attach(disk).await.expect("attaches") {
@@ -183,7 +183,7 @@ async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
     }
 }
 
-/// A disk with a boot sector, full of one byte otherwise. At least 512 bytes.
+/// Returns a disk image filled with `byte`, with a boot signature. `length` must be at least 512.
 #[must_use]
 pub fn bootable(byte: u8, length: usize) -> Vec<u8> {
     let mut bytes = vec![byte; length];
@@ -195,7 +195,7 @@ fn done() -> Recovery {
     Recovery::Done(CallOutcome::default())
 }
 
-/// All of it is there from the beginning, and what the storage says of it is true.
+/// A new disk has its full size at once, and the backend reports its size and content correctly.
 pub async fn a_created_disk_has_its_full_size_and_is_as_reported(bench: &mut dyn Bench) {
     let disk = bench.disk(SIZE);
     let storage = bench.storage();
@@ -210,7 +210,7 @@ pub async fn a_created_disk_has_its_full_size_and_is_as_reported(bench: &mut dyn
     }
 }
 
-/// Done again, a creation changes nothing.
+/// Creation is idempotent.
 pub async fn created_again_it_keeps_its_content(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let precious = bootable(b'p', 1000);
@@ -223,7 +223,7 @@ pub async fn created_again_it_keeps_its_content(bench: &mut dyn Bench) {
     }
 }
 
-/// A name that is taken by something else is not overwritten.
+/// An existing disk with the same name but another size is not overwritten.
 pub async fn another_size_under_the_same_name_is_refused(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let other = Volume { size: LARGER, ..disk.clone() };
@@ -234,7 +234,7 @@ pub async fn another_size_under_the_same_name_is_refused(bench: &mut dyn Bench) 
     assert!(exists(bench, &disk).await);
 }
 
-/// Removing is absolute too.
+/// Removal is idempotent and frees the name.
 pub async fn a_removed_disk_is_gone_and_stays_removed(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let storage = bench.storage();
@@ -246,7 +246,7 @@ pub async fn a_removed_disk_is_gone_and_stays_removed(bench: &mut dyn Bench) {
     storage.create(&new_disk(&disk)).await.expect("the name is free again");
 }
 
-/// A full storage is found at the creation, with a typed error.
+/// Creating a disk without enough free space fails with `NoSpace` and leaks nothing.
 pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
     let disk = bench.too_large();
     let pool = disk.location.pool().to_owned();
@@ -259,11 +259,11 @@ pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
     let recovered = storage.recover(DiskIntent::Create(&new_disk(&disk))).await;
     assert_eq!(recovered, Recovery::NotStarted);
     let after = storage.room(&pool).await.expect("measures").free;
-    // Others use the same file system; what must not be is space lost to the failed disk.
+    // Allow 64 MiB for other users of the file system; the failed disk must not take up space.
     assert!(after.0 + 64 >= before.0, "{before} free before, {after} after");
 }
 
-/// Only the beginning of the disk is the image's.
+/// An image only overwrites the beginning of the disk.
 pub async fn an_image_is_written_and_what_follows_it_stays(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let first = bootable(7, 3000);
@@ -279,7 +279,7 @@ pub async fn an_image_is_written_and_what_follows_it_stays(bench: &mut dyn Bench
     }
 }
 
-/// Too large is found before the first byte is written.
+/// An oversized image is rejected before the first byte is written.
 pub async fn an_image_that_does_not_fit_writes_nothing(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let image = bench.image(&bootable(1, SIZE.bytes() as usize + 1));
@@ -290,7 +290,7 @@ pub async fn an_image_that_does_not_fit_writes_nothing(bench: &mut dyn Bench) {
     }
 }
 
-/// A file that is no disk, or an image whose content is in another file.
+/// Files that are not disk images, and images with a backing file, are rejected.
 pub async fn what_is_no_image_is_not_written(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let with_backing_file = [b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\x02\0", &[0; 600][..]].concat();
@@ -305,14 +305,14 @@ pub async fn what_is_no_image_is_not_written(bench: &mut dyn Bench) {
     }
 }
 
-/// A part becomes zeros, the rest stays.
+/// Wiping zeroes the given range and leaves the rest unchanged.
 pub async fn what_is_wiped_reads_as_zeros(bench: &mut dyn Bench) {
     let disk = made_of(bench, MiB(3)).await;
     let storage = bench.storage();
     let written = bootable(7, MiB(3).bytes() as usize);
     let image = bench.image(&written);
     write_image(bench, &disk, &image).await.expect("written");
-    // Whoever does not know whether it was done does it again.
+    // A caller that does not know the outcome repeats the call.
     for _ in 0..2 {
         writer().wipe(&*storage, &disk, MiB(1), MiB(1)).await.expect("wiped, however often");
     }
@@ -323,7 +323,7 @@ pub async fn what_is_wiped_reads_as_zeros(bench: &mut dyn Bench) {
     }
 }
 
-/// Nothing is written then.
+/// Wiping fails for a range outside the disk and for a missing disk.
 pub async fn what_is_not_in_the_disk_is_not_wiped(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let storage = bench.storage();
@@ -337,7 +337,7 @@ pub async fn what_is_not_in_the_disk_is_not_wiped(bench: &mut dyn Bench) {
     assert_eq!(error.code(), FaultCode::WrongState);
 }
 
-/// What is missing is said.
+/// Errors name the missing image or disk.
 pub async fn images_and_disks_that_are_not_there_are_named(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let image = bench.image(&bootable(1, 512));
@@ -350,7 +350,7 @@ pub async fn images_and_disks_that_are_not_there_are_named(bench: &mut dyn Bench
     assert_eq!(error.code(), FaultCode::WrongState);
 }
 
-/// Attaching is absolute.
+/// Attaching and detaching are idempotent.
 pub async fn an_attached_disk_is_found_the_same_way_twice(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let storage = bench.storage();
@@ -360,7 +360,7 @@ pub async fn an_attached_disk_is_found_the_same_way_twice(bench: &mut dyn Bench)
     storage.detach(&disk).await.expect("is detached");
 }
 
-/// The world is outside of the daemon.
+/// Disks and their content survive a restart of the daemon.
 pub async fn what_was_done_is_there_after_a_restart(bench: &mut dyn Bench) {
     let kept = made(bench).await;
     let removed = made(bench).await;
@@ -375,7 +375,7 @@ pub async fn what_was_done_is_there_after_a_restart(bench: &mut dyn Bench) {
     }
 }
 
-/// What a crash leaves of a creation is not found, is not in the way, and is cleaned up.
+/// The remains of a crashed creation are not reported as a disk and do not block a retry.
 pub async fn a_partly_created_disk_is_not_found(bench: &mut dyn Bench) {
     for resolve_first in [true, false] {
         let disk = bench.disk(SIZE);
@@ -393,7 +393,7 @@ pub async fn a_partly_created_disk_is_not_found(bench: &mut dyn Bench) {
     }
 }
 
-/// Before and after.
+/// Recovery tells whether a creation has happened, and notices a different disk.
 pub async fn a_lost_creation_is_resolved(bench: &mut dyn Bench) {
     let disk = bench.disk(SIZE);
     let create = new_disk(&disk);
@@ -407,7 +407,7 @@ pub async fn a_lost_creation_is_resolved(bench: &mut dyn Bench) {
     assert!(matches!(recovered, Recovery::Unknown(_)), "another disk is there: {recovered:?}");
 }
 
-/// Before and after.
+/// Recovery tells whether a removal has happened.
 pub async fn a_lost_removal_is_resolved(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let remove = DiskRemove { disk: disk.clone() };
@@ -417,7 +417,7 @@ pub async fn a_lost_removal_is_resolved(bench: &mut dyn Bench) {
     assert_eq!(storage.recover(DiskIntent::Remove(&remove)).await, done());
 }
 
-/// Numbers make sense.
+/// Each pool's free space is at most its total space.
 pub async fn free_space_is_part_of_all_space(bench: &mut dyn Bench) {
     let storage = bench.storage();
     let pools = storage.pools().await.expect("measures");
@@ -432,14 +432,14 @@ pub async fn free_space_is_part_of_all_space(bench: &mut dyn Bench) {
     }
 }
 
-/// A size of nothing is a mistake.
+/// A size of zero is invalid input.
 pub async fn an_empty_disk_is_refused(bench: &mut dyn Bench) {
     let disk = bench.disk(MiB(0));
     let error = bench.storage().create(&new_disk(&disk)).await.expect_err("no size");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
 }
 
-/// Block devices zero only whole sectors.
+/// Covers a hole that is not sector-aligned; block devices can only zero whole sectors.
 pub async fn an_image_may_end_with_a_hole_inside_a_sector(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let mut expected = fill(bench, &disk, b'o').await;
@@ -451,7 +451,7 @@ pub async fn an_image_may_end_with_a_hole_inside_a_sector(bench: &mut dyn Bench)
     assert!(content(bench, &disk).await.is_none_or(|bytes| bytes == expected));
 }
 
-/// Disks without data refuse to be copied.
+/// A copy equals its source. Backends without real data fail with `NoData`.
 pub async fn a_copy_has_the_content_of_its_source(bench: &mut dyn Bench) {
     let source = made(bench).await;
     let target = made(bench).await;

@@ -1,7 +1,7 @@
-//! What is written onto disks: images, zeros and other disks. It is the same for every storage,
-//! because it is done on the attached device.
+//! Writes images, zeros and copies of other disks onto a disk.
 //!
-//! The caller makes sure that no guest uses the disk.
+//! This works on the attached device, so it is the same for every storage backend. The caller must
+//! ensure that no guest uses the disk.
 
 pub(crate) mod checksums;
 pub(crate) mod direct_io;
@@ -27,7 +27,7 @@ use crate::contract::Storage;
 use crate::error::{StorageError, check_part};
 use crate::image::{ImageFile, ImageFormat, Target};
 
-/// Writes onto disks.
+/// Writes data onto disks of any storage backend.
 #[derive(Clone)]
 pub struct Content {
     blocking: Arc<dyn Blocking>,
@@ -35,24 +35,25 @@ pub struct Content {
 }
 
 impl Content {
-    /// On these threads, and only images that this allows.
+    /// Runs its I/O on `blocking`, and reads only the image files that `images` allows.
     #[must_use]
     pub fn new(blocking: Arc<dyn Blocking>, images: ImagePaths) -> Self {
         Self { blocking, images }
     }
 
-    /// Which images may be copied.
+    /// The paths from which images may be copied.
     #[must_use]
     pub fn images(&self) -> &ImagePaths {
         &self.images
     }
 
-    /// Copies what an image contains to the start of a disk and flushes it; says in which format
-    /// the image was. What follows stays as it is.
+    /// Copies an image's content to the start of a disk, flushes the disk, and returns the image's
+    /// format. The rest of the disk is unchanged.
     ///
     /// # Errors
-    /// When one of them is not there, or the image is larger than the disk, of no format that is
-    /// known or refers to other files: then nothing was written. Also when it is damaged.
+    /// Before anything is written: `NotFound` for a missing disk, `BadImage` for a missing image,
+    /// `ImageTooLarge`, and [`StorageError::UnfitImage`] for an image that has an unknown format or
+    /// refers to other files. A damaged image may fail after a partial write.
     pub async fn write_image(
         &self,
         storage: &dyn Storage,
@@ -76,12 +77,12 @@ impl Content {
         Ok(format)
     }
 
-    /// Copies a raw file to the start of a disk and flushes it. Its format is not guessed: a guest
-    /// may have written its first bytes.
+    /// Copies a raw file to the start of a disk and flushes the disk. The format is not probed,
+    /// because a guest may have written the first bytes of the file.
     ///
     /// # Errors
-    /// When one of them is not there, or the file is larger than the disk: then nothing was
-    /// written. Also when reading or writing fails.
+    /// `NotFound` for a missing disk and `ImageTooLarge`, both before anything is written. `Io` if
+    /// the file is missing, or if reading or writing fails.
     pub async fn write_raw(
         &self,
         storage: &dyn Storage,
@@ -105,11 +106,12 @@ impl Content {
         self.on_device(storage, disk, "write an image", write).await
     }
 
-    /// Makes a part of a disk read as zeros, and flushes it. The last part includes whatever the
-    /// device has beyond the size of the disk.
+    /// Makes a range of a disk read as zeros, and flushes the disk. A range that reaches the end of
+    /// the disk also covers any extra space of the device.
     ///
     /// # Errors
-    /// When the disk is not there, or ends before the part: then nothing was written.
+    /// `NotFound` or [`StorageError::OutOfDisk`], both before anything is written. `Io` if writing
+    /// fails.
     pub async fn wipe(
         &self,
         storage: &dyn Storage,
@@ -134,12 +136,12 @@ impl Content {
         self.on_device(storage, disk, "wipe a disk", wipe).await
     }
 
-    /// Copies a disk or snapshot to the start of another disk on this node, and reads it back. The
-    /// two may be of different storage types.
+    /// Copies a disk or snapshot to the start of another disk on this node, and verifies the copy.
+    /// The two disks may belong to different storage backends.
     ///
     /// # Errors
-    /// When one of them does not exist or holds no data, or the target is smaller: then nothing was
-    /// written. Also when reading or writing fails.
+    /// `NotFound`, `NoData`, or [`StorageError::OutOfDisk`] if the target is smaller, all before
+    /// anything is written. `Io` if reading, writing or verifying fails.
     pub async fn copy(
         &self,
         (from, source): (&dyn Storage, &Volume),
@@ -156,10 +158,10 @@ impl Content {
         copied.and(from.detach(source).await)
     }
 
-    /// Reserves the space of the holes in a disk that is a file. A guest may be using it.
+    /// Allocates the holes of a file-based disk. A guest may be using the disk.
     ///
     /// # Errors
-    /// When the disk does not exist, or there is no room.
+    /// `NotFound` if the disk does not exist, and `Io` if there is not enough free space.
     pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
         let path = attach(storage, disk).await?;
         let all = 0..disk.size.bytes();
@@ -168,8 +170,8 @@ impl Content {
         self.work("reserve space", reserve).await
     }
 
-    /// Attaches a disk, works on its device, and detaches it again. A disk that was in use
-    /// before stays so: a guest has it while the space of a growth is wiped.
+    /// Attaches a disk, runs `work` on its device, and detaches the disk. A disk that was already
+    /// in use stays attached: a guest keeps its disk while newly added space is wiped.
     async fn on_device(
         &self,
         storage: &dyn Storage,
@@ -191,7 +193,7 @@ impl Content {
         done.and(detached)
     }
 
-    /// Does blocking work on a thread of the pool.
+    /// Runs `work` on the blocking thread pool. `action` describes it in error messages.
     pub fn work<'a, T: Send + 'static>(
         &'a self,
         attempt: &'static str,
@@ -204,7 +206,7 @@ impl Content {
     }
 }
 
-/// Covers the whole source, whatever size is recorded for it.
+/// Copies the whole source device, regardless of the disk size in the configuration.
 fn copy_device(mut source: &File, mut target: &File, is_thin: bool) -> io::Result<()> {
     let length = source.seek(SeekFrom::End(0))?;
     if target.seek(SeekFrom::End(0))? < length {
@@ -226,7 +228,8 @@ fn copy_device(mut source: &File, mut target: &File, is_thin: bool) -> io::Resul
     Ok(())
 }
 
-/// No discard is trusted to leave zeros: on thin storage, the part is read.
+/// Discarded blocks need not read as zeros, so on thin storage this reads the range and overwrites
+/// whatever is not zero.
 fn wipe_device(file: &File, part: Range<u64>, is_thin: bool) -> io::Result<()> {
     let writer = BulkWriter::new(file);
     if is_thin {

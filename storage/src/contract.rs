@@ -1,13 +1,16 @@
-//! What every storage promises; the conformance suite checks it of each.
+//! The [`Storage`] trait, which every storage backend implements.
 //!
-//! - All or nothing: a disk that `find` finds has its full size. A creation that fails, or whose
-//!   agent dies, leaves nothing that `find` finds.
-//! - Absolute: done again, `create` and `remove` change nothing and succeed.
-//! - `find` and `recover` ask the world now; nothing is answered from memory.
-//! - What was answered as done is on disk.
-//! - A future may be dropped at any point: the effect is then there or not, and asking tells which.
+//! The conformance suite checks these guarantees for each backend:
 //!
-//! What is written onto a disk does not depend on its storage: see [`Content`](crate::Content).
+//! - Creation is atomic: a disk that `find` returns has its full size. If `create` fails or the
+//!   agent dies, `find` returns no partial disk.
+//! - `create` and `remove` are idempotent.
+//! - `find` and `recover` inspect the actual storage and never answer from a cache.
+//! - An operation that has reported success is durable.
+//! - A future may be dropped at any point. The operation has then either taken effect or not, and
+//!   `find` or `recover` tells which.
+//!
+//! Writing data to a disk does not depend on the backend: see [`Content`](crate::Content).
 
 pub(crate) mod checkpoints;
 pub(crate) mod fence;
@@ -42,39 +45,40 @@ use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
 use crate::image::ImageFormat;
 
-/// Space of a pool on one node.
+/// The capacity of a storage pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// All of it.
+    /// The size of the pool.
     pub total: MiB,
-    /// What new disks can have.
+    /// The space that is available for new disks.
     pub free: MiB,
-    /// None unless it is a volume group.
+    /// Zero unless the pool is a volume group.
     pub spindles: Spindles,
 }
 
 impl Room {
-    /// Of a storage that allocates on demand or does not tell: only a creation can fail.
+    /// For a backend that allocates on demand or does not report its space. A lack of space then
+    /// only shows when a disk is created.
     pub const UNLIMITED: Self = Self::of(MiB(1 << 40), MiB(1 << 40));
 
-    /// Of a pool without spindles.
+    /// The capacity of a pool without spindles.
     #[must_use]
     pub const fn of(total: MiB, free: MiB) -> Self {
         Self { total, free, spindles: Spindles { total: 0, free: 0 } }
     }
 }
 
-/// What a disk has got: all of a new one, or what an existing one was extended by.
+/// The result of allocating space for a new disk or a grown one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allocated {
-    /// The size of the disk in bytes. A storage may round up.
+    /// The size of the whole disk in bytes. A backend may round up.
     pub size_bytes: u64,
-    /// Whether what it has got reads as zeros. If not, it may hold data of a disk that was removed.
+    /// Whether the new space reads as zeros. If not, it may hold data of a removed disk.
     pub reads_as_zeros: bool,
 }
 
 impl Allocated {
-    /// What the job is told.
+    /// Converts this to the call outcome that the job receives.
     #[must_use]
     pub fn outcome(self) -> CallOutcome {
         DiskCreate::outcome(Allocation {
@@ -84,32 +88,32 @@ impl Allocated {
     }
 }
 
-/// A disk that exists.
+/// The size and usage of an existing disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Its size in bytes.
+    /// The actual size, which may be larger than the configured size.
     pub size_bytes: u64,
-    /// Whether something on the node has it open, as far as the storage can tell.
+    /// Whether a process on this node has the disk open, as far as the backend can tell.
     pub in_use: bool,
 }
 
-/// Optional abilities. What is not here is refused with a typed error, never imitated. Each has a
-/// trait and a conformance suite of its own.
+/// The optional features of a backend. A missing feature causes a typed error and is never
+/// emulated. Each feature has its own trait and conformance suite.
 #[derive(Clone, Copy, Default)]
 pub struct Capabilities<'a> {
-    /// A disk can become larger.
+    /// Disks can grow.
     pub grow: Option<&'a dyn Grow>,
-    /// A disk can get another name.
+    /// Disks can be renamed.
     pub rename: Option<&'a dyn Rename>,
     /// A disk can have a temporary snapshot to read from.
     pub snapshot: Option<&'a dyn Snapshot>,
-    /// A disk can have snapshots that last, and return to them.
+    /// Disks can have user snapshots and be reverted to them.
     pub kept: Option<&'a dyn KeptSnapshots>,
-    /// The storage knows what has changed on a disk.
+    /// The backend tracks which blocks have changed between two checkpoints.
     pub marks: Option<&'a dyn crate::Marks>,
     /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
-    /// Other nodes can be kept from writing to a disk.
+    /// Other nodes can be prevented from writing to a disk.
     pub fence: Option<&'a dyn crate::Fence>,
     /// Disks are in volume groups, which can be managed.
     pub groups: Option<&'a dyn VolumeGroups>,
@@ -119,28 +123,28 @@ pub struct Capabilities<'a> {
     pub records: Option<&'a dyn Records>,
 }
 
-/// A storage whose work is done by the scripts of others.
+/// A backend that delegates to external provider scripts.
 pub trait Providers: Send + Sync {
-    /// All of them in the order of the search path, also those that are broken or hidden.
+    /// Lists all providers in search path order, including broken and shadowed ones.
     fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>>;
 }
 
-/// What is done instead of writing where disks hold no data.
+/// Records writes instead of performing them, for backends whose disks hold no data.
 pub trait Records: Send + Sync {
-    /// Notes that an image was copied to the start of a disk; says in which format it was.
+    /// Records that an image was copied to the start of a disk, and returns the image's format.
     ///
     /// # Errors
-    /// As [`Content::write_image`](crate::Content::write_image).
+    /// The same as [`Content::write_image`](crate::Content::write_image).
     fn write_image<'a>(
         &'a self,
         disk: &'a Volume,
         image: &'a Path,
     ) -> BoxFuture<'a, Result<ImageFormat, StorageError>>;
 
-    /// Notes that a part of a disk was overwritten with zeros.
+    /// Records that a range of a disk was overwritten with zeros.
     ///
     /// # Errors
-    /// As [`Content::wipe`](crate::Content::wipe).
+    /// The same as [`Content::wipe`](crate::Content::wipe).
     fn wipe<'a>(
         &'a self,
         disk: &'a Volume,
@@ -149,48 +153,48 @@ pub trait Records: Send + Sync {
     ) -> BoxFuture<'a, Result<(), StorageError>>;
 }
 
-/// An intent whose result was not recorded. What is written to a disk is none: it is written again.
+/// An intent whose result was not recorded. Data writes need no recovery: they are repeated.
 #[derive(Clone, Copy, Debug)]
 pub enum DiskIntent<'a> {
-    /// A creation.
+    /// A disk was being created.
     Create(&'a DiskCreate),
-    /// A removal.
+    /// A disk was being removed.
     Remove(&'a DiskRemove),
-    /// A growth.
+    /// A disk was being grown.
     Grow(&'a DiskGrow),
-    /// A new name.
+    /// A disk was being renamed.
     Rename(&'a DiskRename),
 }
 
-/// A kind of storage on one node.
+/// The storage backend for one disk template on one node.
 pub trait Storage: Send + Sync + 'static {
-    /// Which disks it holds.
+    /// The disk template that this backend implements.
     fn template(&self) -> DiskTemplate;
 
-    /// Its optional abilities.
+    /// The optional features that this backend supports.
     fn capabilities(&self) -> Capabilities<'_>;
 
-    /// All pools that disks can come from, with their space, for the reports of the node. It may
-    /// have been measured some minutes ago.
+    /// Lists all pools and their capacity, for the node's reports. The values may be a few minutes
+    /// old.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// The backend's tool or I/O error if the pools cannot be listed.
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>>;
 
-    /// The disks on this node that are not healthy, for the reports of the node. Empty for a
-    /// storage that only finds that out by using a disk.
+    /// Lists the unhealthy disks on this node, for the node's reports. The list is empty if the
+    /// backend only notices a problem when a disk is used.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// The backend's tool or I/O error if the disks cannot be inspected.
     fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// For `gnt-cluster verify`: adds what is wrong with its own tools, and finds out whether
-    /// `pool` takes new disks. It changes nothing.
+    /// Runs the checks of `gnt-cluster verify`: adds problems with the backend's tools to the
+    /// report, and checks that `pool` accepts new disks. Changes nothing.
     ///
     /// # Errors
-    /// Why the pool takes none.
+    /// The reason why the pool does not accept new disks.
     fn examine<'a>(
         &'a self,
         _checkup: &'a Checkup,
@@ -200,41 +204,42 @@ pub trait Storage: Send + Sync + 'static {
         Box::pin(async { self.room(pool).await.map(drop) })
     }
 
-    /// The space of one pool, measured now.
+    /// Measures the current capacity of one pool.
     ///
     /// # Errors
-    /// When there is no such pool here, disks may not be in it, or that cannot be found out.
+    /// Fails if the pool does not exist on this node (`NoGroup` for LVM), is not allowed to hold
+    /// disks (`PathNotAllowed`), or cannot be measured.
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>>;
 
-    /// Makes a disk of full size.
+    /// Creates a disk with its full size.
     ///
     /// # Errors
-    /// When there is no room, the place is not allowed, or another disk of that name is there.
+    /// `NoSpace`, `PathNotAllowed`, or `Conflict` if a different disk has the same name.
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>>;
 
-    /// Removes a disk. One that is not there is removed.
+    /// Removes a disk. Succeeds if the disk does not exist.
     ///
     /// # Errors
-    /// When it is still there.
+    /// Any error means that the disk may still exist.
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// The disk, if it is there.
+    /// Looks up a disk. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// The backend's tool or I/O error if it cannot tell whether the disk exists.
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>>;
 
-    /// Makes a disk usable on this node and says how. Done again, it says the same. The disk may be
-    /// larger than `disk` says: storage rounds up, or it has grown since its guest was described.
+    /// Makes a disk usable on this node and returns its device. This is idempotent. The device may
+    /// be larger than `disk.size`, because the backend rounds up or the disk has grown since.
     ///
     /// # Errors
-    /// When it does not exist or is smaller than `disk` says.
+    /// `NotFound` if the disk does not exist, and `Conflict` if it is smaller than `disk.size`.
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>>;
 
-    /// The same for a guest, whose hypervisor may not need a device.
+    /// Attaches a disk for a guest, whose hypervisor may not need a block device.
     ///
     /// # Errors
-    /// As [`Storage::attach`].
+    /// The same as [`Storage::attach`].
     fn attach_for_guest<'a>(
         &'a self,
         disk: &'a Volume,
@@ -245,7 +250,7 @@ pub trait Storage: Send + Sync + 'static {
     /// Lets the node read a disk that is attached for a guest, without disturbing that guest.
     ///
     /// # Errors
-    /// As [`Storage::attach`].
+    /// The same as [`Storage::attach`].
     fn attach_reader<'a>(
         &'a self,
         disk: &'a Volume,
@@ -256,21 +261,21 @@ pub trait Storage: Send + Sync + 'static {
     /// Undoes [`Storage::attach_reader`]. The guest keeps the disk.
     ///
     /// # Errors
-    /// When a device that was made for reading is still open.
+    /// Fails if a device that was created for the reader is still open.
     fn detach_reader<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Whether zeros that are written to a disk take space that an untouched part does not take.
+    /// Whether the backend is thinly provisioned, so that writing zeros consumes space.
     fn allocates_on_demand(&self) -> bool {
         false
     }
 
-    /// Gives back the space of a part that is about to be wiped, if it can. What the part reads as
-    /// afterwards is not defined.
+    /// Frees the space of a range that is about to be wiped, if possible. The content of the range
+    /// is undefined afterwards.
     ///
     /// # Errors
-    /// When the disk does not exist, or old data could reappear in the part after the wipe.
+    /// Fails if the disk does not exist, or if old data could reappear in the range after the wipe.
     fn deallocate<'a>(
         &'a self,
         _disk: &'a Volume,
@@ -280,18 +285,18 @@ pub trait Storage: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// Takes back [`Storage::attach`].
+    /// Undoes [`Storage::attach`].
     ///
     /// # Errors
-    /// When something still uses the disk.
+    /// Fails if the disk is still in use.
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// How an intent ended, asked of the world. Never a guess.
+    /// Inspects the actual storage to determine how an intent ended. It never guesses.
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery>;
 }
 
-/// How an intent ended, for a storage whose operations are all or nothing: `find` tells.
-/// A change of the owner is made again.
+/// Implements [`Storage::recover`] with `find`, for backends whose operations are atomic. A rename
+/// always counts as not started, so it is repeated.
 pub(crate) async fn recover_by_finding(
     storage: &dyn Storage,
     intent: DiskIntent<'_>,
@@ -324,7 +329,7 @@ pub(crate) async fn recover_by_finding(
     }
 }
 
-/// The size of a disk that was found, if it is large enough.
+/// Checks that the disk exists and is at least as large as configured, and returns its size.
 pub(crate) fn check_holds(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
     let place = disk.location.to_string();
     let expected_bytes = disk.size.bytes();

@@ -1,4 +1,4 @@
-//! No disks (template `diskless`): every disk asked of it is one too many.
+//! The backend for the `diskless` template, which rejects every disk operation.
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;

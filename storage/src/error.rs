@@ -1,4 +1,4 @@
-//! Why a storage could not do what was asked.
+//! The error type of all storage backends.
 
 use std::path::PathBuf;
 
@@ -9,127 +9,124 @@ use gantry_model::units::MiB;
 
 use crate::image::{ImageFormat, ImageProblem};
 
-/// Why a storage could not do what was asked.
+/// An error from a storage operation.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum StorageError {
-    /// No such storage here.
+    /// This node has no backend for the template.
     #[error("storage {0} is not set up on this node")]
     NotRegistered(DiskTemplate),
-    /// A disk of another storage.
+    /// The disk belongs to a different backend.
     #[error("disk {disk} is a {actual} disk, not a {expected} disk")]
     WrongTemplate {
         disk: DiskUuid,
-        /// This storage.
+        /// The template of this backend.
         expected: DiskTemplate,
-        /// What it is.
+        /// The template of the disk.
         actual: DiskTemplate,
     },
-    /// Outside the directory that disks may be in.
+    /// The path is outside the directories that may hold disks.
     #[error("path {path:?} is not allowed: it must be {accepted}")]
     PathNotAllowed {
-        /// What was given.
+        /// The rejected path.
         path: String,
-        /// What would be.
+        /// A description of the allowed paths.
         accepted: String,
     },
-    /// The node does not see the directory that all nodes share.
+    /// The cluster's shared directory is not mounted on this node.
     #[error(
         "{} is not the directory that the nodes of this cluster share: {} is missing. Mount it; if \
          it is mounted, write {cluster} into that file",
         path.display(), mark.display()
     )]
     NotMounted {
-        /// The directory.
         path: PathBuf,
-        /// The file that is missing in it.
+        /// The marker file that is missing from the directory.
         mark: PathBuf,
-        /// Id of the cluster.
+        /// The id of this cluster.
         cluster: String,
     },
-    /// Disks of two clusters would get in each other's way.
+    /// The shared directory belongs to another cluster.
     #[error(
         "{} is the shared directory of cluster {cluster}; if that cluster is gone, remove {}",
         path.display(), mark.display()
     )]
     OfAnotherCluster {
-        /// The directory.
         path: PathBuf,
-        /// The file that says so.
+        /// The marker file that names the other cluster.
         mark: PathBuf,
-        /// Id of that cluster.
+        /// The id of the other cluster.
         cluster: String,
     },
-    /// No such volume group.
+    /// The volume group does not exist.
     #[error("there is no volume group {name} on this node")]
     NoGroup {
         /// Its name.
         name: String,
     },
-    /// A volume group is to be made that exists.
+    /// The volume group to be created already exists.
     #[error("volume group {name} already exists on this node")]
     GroupExists {
         /// Its name.
         name: String,
     },
-    /// A volume cannot leave its group.
+    /// A rename cannot move a volume to another volume group.
     #[error("volume {name} cannot be moved to volume group {group}")]
     OtherGroup {
-        /// Its name with its group.
+        /// The volume, as `group/volume`.
         name: String,
-        /// The other group.
+        /// The target volume group.
         group: String,
     },
-    /// Something has the device open.
+    /// A process has the device open.
     #[error("{name} is in use; stop what uses it, or unmount it")]
     InUse {
-        /// A volume with its group, or a disk.
+        /// A volume as `group/volume`, or a disk.
         name: String,
     },
-    /// A command of LVM has failed.
+    /// An LVM command failed.
     #[error("LVM could not {attempt} {name}")]
     Lvm {
-        /// A verb.
+        /// The failed operation, as a verb.
         attempt: &'static str,
-        /// A volume with its group.
+        /// The volume, as `group/volume`.
         name: String,
-        /// What it said.
         #[source]
         source: Box<gantry_host::CommandError>,
     },
-    /// A command of DRBD has failed. Its command line is left out, because it can have a secret.
+    /// A DRBD command failed. The command line is omitted because it may contain the shared secret.
     #[error("DRBD could not {attempt} disk {disk}: {said}")]
     Drbd {
-        /// A verb.
+        /// The failed operation, as a verb.
         attempt: &'static str,
         disk: DiskUuid,
-        /// The exit status, if the command has ended by itself.
+        /// The exit status, if the command exited normally.
         status: Option<i32>,
         said: String,
     },
-    /// A program that manages external storage has failed.
+    /// A program that manages external storage failed.
     #[error("{program} could not {attempt} {name}{hint}")]
     Tool {
-        /// For people: `rbd`, `provider zfs`.
+        /// A display name, such as `rbd` or `provider zfs`.
         program: String,
-        /// A verb.
+        /// The failed operation, as a verb.
         attempt: &'static str,
         name: String,
-        /// What to do, with the punctuation that leads to it; may be empty.
+        /// Advice for the user, including its leading punctuation. May be empty.
         hint: &'static str,
         #[source]
         source: Box<gantry_host::CommandError>,
     },
-    /// The storage is not set up on this node as the disk needs it.
+    /// The storage on this node is not configured as the disk requires.
     #[error("{why}")]
     NotSetUp {
-        /// A sentence that says what to do.
+        /// A sentence that tells the user what to do.
         why: String,
     },
-    /// This node cannot run DRBD as it is set up.
+    /// This node cannot run DRBD with its current setup.
     #[error("DRBD is not usable on this node: {why}")]
     DrbdUnusable {
-        /// With what to do.
+        /// The problem and how to fix it.
         why: String,
     },
     /// DRBD would truncate the disk.
@@ -139,34 +136,34 @@ pub enum StorageError {
          with -s and then with -p creates metadata for twice the present size"
     )]
     MetadataTooSmall { disk: DiskUuid, size_max: MiB },
-    /// Both replicas are needed.
+    /// The operation needs both replicas to be healthy and connected.
     #[error("the replica of disk {disk} on this node {}", trouble_words(*.trouble))]
     ReplicaInTrouble { disk: DiskUuid, trouble: ReplicaTrouble },
-    /// Two guests would write to one disk.
+    /// The peer is primary, so two guests would write to one disk.
     #[error(
         "disk {disk} is in use on its other node; `gnt-instance \
          deactivate-disks` releases it if no \
          guest runs there"
     )]
     InUseElsewhere { disk: DiskUuid },
-    /// A disk that cannot be.
+    /// The disk size is zero.
     #[error("a disk of {size} is too small: it must have at least 1 MiB")]
     BadSize {
         /// What was given.
         size: MiB,
     },
-    /// No room.
+    /// There is not enough free space.
     #[error("not enough free space for {size} at {path}")]
     NoSpace {
-        /// What was to be made.
+        /// The file or volume that needed the space.
         path: PathBuf,
-        /// How much was asked for.
+        /// The requested size.
         size: MiB,
-        /// What the system said, if it was the system.
+        /// The operating system's error, if it reported the shortage.
         #[source]
         source: Option<std::io::Error>,
     },
-    /// Another thing has the name.
+    /// A file or volume of that name exists, but has the wrong size.
     #[error("{path} exists with {actual_bytes} bytes, not {expected_bytes}")]
     Conflict {
         /// What is there.
@@ -176,14 +173,14 @@ pub enum StorageError {
         /// The size of what is there.
         actual_bytes: u64,
     },
-    /// The disk is not there.
+    /// The disk does not exist.
     #[error("disk {disk} does not exist at {place}")]
     NotFound {
         disk: DiskUuid,
         /// Where it should be.
         place: String,
     },
-    /// The replica of a mirrored disk lacks what was written to the other one.
+    /// This replica is missing writes that its peer has.
     #[error(
         "the replica of disk {disk} on this node is outdated; bring the node with the current \
          one back first"
@@ -196,13 +193,13 @@ pub enum StorageError {
          does; `gnt-instance failover --ignore-consistency` does not wait"
     )]
     StillLocked { waited_s: u64 },
-    /// Its data are a mixture of old and new blocks.
+    /// The replica's data is a mixture of old and new blocks.
     #[error("the replica of disk {disk} on this node was never copied completely, and is unusable")]
     Inconsistent { disk: DiskUuid },
     /// The [`Arbiter`](crate::Arbiter) forbids the use of a replica.
     #[error("{}", .0.one_line())]
     NotPermitted(Box<gantry_model::errors::Fault>),
-    /// A replica gets nothing of what it lacks.
+    /// The resync of a replica has stalled.
     #[error(
         "the replica of disk {disk} on this node lacks {missing} and has received nothing for \
          {waited_s} s; make sure that the node with the current replica is up, and start or fail \
@@ -210,54 +207,53 @@ pub enum StorageError {
     )]
     NotSyncing {
         disk: DiskUuid,
-        /// How much it lacks.
+        /// The amount of data that is still out of sync.
         missing: MiB,
-        /// How long nothing came.
+        /// The time without progress, in seconds.
         waited_s: u64,
     },
-    /// A guest is to come that still executes on the node of the other replica.
+    /// An incoming migration needs dual-primary mode, because the guest still runs on the peer.
     #[error("disk {disk} is no longer shared between its nodes; start the migration again")]
     NotShared { disk: DiskUuid },
-    /// A replica is to be used alone while the other one is in use as well.
+    /// A replica cannot become the only primary while its peer is still in use.
     #[error(
         "disk {disk} is still shared between its nodes: the other node has not closed its \
          replica; migrate with --cleanup to close it"
     )]
     StillShared { disk: DiskUuid },
-    /// What is asked of replicas of disks, of a storage that has none.
+    /// The operation needs replicas, but the template has none.
     #[error("{0} disks have no replicas on other nodes")]
     NotMirrored(DiskTemplate),
-    /// A storage whose disks keep their size.
+    /// The template does not support growing disks.
     #[error("{0} disks cannot grow")]
     CannotGrow(DiskTemplate),
-    /// A storage without lasting snapshots.
+    /// The template does not support snapshots.
     #[error("{0} disks have no snapshots")]
     NoSnapshots(DiskTemplate),
-    /// A disk cannot have as many devices to itself as it wants.
+    /// Exclusive storage does not have enough empty physical volumes for the disk.
     #[error(
         "the disk needs {wanted} empty device(s) with {each} in volume group {group}, which has \
          {found}"
     )]
     NoSpindles { group: String, wanted: u32, each: MiB, found: usize },
-    /// A snapshot that the configuration has is not in the storage.
+    /// A snapshot is in the configuration but not in the storage.
     #[error("the snapshot of disk {index} is missing: there is no {place}")]
     SnapshotMissing { index: u32, place: String },
-    /// A storage whose disks keep their names.
+    /// The template does not support renaming disks.
     #[error("{0} disks cannot be renamed")]
     CannotRename(DiskTemplate),
-    /// Disks that hold no data.
+    /// The disk has no device that this node could read or write.
     #[error("{0} disks hold no data")]
     NoData(DiskTemplate),
-    /// The image is not there or not a file.
+    /// The image does not exist or is not a file.
     #[error("image {path} is not a readable file")]
     BadImage {
-        /// Its path.
         path: PathBuf,
-        /// Why, if the system said so.
+        /// The operating system's error, if there was one.
         #[source]
         source: Option<std::io::Error>,
     },
-    /// The image is nothing that can be copied onto a disk.
+    /// The image cannot be copied onto a disk.
     #[error("image {path} {problem}")]
     UnfitImage {
         /// Its path.
@@ -268,15 +264,12 @@ pub enum StorageError {
     /// The image could not be unpacked or converted.
     #[error("could not read {format} image {path}")]
     NotConverted {
-        /// Its path.
         path: PathBuf,
-        /// What it is.
         format: ImageFormat,
-        /// What the program said.
         #[source]
         source: gantry_host::CommandError,
     },
-    /// The image does not fit.
+    /// The image is larger than the disk.
     #[error("image {path} has {image_bytes} bytes, the disk only {disk_bytes}")]
     ImageTooLarge {
         /// Its path.
@@ -286,7 +279,7 @@ pub enum StorageError {
         /// Size of the disk.
         disk_bytes: u64,
     },
-    /// A part that is not in the disk.
+    /// The range extends beyond the end of the disk.
     #[error("{size} at offset {offset} do not fit in a disk of {disk_size}")]
     OutOfDisk {
         /// Where the part begins.
@@ -296,30 +289,27 @@ pub enum StorageError {
         /// The size of the disk.
         disk_size: MiB,
     },
-    /// A file could not be used.
+    /// A file operation failed.
     #[error("could not {attempt} {path}")]
     Io {
-        /// A verb.
+        /// The failed operation, as a verb.
         attempt: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The work was lost: its thread pool has shut down.
+    /// The blocking thread pool has shut down, so the work was lost.
     #[error("could not {attempt}: no thread is available")]
     NoThread {
-        /// A verb.
+        /// The failed operation, as a verb.
         attempt: &'static str,
-        /// Why.
         #[source]
         source: gantry_host::BlockingLost,
     },
-    /// A fake storage was told to fail.
+    /// A test injected a fault into the fake backend.
     #[error("injected fault: {attempt} of disk {disk}")]
     Injected {
-        /// What was attempted.
+        /// The failed operation.
         attempt: &'static str,
         disk: DiskUuid,
     },
@@ -342,12 +332,12 @@ fn trouble_words(trouble: ReplicaTrouble) -> &'static str {
 }
 
 impl StorageError {
-    /// A storage of template `expected` was asked about another kind of disk.
+    /// The error for a disk that was passed to the backend of template `expected` by mistake.
     pub(crate) fn not_of(expected: DiskTemplate, disk: &Volume) -> Self {
         Self::WrongTemplate { disk: disk.uuid, expected, actual: disk.template() }
     }
 
-    /// What kind of failure it is for others.
+    /// The fault code under which this error is reported to other nodes and clients.
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
@@ -396,7 +386,7 @@ impl StorageError {
     }
 }
 
-/// Whether a part is within a disk.
+/// Checks that a range lies within the disk.
 pub(crate) fn check_part(disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
     match offset.0.checked_add(size.0) {
         Some(end) if end <= disk.size.0 => Ok(()),

@@ -1,9 +1,9 @@
-//! Disks that the scripts of a provider manage, as in Ganeti (template `ext`, rows D76, X85 to
-//! X90).
+//! The `ext` template: disks that external provider scripts manage, as described in
+//! ganeti-extstorage-interface(7).
 //!
-//! A provider cannot be asked whether a volume exists: one that it cannot attach counts as missing.
-//! So looking attaches it, and detaches it again unless it was attached before. A file for each
-//! volume that is attached here remembers that, also for the next daemon.
+//! The interface cannot report whether a volume exists, so a volume that cannot be attached counts
+//! as missing. A lookup therefore attaches the volume, and detaches it again unless it was already
+//! attached. A marker file for each attached volume records that across daemon restarts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,14 +38,15 @@ const REQUIRED: [&str; 8] =
 /// How long a script may take. A storage array may need minutes for a volume.
 const TIME: Duration = Duration::from_secs(10 * 60);
 
-/// The providers of a machine.
+/// The external storage providers of one node.
 pub struct ExtStorage {
     runner: Arc<dyn CommandRunner>,
     blocking: Arc<dyn Blocking>,
     search_path: Vec<PathBuf>,
-    /// The directory with a file for each attached volume.
+    /// The directory with a marker file for each attached volume.
     marks: PathBuf,
-    /// A look must not detach a volume that a guest has just got. By the first byte of its id.
+    /// Serializes operations on a disk, so that a lookup cannot detach a volume that was just
+    /// attached for a guest. The first byte of the disk's id selects the lock.
     turns: [Mutex<()>; 16],
 }
 
@@ -55,21 +56,21 @@ struct Scripts<'a> {
     disk: &'a Volume,
     provider: &'a str,
     directory: PathBuf,
-    /// The names in its `parameters.list`, in lower case.
+    /// The names in the provider's `parameters.list`, in lower case.
     known: Vec<String>,
     variables: Vec<(String, String)>,
     _turn: tokio::sync::MutexGuard<'a, ()>,
 }
 
-/// What `attach` has printed (row X87). It may leave out the device if it has a URI.
+/// The parsed output of the `attach` script. The script may omit the device if it prints a URI.
 struct Attached {
     path: Option<PathBuf>,
-    /// For KVM.
+    /// The userspace access URI for KVM.
     uri: Option<String>,
     found: Found,
 }
 
-/// Why a provider cannot be used.
+/// The reason why a provider cannot be used.
 #[derive(Debug, thiserror::Error)]
 enum ProviderError {
     #[error("there is no storage provider {name} in {}", any_of(search_path))]
@@ -87,7 +88,7 @@ fn any_of(directories: &[PathBuf]) -> String {
     paths.join(" or ")
 }
 
-/// The directory of a provider, and the names of its parameters.
+/// Returns a provider's directory and the names of its parameters.
 fn find_provider(
     search_path: &[PathBuf],
     name: &str,
@@ -103,7 +104,7 @@ fn find_provider(
     Ok((directory, names.collect()))
 }
 
-/// The names and descriptions in `parameters.list`, if the provider is complete.
+/// Checks that the provider is complete, and returns the entries of its `parameters.list`.
 fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, ProviderError> {
     if let Some(file) = REQUIRED.iter().find(|file| !directory.join(file).is_file()) {
         return Err(ProviderError::MissingFile {
@@ -157,7 +158,7 @@ impl Providers for ExtStorage {
 }
 
 impl ExtStorage {
-    /// With the providers in `search_path`. `marks` is a directory of its own.
+    /// Uses the providers in `search_path`. The marker files are kept in a dedicated directory.
     #[must_use]
     pub fn new(
         runner: Arc<dyn CommandRunner>,
@@ -225,7 +226,7 @@ impl Scripts<'_> {
         }
     }
 
-    /// Says whether the volume was marked as attached, and sets the mark if `new` has a value.
+    /// Returns whether the volume was marked as attached. Updates the marker if `new` is `Some`.
     async fn mark(&self, new: Option<bool>) -> Result<bool, StorageError> {
         let marks = self.storage.marks.clone();
         let attempt = "update";
@@ -246,7 +247,7 @@ impl Scripts<'_> {
         self.storage.work(work).await?
     }
 
-    /// `None` if the provider refuses to attach the volume.
+    /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
     async fn device(&self) -> Result<Option<Attached>, StorageError> {
         let said = match self.run("attach", &[]).await {
             Err(StorageError::Tool { source, .. })
@@ -291,7 +292,7 @@ impl Scripts<'_> {
         self.device().await?.ok_or(StorageError::NotFound { disk: self.disk.uuid, place })
     }
 
-    /// Of a volume that is open already.
+    /// Returns the device of a volume that is already open.
     async fn device_or_image(&self) -> Result<Device, StorageError> {
         let attached = self.existing().await?;
         match attached.path {
@@ -300,7 +301,7 @@ impl Scripts<'_> {
         }
     }
 
-    /// Opens the volume, and returns what `choose` makes of it.
+    /// Opens the volume and returns the device that `choose` selects.
     async fn open(
         &self,
         choose: impl FnOnce(Attached) -> Result<Device, StorageError>,
@@ -309,12 +310,12 @@ impl Scripts<'_> {
         self.mark(Some(true)).await?;
         check_holds(self.disk, Some(attached.found.size_bytes))?;
         let device = choose(attached)?;
-        // A migration opens it on two nodes, and this call cannot know that none will follow.
+        // A migration opens the volume on two nodes, and this call cannot know whether one follows.
         self.run("open", &[("VOL_OPEN_EXCLUSIVE", "False".to_owned())]).await?;
         Ok(device)
     }
 
-    /// Describes the volume, and leaves it attached only if it was.
+    /// Inspects the volume, and leaves it attached only if it was attached before.
     async fn inspect(&self) -> Result<Option<Attached>, StorageError> {
         let Some(mut attached) = self.device().await? else { return Ok(None) };
         attached.found.in_use = self.mark(None).await?;
@@ -328,13 +329,13 @@ impl Scripts<'_> {
         Ok(self.inspect().await?.map(|attached| attached.found))
     }
 
-    /// Describes the space that the volume has got, from `offset` bytes on.
+    /// Describes the newly allocated space of the volume, which starts at `offset` bytes.
     async fn allocated(&self, offset: u64) -> Result<Allocated, StorageError> {
         let attached = self.inspect().await?;
         let size_bytes = attached.as_ref().map(|attached| attached.found.size_bytes);
         let size_bytes = check_holds(self.disk, size_bytes)?;
         let reads_as_zeros = match attached {
-            // Without a device it cannot be wiped, but Ceph knows whether it has to be.
+            // Without a device the volume cannot be wiped, but Ceph knows whether that is needed.
             Some(Attached { path: None, uri, .. }) => {
                 let image = self.image(uri.as_deref())?;
                 crate::rbd::is_unallocated(&*self.storage.runner, &image, offset).await?
@@ -521,7 +522,7 @@ impl Snapshot for ExtStorage {
     }
 }
 
-/// A volume keeps its name; its provider is told the new owner.
+/// The volume keeps its name. The provider is only told the new owner.
 impl Rename for ExtStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {

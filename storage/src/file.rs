@@ -1,9 +1,9 @@
-//! Disks that are raw image files in one directory: of the node (template `file`, row D72), or one
-//! that all nodes share (template `sharedfile`, row D73).
+//! The `file` and `sharedfile` templates: disks that are raw image files in a local or shared
+//! directory.
 //!
-//! A disk is made under a temporary name with all its space reserved, flushed, and then renamed:
-//! what has the final name is whole. Nothing outside the directory is touched, symbolic links
-//! included.
+//! A disk is created under a temporary name with all its space reserved, flushed, and then renamed.
+//! So a file with the final name is always complete. Nothing outside the directory is touched, not
+//! even through symbolic links.
 
 pub(crate) mod allowed_paths;
 mod directory;
@@ -38,7 +38,7 @@ use crate::file::shared_marker::SharedMark;
 
 const MIB_BYTES: u64 = 1024 * 1024;
 
-/// The limits of Linux for a path and for each name in it.
+/// Linux's limits for a path and for each of its components.
 const PATH_BYTES_MAX: usize = 4095;
 const NAME_BYTES_MAX: usize = 255;
 
@@ -50,10 +50,10 @@ pub struct FileStorage {
 }
 
 impl FileStorage {
-    /// In this directory, an absolute path; it is made with the first disk.
+    /// Stores disks in `directory`, which is created with the first disk.
     ///
     /// # Errors
-    /// When the path is not absolute or contains `.` or `..`.
+    /// [`StorageError::PathNotAllowed`] if the path is not absolute or contains `.` or `..`.
     pub fn new(
         directory: impl Into<PathBuf>,
         blocking: Arc<dyn Blocking>,
@@ -69,11 +69,11 @@ impl FileStorage {
         Ok(Self { directory, blocking, mark: None })
     }
 
-    /// The same in a directory that every node has under this path. Who may use a disk is not its
-    /// business: the run epochs of guests see to that.
+    /// Stores disks in a directory that every node mounts at this path. The backend does not
+    /// arbitrate access to a disk: the guests' run epochs do that.
     ///
     /// # Errors
-    /// When the path is not absolute or contains `.` or `..`.
+    /// [`StorageError::PathNotAllowed`] if the path is not absolute or contains `.` or `..`.
     pub fn shared(
         directory: impl Into<PathBuf>,
         blocking: Arc<dyn Blocking>,
@@ -83,27 +83,27 @@ impl FileStorage {
         Ok(storage)
     }
 
-    /// Makes new disks only where this list allows it, and also uses the other directories in it.
-    /// What is in its own directory can be used and removed whatever the list says.
+    /// Creates new disks only where `list` allows, and also uses the other directories in `list`.
+    /// Existing disks in the backend's own directory can always be used and removed.
     #[must_use]
     pub fn allowed_by(mut self, list: AllowedPaths) -> Self {
         self.directory.allowed = Some(list);
         self
     }
 
-    /// Makes new disks only where the directory has this mark.
+    /// Creates new disks only in directories that have this cluster's marker file.
     #[must_use]
     pub fn marked(self, mark: SharedMark) -> Self {
         Self { mark: Some(mark), ..self }
     }
 
-    /// Where its disks are.
+    /// The default directory for disks.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory.path
     }
 
-    /// Does work on the file of a disk, one at a time for each file.
+    /// Runs `work` on a disk's file. Operations on the same file are serialized.
     async fn on_file<T: Send + 'static>(
         &self,
         attempt: &'static str,
@@ -121,7 +121,7 @@ impl FileStorage {
         .map_err(|source| StorageError::NoThread { attempt, source })?
     }
 
-    /// Where a disk was that gets another name.
+    /// The file that a rename starts from.
     fn before(&self, rename: &DiskRename) -> Result<Place, StorageError> {
         self.directory.place(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
     }
@@ -192,7 +192,7 @@ impl Storage for FileStorage {
         })
     }
 
-    /// `room` also serves disks that exist, so it asks for less.
+    /// `pool_space` also serves existing disks, so it checks less than a new disk needs.
     fn examine<'a>(
         &'a self,
         _checkup: &'a Checkup,
@@ -270,7 +270,7 @@ impl Storage for FileStorage {
     }
 
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        // A file is used by opening it: there is nothing to take back, only a place to check.
+        // Attaching a file leaves nothing to undo, so this only validates the path.
         Box::pin(self.on_file("detach a disk", disk, |_| Ok(())))
     }
 
@@ -299,16 +299,16 @@ impl Rename for FileStorage {
     }
 }
 
-/// Whether a path is absolute and has nothing in it that could lead elsewhere.
+/// Whether a path is absolute and has no empty, `.` or `..` components.
 fn is_plain(path: &Path) -> bool {
-    // By the text: Path::components() hides dots and slashes.
+    // Check the raw bytes, because `Path::components` hides dots and repeated slashes.
     let mut names = path.as_os_str().as_bytes().split(|byte| *byte == b'/');
     path.is_absolute()
         && names.next() == Some(b"")
         && names.all(|name| !matches!(name, b"" | b"." | b".."))
 }
 
-/// Space of the file system of a directory, or of where it would be made.
+/// The space of the file system that contains `path`, or would contain it once it is created.
 fn room_at(path: &Path) -> Result<Room, StorageError> {
     let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let space = DiskSpace::of(existing).map_err(|error| StorageError::Io {
@@ -349,7 +349,7 @@ impl Place {
         durable::temporary_of(&self.path).map_err(io_error("name a temporary file for", &self.path))
     }
 
-    /// The size of the disk, which must exist.
+    /// The actual size of the disk, which must exist.
     fn actual_bytes(&self) -> Result<u64, StorageError> {
         self.size()?.ok_or_else(|| StorageError::NotFound {
             disk: self.disk.uuid,
@@ -357,13 +357,13 @@ impl Place {
         })
     }
 
-    /// The disk exists and has exactly its size.
+    /// Checks that the disk exists and has exactly the configured size.
     fn check_whole(&self) -> Result<(), StorageError> {
         let actual_bytes = self.actual_bytes()?;
         if actual_bytes == self.size_bytes { Ok(()) } else { Err(self.conflict(actual_bytes)) }
     }
 
-    /// The disk exists and is large enough.
+    /// Checks that the disk exists and is large enough.
     fn check_holds(&self) -> Result<(), StorageError> {
         let actual_bytes = self.actual_bytes()?;
         if actual_bytes >= self.size_bytes { Ok(()) } else { Err(self.conflict(actual_bytes)) }
@@ -375,8 +375,8 @@ impl Place {
         StorageError::Conflict { path, expected_bytes, actual_bytes }
     }
 
-    /// Free space is checked first: otherwise a growth that cannot succeed would fill the file
-    /// system for a moment, and guests on it would stop.
+    /// Checks the free space first. Otherwise an attempt that cannot succeed would briefly fill the
+    /// file system and stop the guests on it.
     fn grow(&self) -> Result<Allocated, StorageError> {
         let added = self.size_bytes.saturating_sub(self.actual_bytes()?);
         let parent = self.path.parent().unwrap_or(&self.base);
@@ -391,7 +391,7 @@ impl Place {
         Ok(Allocated { size_bytes: self.actual_bytes()?, reads_as_zeros: true })
     }
 
-    /// Whether the disk has its new size, on disk.
+    /// Whether the disk has its new size. Makes that size durable if so.
     fn has_grown(&self) -> Result<bool, StorageError> {
         if self.size()?.is_none_or(|actual| actual < self.size_bytes) {
             return Ok(false);
@@ -401,7 +401,7 @@ impl Place {
         file.sync_all().map(|()| true).map_err(io_error("flush", &self.path))
     }
 
-    /// Whether the disk has its new name, and nothing has the old one.
+    /// Whether the disk exists under its new name and not under the old one.
     fn is_renamed(&self, before: &Self) -> Result<bool, StorageError> {
         match (self.size()?, before.size()?) {
             (Some(_), None) => Ok(true),
@@ -424,7 +424,7 @@ impl Place {
     }
 
     fn create(&self) -> Result<Allocated, StorageError> {
-        // Its space was reserved without writing to it, and a guest may have written since.
+        // A new file reads as zeros. An existing one may have been written to by a guest.
         let created = |reads_as_zeros| Allocated { size_bytes: self.size_bytes, reads_as_zeros };
         match self.check_whole() {
             Err(StorageError::NotFound { .. }) => {}
@@ -454,7 +454,7 @@ impl Place {
         durable::rename(temporary, &self.path).map_err(self.no_space_or("rename", temporary))
     }
 
-    /// What the system said, as "no room" if that is what it means.
+    /// Converts an I/O error to `NoSpace` if that is what it means, and to `Io` otherwise.
     fn no_space_or(
         &self,
         attempt: &'static str,
@@ -475,7 +475,7 @@ impl Place {
         self.remove_snapshots()?;
         for path in [self.path.clone(), self.temporary()?] {
             match durable::remove(&path) {
-                // Then its directory is not there either.
+                // The parent directory does not exist either.
                 Err(error) if error.kind() == ErrorKind::NotADirectory => {}
                 removed => removed.map_err(io_error("remove", &path))?,
             }
@@ -484,7 +484,7 @@ impl Place {
         Ok(())
     }
 
-    /// The directory of an instance goes with its last disk. That it stays harms nobody.
+    /// Removes an instance's directory with its last disk. A failure is harmless and is ignored.
     fn remove_empty_parents(&self) {
         let parents = self.path.ancestors().skip(1);
         for parent in parents.take_while(|path| *path != self.base) {
@@ -500,11 +500,11 @@ impl Place {
         options.open(&self.path).map_err(io_error("open", &self.path))
     }
 
-    /// The disk, if it was made; what is left of one half made goes.
+    /// Returns the disk if its creation finished. Otherwise removes the incomplete file.
     fn recover_create(&self) -> Result<Option<Allocated>, StorageError> {
         match self.check_whole() {
             Ok(()) => {
-                // Renamed, but perhaps the directory was not flushed.
+                // The file was renamed, but the directory may not have been flushed.
                 durable::sync_parent(&self.path).map_err(io_error("flush", &self.path))?;
                 Ok(Some(Allocated { size_bytes: self.size_bytes, reads_as_zeros: true }))
             }

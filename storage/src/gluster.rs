@@ -1,8 +1,8 @@
-//! Disks that are files in a Gluster volume (template `gluster`, rows D74, S31).
+//! The `gluster` template: disks that are files in a Gluster volume.
 //!
-//! A volume is mounted through FUSE when a disk in it is first needed, and stays mounted: guests
-//! outlive the daemon. QEMU 11 has no driver of its own any more. Below the mount, a disk is one of
-//! template `sharedfile`.
+//! A volume is mounted through FUSE, because QEMU 11 no longer has a Gluster driver. It is mounted
+//! when one of its disks is first needed, and stays mounted because guests outlive the daemon.
+//! Below the mount point, a disk is handled like a `sharedfile` disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::file::allowed_paths::AllowedPaths;
 
 const GLUSTERFS: &str = "/usr/sbin/glusterfs";
 
-/// How long mounting may take. Gluster gives up on a server after 42 seconds.
+/// How long mounting may take. Gluster times out on a server after 42 seconds.
 const TIME: Duration = Duration::from_secs(120);
 
 /// The Gluster volumes that this machine can mount.
@@ -33,11 +33,11 @@ pub struct GlusterStorage {
     runner: Arc<dyn CommandRunner>,
     blocking: Arc<dyn Blocking>,
     allowed: AllowedPaths,
-    /// Two disks must not mount one volume twice.
+    /// Prevents concurrent operations from mounting a volume twice.
     mounting: Mutex<()>,
 }
 
-/// What is mounted at `place`, as `host:volume`, according to the text of `/proc/self/mounts`.
+/// Finds the volume (`host:volume`) at `mount_point` in the text of `/proc/self/mounts`.
 fn mounted<'a>(mounts: &'a str, place: &Path) -> Option<&'a str> {
     mounts.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [source, at, "fuse.glusterfs", ..] if Path::new(&at.replace("\\040", " ")) == place => {
@@ -48,7 +48,7 @@ fn mounted<'a>(mounts: &'a str, place: &Path) -> Option<&'a str> {
 }
 
 impl GlusterStorage {
-    /// Mounts below the default directory, or below one that `allowed` lists.
+    /// Mounts volumes below the default directory, or below one that `allowed` lists.
     #[must_use]
     pub fn new(
         runner: Arc<dyn CommandRunner>,
@@ -58,8 +58,8 @@ impl GlusterStorage {
         Self { runner, blocking, allowed, mounting: Mutex::default() }
     }
 
-    /// What is mounted at a mount point, which is made if it is missing. The mount itself is not
-    /// touched: that would block while its bricks are down.
+    /// Returns the volume at a mount point, and creates the mount point if it is missing. Does not
+    /// access the mount itself, which would block while the volume's bricks are down.
     async fn source_at(&self, point: &Path) -> Result<Option<String>, StorageError> {
         let path = point.to_owned();
         let allowed = self.allowed.clone();
@@ -86,7 +86,7 @@ impl GlusterStorage {
         found.map_err(|source| StorageError::NoThread { attempt, source })?
     }
 
-    /// Mounts the volume of a disk. Returns the files in it, and the disk as one of them.
+    /// Mounts a disk's volume. Returns a file backend for it, and the disk as a `sharedfile` disk.
     async fn files(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
         let DiskLocation::Gluster { host, port, volume, path } = &disk.location else {
             return Err(StorageError::not_of(DiskTemplate::Gluster, disk));
@@ -111,7 +111,7 @@ impl GlusterStorage {
                 source: source.into(),
             })?;
         }
-        // The program may report success without a mount. Files would then go to the local disk.
+        // `glusterfs` may report success without mounting. Files would then go to the local disk.
         let found = self.source_at(&point).await?;
         let wanted = format!("{host}:{volume}");
         if found.as_deref().map(|source| source.replace(":/", ":")) != Some(wanted.clone()) {
@@ -127,7 +127,7 @@ impl GlusterStorage {
     }
 }
 
-/// Says what to do if no brick answers.
+/// Adds advice to the error that occurs when no brick responds.
 fn explained(error: StorageError) -> StorageError {
     match error {
         StorageError::Io { path, source, .. }

@@ -1,17 +1,21 @@
-//! Volume storage: the trait, its implementations, the conformance suites.
+//! Storage backends for instance disks.
 //!
-//! It owns: what a storage promises ([`Storage`]), the one per template on a node
-//! ([`StorageRegistry`]), disks that are files ([`FileStorage`]) or volumes ([`LvmStorage`],
-//! [`ThinStorage`]), disks outside the nodes ([`RbdStorage`], [`GlusterStorage`], [`ExtStorage`],
-//! [`BlockdevStorage`]), their way to another node ([`PartReader`], [`PartWriter`]),
-//! volumes that DRBD replicates ([`DrbdStorage`]),
-//! images that are copied onto disks ([`ImageFile`]), nothing at all ([`DisklessStorage`]), disks
-//! that are only records ([`fake`]), what is asked of disks with replicas ([`Mirror`]) or that can
-//! become larger ([`Grow`]), and the tests that every storage passes (`conformance`, with the
-//! feature `testing`). Called by the node's disk actors.
+//! The node's disk actors look up a backend by disk template in the [`StorageRegistry`]. Every
+//! backend implements [`Storage`], and may offer optional capabilities such as [`Grow`] and
+//! [`Mirror`].
 //!
-//! Deliberately absent: hypervisors (they get a [`Device`](gantry_host::Device)), names of new
-//! disks (they arrive in the [`Volume`](gantry_model::config::Volume)), actors, the configuration.
+//! - Files and logical volumes: [`FileStorage`], [`LvmStorage`], [`ThinStorage`].
+//! - Replicated volumes: [`DrbdStorage`].
+//! - External storage: [`RbdStorage`], [`GlusterStorage`], [`ExtStorage`], [`BlockdevStorage`].
+//! - No data: [`DisklessStorage`] and [`fake`].
+//!
+//! The crate also copies images onto disks ([`ImageFile`]) and streams disks between nodes
+//! ([`PartReader`], [`PartWriter`]). With the `testing` feature, `conformance` provides the tests
+//! that every backend must pass.
+//!
+//! It does not depend on hypervisors, which only receive a [`Device`](gantry_host::Device), or on
+//! actors or the configuration. Callers choose the name of a new disk and pass it in the
+//! [`Volume`](gantry_model::config::Volume).
 
 #![warn(missing_docs)]
 

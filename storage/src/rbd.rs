@@ -1,7 +1,7 @@
-//! Disks that are images in a Ceph cluster (template `rbd`, row D75).
+//! The `rbd` template: disks that are images in a Ceph cluster.
 //!
-//! The program `rbd` finds the cluster and the keys in `/etc/ceph`. Gantry's own writes, such as an
-//! image, go through the kernel also where the hypervisor connects by itself.
+//! The `rbd` program finds the cluster and its keys in `/etc/ceph`. Gantry's own writes, such as
+//! copying an image, use the kernel client even if the hypervisor connects through librbd.
 
 mod fence;
 
@@ -31,27 +31,27 @@ type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 const RBD: &str = "/usr/bin/rbd";
 
-/// Without these, `rbd` waits for a cluster that does not answer for ever. Lower fails jobs while
-/// monitors elect a leader; higher exceeds the time that a node has to answer a question.
+/// Without these options, `rbd` waits forever for an unresponsive cluster. Shorter timeouts fail
+/// jobs while the monitors elect a leader; longer ones exceed the node's time to answer a query.
 const PATIENCE: [&str; 3] =
     ["--client_mount_timeout=20", "--rados_mon_op_timeout=20", "--rados_osd_op_timeout=60"];
 
-/// How long a command may take. The removal of a large image needs minutes.
+/// How long a command may take. Removing a large image takes minutes.
 const TIME: Duration = Duration::from_secs(30 * 60);
 
-/// How long a rollback may take, and how often it reports progress. It visits every object of the
-/// image; [`PATIENCE`] ends one that hangs.
+/// How long a rollback may take, and how often it reports progress. A rollback visits every object
+/// of the image. [`PATIENCE`] ends one that hangs.
 const ROLLBACK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 const ROLLBACK_SIGN: Duration = Duration::from_secs(30);
 
-/// How often a busy image is tried again, and the wait between. udev opens new devices, and Ceph
-/// keeps the watch of a client that has died for 30 seconds.
+/// How many times a command on a busy image is retried. udev briefly opens new devices, and Ceph
+/// keeps the watch of a dead client for 30 seconds.
 const BUSY_TRIES: u32 = 40;
-/// An unmap only waits for udev. Higher delays the refusal of a device that is mounted.
+/// An unmap only has to wait for udev. More retries would delay the error for a mounted device.
 const UNMAP_TRIES: u32 = 10;
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Its exit statuses are error numbers.
+/// The exit statuses of `rbd` are errno values.
 const NOT_FOUND: i32 = 2;
 const BUSY: i32 = 16;
 const HAS_SNAPSHOTS: i32 = 39;
@@ -60,7 +60,7 @@ const TIMED_OUT: i32 = 110;
 /// The images of the Ceph cluster that this machine is a client of.
 pub struct RbdStorage(Arc<dyn CommandRunner>);
 
-/// One image, and the commands on it.
+/// Runs `rbd` commands on one image.
 struct Image<'a> {
     runner: &'a dyn CommandRunner,
     pool: &'a str,
@@ -101,7 +101,7 @@ fn status(error: &CommandError) -> Option<i32> {
     if let CommandError::Failed { status, .. } = error { status.code() } else { None }
 }
 
-/// The size in bytes of the image behind a disk of another storage.
+/// Returns the size in bytes of an image that backs a disk of another template.
 pub(crate) async fn size_of(
     runner: &dyn CommandRunner,
     image: &RbdImage,
@@ -110,7 +110,7 @@ pub(crate) async fn size_of(
     Ok(info.size)
 }
 
-/// Whether the image behind a disk of another storage has no data from `offset` bytes on.
+/// Whether an image that backs a disk of another template has no data from `offset` bytes on.
 pub(crate) async fn is_unallocated(
     runner: &dyn CommandRunner,
     image: &RbdImage,
@@ -158,7 +158,7 @@ impl<'a> Image<'a> {
         Command::new(RBD).args(user).args(conf).args(PATIENCE).args(words).timeout(TIME)
     }
 
-    /// Each value is part of its option, so that none is taken for another option.
+    /// Passes each value as `--key=value`, so that it cannot be mistaken for an option.
     fn on_it(&self, words: &[&str]) -> Command {
         let values = [("pool", self.pool), ("namespace", self.namespace), ("image", self.name)];
         let given = values.into_iter().filter(|(_, value)| !value.is_empty());
@@ -223,7 +223,7 @@ impl<'a> Image<'a> {
         }
     }
 
-    /// Those of the image, whose `snap` is `-`, and of its snapshots.
+    /// Lists the mappings of the image (whose `snap` is `-`) and of its snapshots.
     async fn mappings(&self) -> Result<Vec<Mapping>, StorageError> {
         let all = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
         let mut all = all.map_err(self.failed("find the device of"))?;
@@ -233,13 +233,13 @@ impl<'a> Image<'a> {
         Ok(all)
     }
 
-    /// Mapping an image again would make a second device.
+    /// Reuses an existing mapping, because mapping an image again would create a second device.
     async fn map(&self, snapshot: Option<&str>, flags: &[&str]) -> Result<PathBuf, StorageError> {
         let is_it = |it: &Mapping| it.snap == snapshot.unwrap_or("-");
         if let Some(found) = self.mappings().await?.into_iter().find(is_it) {
             return Ok(found.device);
         }
-        // With a client of its own, it can be blocklisted without the node's other images.
+        // `noshare` gives the mapping its own client, so blocklisting it spares other images.
         let map = self
             .on_it(&["device", "map", "--options=noshare"])
             .args(flags)
@@ -273,7 +273,7 @@ impl<'a> Image<'a> {
 }
 
 impl RbdStorage {
-    /// Through this runner.
+    /// Creates a backend that runs Ceph commands with `runner`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
         Self(runner)
@@ -356,7 +356,7 @@ impl Storage for RbdStorage {
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
             let size = self.image(disk)?.size().await?;
-            // The kernel does not tell, but it refuses to unmap a device that is open.
+            // The kernel does not report usage, but it refuses to unmap an open device.
             Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
         })
     }
@@ -459,7 +459,7 @@ impl KeptSnapshots for RbdStorage {
                 let place = format!("snapshot {}/{}@{id}", image.pool, image.name);
                 return Err(StorageError::SnapshotMissing { index: disk.index, place });
             }
-            // The kernel would keep old blocks in its cache. This fails if the device is open.
+            // Unmap, or the kernel would keep stale blocks cached. This fails for an open device.
             image.unmap().await
         })
     }
@@ -477,7 +477,7 @@ impl KeptSnapshots for RbdStorage {
                     Err(_) => gantry_host::stall::made(),
                 }
             }
-            // The image has the size of its snapshot now.
+            // The rollback has reset the image to the size of the snapshot.
             self.grow(&new.disk).await.map(drop)
         })
     }

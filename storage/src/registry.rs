@@ -1,4 +1,4 @@
-//! The storages of a node.
+//! The registry of a node's storage backends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,35 +8,35 @@ use gantry_model::config::DiskTemplate;
 use crate::contract::Storage;
 use crate::error::StorageError;
 
-/// One storage per template.
+/// One storage backend per disk template.
 #[derive(Clone, Default)]
 pub struct StorageRegistry {
     by_template: BTreeMap<DiskTemplate, Arc<dyn Storage>>,
 }
 
 impl StorageRegistry {
-    /// None yet.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more; another of the same template is replaced.
+    /// Adds a backend, replacing any other backend for the same template.
     #[must_use]
     pub fn with(mut self, storage: Arc<dyn Storage>) -> Self {
         self.by_template.insert(storage.template(), storage);
         self
     }
 
-    /// The one of this template.
+    /// Returns the backend for `template`.
     ///
     /// # Errors
-    /// When there is none.
+    /// [`StorageError::NotRegistered`] if this node has no such backend.
     pub fn get(&self, template: DiskTemplate) -> Result<Arc<dyn Storage>, StorageError> {
         self.by_template.get(&template).cloned().ok_or(StorageError::NotRegistered(template))
     }
 
-    /// All, by template.
+    /// Iterates over all backends, sorted by template.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<dyn Storage>> {
         self.by_template.values()
     }

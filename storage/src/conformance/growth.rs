@@ -1,4 +1,4 @@
-//! The tests that every storage passes whose disks can become larger.
+//! The conformance suite for storage backends that can grow disks.
 
 use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
@@ -8,7 +8,7 @@ use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
 use crate::contract::{Allocated, DiskIntent};
 use crate::error::StorageError;
 
-/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+/// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! growth_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -22,7 +22,7 @@ macro_rules! growth_tests {
     };
 }
 
-/// The case for a storage that grows disks and knows its free space.
+/// Generates the test for a backend that grows disks and knows its free space.
 #[macro_export]
 macro_rules! growth_capacity_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -42,7 +42,7 @@ async fn size(bench: &dyn Bench, disk: &Volume) -> u64 {
     bench.storage().find(disk).await.expect("asks").expect("exists").size_bytes
 }
 
-/// Growing changes the size only.
+/// Growing changes only the size.
 pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let system = bootable(b's', SIZE.bytes() as usize);
@@ -59,7 +59,7 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &
     }
 }
 
-/// Whoever does not know whether it was done, or comes too late, does it again.
+/// A repeated or outdated request to grow does not shrink the disk.
 pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let grown = Volume { size: LARGER, ..disk.clone() };
@@ -69,7 +69,7 @@ pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
     }
 }
 
-/// All or nothing.
+/// Growing is all or nothing.
 pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let before = size(bench, &disk).await;
@@ -79,7 +79,7 @@ pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Ben
     assert_eq!(size(bench, &disk).await, before);
 }
 
-/// Growing makes no disks.
+/// Growing does not create a missing disk.
 pub async fn a_disk_that_does_not_exist_does_not_grow(bench: &mut dyn Bench) {
     let never_made = bench.disk(SIZE);
     let error = grow(bench, &never_made).await.expect_err("no disk");
@@ -87,7 +87,7 @@ pub async fn a_disk_that_does_not_exist_does_not_grow(bench: &mut dyn Bench) {
     assert!(bench.storage().find(&never_made).await.expect("asks").is_none());
 }
 
-/// A node may start a guest as it was started last, before the disk grew.
+/// A node may restart a guest with its last description, from before the disk grew.
 pub async fn a_grown_disk_can_be_used_by_a_guest_that_was_described_before(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     grow(bench, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
@@ -96,7 +96,7 @@ pub async fn a_grown_disk_can_be_used_by_a_guest_that_was_described_before(bench
     storage.detach(&disk).await.expect("detaches");
 }
 
-/// Before and after.
+/// Recovery tells whether a disk has been grown.
 pub async fn a_lost_growth_is_resolved(bench: &mut dyn Bench) {
     let disk = Volume { size: LARGER, ..made(bench).await };
     let intent = DiskGrow { disk: disk.clone() };

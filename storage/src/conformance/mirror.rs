@@ -1,7 +1,7 @@
-//! The tests that every storage passes whose disks have a replica on each of two nodes.
+//! Conformance tests for storage backends that replicate each disk between two nodes.
 //!
-//! A real storage has its replicas on two machines, so the tests only send [`Request`]s, and the
-//! bench takes each to the [`serve`] of its node.
+//! A real backend has its replicas on two machines, so the tests only send [`Request`]s. The
+//! fixture delivers each request to [`serve`] on the right node.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use super::{new_disk, writer};
 use crate::contract::Storage;
 use crate::error::StorageError;
 
-/// How long replicas may take to notice each other or their loss, and how often they are asked.
+/// How long the replicas may take to connect, or to notice that the connection is lost.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Makes one test per case: `mirror_tests!(pair)` where `pair()` returns a [`Pair`].
+/// Generates one test per case: `mirror_tests!(pair)`, where `pair()` returns a [`Pair`].
 #[macro_export]
 macro_rules! mirror_tests {
     ($pair:expr $(, ignore = $reason:literal)?) => {
@@ -35,7 +35,7 @@ macro_rules! mirror_tests {
     };
 }
 
-/// What a test wants of one replica.
+/// An operation that a test runs on one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "they are the methods of the same names")]
 pub enum Request {
@@ -49,22 +49,22 @@ pub enum Request {
     State,
 }
 
-/// The state for [`Request::State`], nothing for the others.
+/// The replica's state for [`Request::State`], and `None` for all other requests.
 pub type Reply = Result<Option<MirrorState>, Fault>;
 
-/// Two nodes, and a disk that does not exist yet.
+/// A fixture with two nodes and a disk that does not exist yet.
 pub trait Pair: Send + Sync {
-    /// Has a request served on the node of this replica.
+    /// Runs `request` on the node that has `replica`.
     fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply>;
 
-    /// Cuts the link between the replicas, or repairs it. Requests still reach both.
+    /// Cuts or restores the replication link. Requests still reach both nodes.
     fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()>;
 }
 
-/// Carries out a request on one node.
+/// Runs a request on one node.
 ///
 /// # Errors
-/// As the storage fails.
+/// The [`StorageError`] of the operation, converted to a fault.
 pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Reply {
     let mirror = storage.capabilities().mirror.expect("has replicas");
     let fault = |error: StorageError| Fault::from_error(error.code(), "serve a test", &error);
@@ -131,7 +131,7 @@ async fn cut(pair: &dyn Pair) {
     until(pair, |states| states.iter().all(|state| state.trouble.is_some())).await;
 }
 
-/// Each call may be repeated.
+/// Attaching promotes a replica and detaching demotes it. Both are idempotent.
 pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
     create(pair).await;
     does(pair, One, &[Request::Attach, Request::Attach]).await;
@@ -141,7 +141,7 @@ pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
     remove(pair).await;
 }
 
-/// As in a migration. Until one has let go, a guest may still write on either node.
+/// A migration needs two primaries. Until one is demoted, a guest may write on either node.
 pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn Pair) {
     create(pair).await;
     does(pair, One, &[Request::SetRole(Shared)]).await;
@@ -154,7 +154,7 @@ pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn P
     remove(pair).await;
 }
 
-/// The primary replica continues alone. The other one cannot take over before it has caught up.
+/// The primary continues alone. The secondary cannot take over before it has resynchronized.
 pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
     create(pair).await;
     does(pair, One, &[Request::Attach]).await;
@@ -169,7 +169,7 @@ pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut d
     remove(pair).await;
 }
 
-/// Neither replica overwrites the other one, until somebody chooses.
+/// Neither replica overwrites the other until the operator chooses one.
 pub async fn a_split_brain_stays_until_one_side_is_discarded(pair: &mut dyn Pair) {
     create(pair).await;
     cut(pair).await;

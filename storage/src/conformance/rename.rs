@@ -1,4 +1,4 @@
-//! The tests that every storage passes whose disks can get another name.
+//! Conformance tests for storage backends that can rename disks.
 
 use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
@@ -8,7 +8,7 @@ use super::{Bench, SIZE, bootable, content, done, exists, made, owner, write_ima
 use crate::contract::DiskIntent;
 use crate::error::StorageError;
 
-/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+/// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! rename_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -25,12 +25,12 @@ async fn rename(bench: &dyn Bench, rename: &DiskRename) -> Result<(), StorageErr
     storage.capabilities().rename.expect("can do it").rename(rename).await
 }
 
-/// From the place of one disk to that of another.
+/// A request to move the disk at `old`'s location to `new`'s location.
 fn renaming(old: &Volume, new: &Volume) -> DiskRename {
     DiskRename { disk: new.clone(), from: old.location.clone(), owner: Some(owner()) }
 }
 
-/// Done again, it changes nothing; done the other way round, all is as before.
+/// Renaming is idempotent, and the reverse rename restores the original state.
 pub async fn a_renamed_disk_keeps_its_content(bench: &mut dyn Bench) {
     let old = made(bench).await;
     let new = bench.disk(SIZE);
@@ -49,7 +49,7 @@ pub async fn a_renamed_disk_keeps_its_content(bench: &mut dyn Bench) {
     assert!(exists(bench, &old).await && !exists(bench, &new).await);
 }
 
-/// Nothing is overwritten, and what does not exist gets no name.
+/// A rename never overwrites a disk, and fails if the source does not exist.
 pub async fn a_name_that_is_taken_is_refused(bench: &mut dyn Bench) {
     let one = made(bench).await;
     let other = made(bench).await;
@@ -62,7 +62,7 @@ pub async fn a_name_that_is_taken_is_refused(bench: &mut dyn Bench) {
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
 }
 
-/// Before and after.
+/// Recovery reports `NotStarted` before the rename and `Done` after it.
 pub async fn a_lost_renaming_is_resolved(bench: &mut dyn Bench) {
     let old = made(bench).await;
     let new = bench.disk(SIZE);

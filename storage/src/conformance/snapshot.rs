@@ -1,4 +1,4 @@
-//! The tests that every storage with snapshots passes.
+//! Conformance tests for storage backends with temporary snapshots.
 
 use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
@@ -8,7 +8,7 @@ use gantry_model::units::MiB;
 use super::{Bench, SIZE, content, exists, fill, made, made_of};
 use crate::error::StorageError;
 
-/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+/// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! snapshot_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -25,7 +25,7 @@ async fn take(bench: &dyn Bench, disk: &Volume, id: DiskUuid) -> Result<Volume, 
     bench.storage().capabilities().snapshot.expect("has snapshots").snapshot(disk, id).await
 }
 
-/// The size is a whole number of LVM extents, so rounding leaves no spare room.
+/// The size is a whole number of LVM extents, so rounding leaves no spare space.
 pub async fn a_snapshot_survives_overwriting_the_whole_disk(bench: &mut dyn Bench) {
     let disk = made_of(bench, MiB(8)).await;
     let id = bench.disk(SIZE).uuid;
@@ -36,7 +36,7 @@ pub async fn a_snapshot_survives_overwriting_the_whole_disk(bench: &mut dyn Benc
     assert!(content(bench, &disk).await == Some(new));
 }
 
-/// A daemon that has crashed asks for it again.
+/// The daemon repeats the request after a crash.
 pub async fn a_repeated_snapshot_is_the_first_one(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let id = bench.disk(SIZE).uuid;

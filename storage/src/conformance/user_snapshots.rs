@@ -1,4 +1,4 @@
-//! The tests that every storage with lasting snapshots passes.
+//! Conformance tests for storage backends with user snapshots.
 
 use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
@@ -8,7 +8,7 @@ use super::{Bench, LARGER, SIZE, content, exists, fill, made, new_disk};
 use crate::contract::Storage;
 use crate::contract::user_snapshots::KeptSnapshots;
 
-/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+/// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! kept_snapshot_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
@@ -37,7 +37,7 @@ async fn revert(bench: &dyn Bench, disk: &Volume, id: SnapshotUuid) {
     kept(&*bench.storage()).revert(&new_disk(disk), id).await.expect("reverted");
 }
 
-/// A revert uses up neither its own snapshot nor later ones.
+/// A revert keeps the snapshot that it restores, and all later snapshots.
 pub async fn a_disk_goes_back_and_forth_between_its_snapshots(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let first = (fill(bench, &disk, b'1').await, take(bench, &disk).await);
@@ -49,7 +49,7 @@ pub async fn a_disk_goes_back_and_forth_between_its_snapshots(bench: &mut dyn Be
     }
 }
 
-/// The configuration knows only one size.
+/// The configuration records only the current size, so a revert must not shrink the disk.
 pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let mut old = fill(bench, &disk, b'o').await;
@@ -62,7 +62,7 @@ pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
     assert!(content(bench, &grown).await == Some(old));
 }
 
-/// Discarding it again changes nothing.
+/// Discarding a snapshot is idempotent.
 pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let storage = bench.storage();
@@ -77,7 +77,7 @@ pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn 
     assert!(content(bench, &disk).await == Some(new));
 }
 
-/// Nothing stays that the configuration does not know.
+/// Removing a disk leaves no orphaned snapshots.
 pub async fn snapshots_are_removed_with_their_disk(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let storage = bench.storage();

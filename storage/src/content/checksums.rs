@@ -8,16 +8,16 @@ use std::path::Path;
 
 use crate::content::direct_io::{AlignedBuffer, DirectFile};
 
-/// The bytes that one checksum covers. File systems rarely write less at once.
+/// The number of bytes that one checksum covers. File systems rarely write less at once.
 pub const CHECKSUM_BLOCK_BYTES: u64 = 4096;
 
-/// The CRC-32 of each [`CHECKSUM_BLOCK_BYTES`] in this range of a file or block device, as the
-/// storage returns them. It blocks its thread, and holds the whole range in memory.
+/// Returns the CRC-32 of each block of [`CHECKSUM_BLOCK_BYTES`] in a range of a file or block
+/// device, bypassing the page cache if possible. Blocks the thread and holds the range in memory.
 ///
 /// Bytes beyond the end of a file count as zeros, as they do for a guest in its last sector.
 ///
 /// # Errors
-/// When the device cannot be opened or read.
+/// The I/O error if the device cannot be opened or read.
 pub fn block_checksums(device: &Path, bytes: Range<u64>) -> io::Result<Vec<u32>> {
     let file = DirectFile::open(device, File::options().read(true))?;
     let length = bytes.end.saturating_sub(bytes.start);

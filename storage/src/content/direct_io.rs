@@ -1,5 +1,6 @@
-//! Reads and writes that bypass the page cache where possible. That saves a quarter of the
-//! processor time of a copy, and leaves the cache to the guests.
+//! Direct I/O, with a fallback to the page cache.
+//!
+//! Bypassing the cache saves a quarter of a copy's CPU time, and leaves the cache to the guests.
 //!
 //! All calls block their thread.
 
@@ -10,10 +11,10 @@ use std::path::Path;
 
 use gantry_host::fs::sparse;
 
-/// Direct I/O needs offsets, lengths and addresses that are multiples of this, on all usual disks.
+/// On all common disks, direct I/O needs offsets, lengths and addresses that are multiples of this.
 pub(crate) const ALIGNMENT: usize = 4096;
 
-/// Memory at an address that suits direct I/O.
+/// A buffer that is aligned for direct I/O.
 pub(crate) struct AlignedBuffer(Vec<u8>);
 
 impl AlignedBuffer {
@@ -27,7 +28,7 @@ impl AlignedBuffer {
     }
 }
 
-/// A file or block device that is open with and without the page cache.
+/// A file or block device that is open twice: for buffered I/O and, if supported, for direct I/O.
 pub(crate) struct DirectFile {
     pub(crate) cached: File,
     direct: Option<File>,
@@ -38,7 +39,7 @@ impl DirectFile {
         Ok(Self { cached: options.open(path)?, direct: sparse::open_direct(path, options)? })
     }
 
-    /// Runs `io` on the descriptor that suits this part.
+    /// Runs `io` on the direct descriptor if `range` is aligned, and on the buffered one otherwise.
     pub(crate) fn at(
         &self,
         part: &Range<u64>,
@@ -46,7 +47,7 @@ impl DirectFile {
     ) -> io::Result<()> {
         let is_aligned = (part.start | part.end).is_multiple_of(ALIGNMENT as u64);
         match self.direct.as_ref().filter(|_| is_aligned).map(&mut io) {
-            // Its blocks are larger than usual.
+            // The device has larger blocks than `ALIGNMENT`.
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.cached),
             Some(done) => done,
             None => io(&self.cached),

@@ -1,14 +1,14 @@
-//! Tells a block device that a part of it is no longer needed.
+//! Discards (trims) a range of a block device.
 
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, Device};
 use gantry_model::units::MiB;
 
-/// Lower gives up on a large part of a busy pool.
+/// Discarding a large range in a busy pool can take minutes.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// A failure only costs space, because the caller checks what the part reads as.
+/// A failure is only logged. It just wastes space, because the caller zeroes the range afterwards.
 pub(crate) async fn discard(runner: &dyn CommandRunner, device: &Device, offset: MiB, size: MiB) {
     let Device::Path(path) = device else { return };
     let command = Command::new("/sbin/blkdiscard")

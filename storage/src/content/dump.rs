@@ -1,9 +1,10 @@
-//! The dump of a disk as frames, between a device, a script and the file of an export (X205).
-//! Unlike a part of a disk, a dump has no known length and may pass through a pipe.
+//! Streams a disk dump between a device, an OS script and an export file.
 //!
-//! A frame has the length of a piece and its length in the stream, as two big-endian `u32`, and
-//! then its data: none for zeros, deflated ones if the second length is the smaller one. The last
-//! frame has the length 0 and a checksum.
+//! Unlike a disk range, a dump has no known length and may pass through a pipe.
+//!
+//! A frame starts with two big-endian `u32`s: the length of the chunk and the length of the
+//! payload. The payload is empty for a chunk of zeros, and deflated if it is shorter than the
+//! chunk. The last frame has a chunk length of 0 and a checksum in place of the payload length.
 //!
 //! All calls block their thread.
 
@@ -19,7 +20,7 @@ use gantry_host::{BulkWriter, stall};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-/// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
+/// The maximum chunk size. Smaller chunks need more thread switches; larger ones skip fewer zeros.
 const PIECE_BYTES: usize = 1 << 20;
 const HEADER_BYTES: usize = 8;
 
@@ -32,7 +33,7 @@ fn header(length: usize, second: u32) -> Vec<u8> {
     [length as u32, second].map(u32::to_be_bytes).concat()
 }
 
-/// `data` is empty for zeros.
+/// Adds a chunk to the checksum. `data` is empty for a chunk of zeros.
 fn add(sum: &mut Hasher, length: usize, data: &[u8]) {
     sum.update(&header(length, data.len() as u32));
     sum.update(data);
@@ -42,7 +43,7 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Turns a file, a device or a pipe into frames.
+/// Encodes a file, a device or a pipe as frames.
 pub struct DumpReader {
     source: Take<File>,
     /// `None` after the last frame.
@@ -52,19 +53,20 @@ pub struct DumpReader {
 }
 
 impl DumpReader {
-    /// Reads to the end, but at most `bytes_max`. `compression` is a level of deflate, or 0.
+    /// Reads `source` to its end, but at most `bytes_max`. `compression` is the deflate level, or 0
+    /// for no compression.
     #[must_use]
     pub fn new(source: File, bytes_max: u64, compression: u8) -> Self {
         Self { source: source.take(bytes_max), sum: Some(Hasher::new()), compression, n_bytes: 0 }
     }
 
-    /// How many bytes of the dump it has read.
+    /// The number of bytes read from the source so far.
     #[must_use]
     pub fn n_bytes(&self) -> u64 {
         self.n_bytes
     }
 
-    /// The next frame; `None` after the last.
+    /// Returns the next frame, or `None` after the last one.
     pub fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut sum) = self.sum.take() else { return Ok(None) };
         let mut frame = Vec::with_capacity(HEADER_BYTES + PIECE_BYTES);
@@ -92,31 +94,31 @@ impl DumpReader {
     }
 }
 
-/// What a dump is written to.
+/// The destination of a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DumpTarget {
-    /// A new file, which gets holes for zeros.
+    /// A new file. Zeros become holes.
     File,
-    /// A disk.
+    /// An existing disk, which the dump must fit into.
     Disk {
-        /// Its size.
+        /// The size of the disk.
         bytes: u64,
-        /// Whether it reads as zeros already.
+        /// Whether the disk already reads as zeros, so that zeros need not be written.
         is_blank: bool,
     },
-    /// A pipe.
+    /// A pipe. Zeros are written out, and the data cannot be verified.
     Pipe,
 }
 
-/// Turns frames into the dump again.
+/// Decodes frames and writes the dump to its target.
 pub struct DumpWriter {
     file: File,
     target: DumpTarget,
-    /// What has come of the next frame.
+    /// The bytes of the next frame that have arrived so far.
     pending: Vec<u8>,
     n_bytes: u64,
     n_unflushed: usize,
-    /// The parts that have data, and the checksum of these data.
+    /// The ranges to which data was written. `stored_sum` is the checksum of that data.
     stored: Vec<Range<u64>>,
     stored_sum: Hasher,
     /// `None` after the last frame.
@@ -141,13 +143,13 @@ impl DumpWriter {
         }
     }
 
-    /// How many bytes of the dump it has stored.
+    /// The number of decoded bytes stored so far.
     #[must_use]
     pub fn n_bytes(&self) -> u64 {
         self.n_bytes
     }
 
-    /// Takes the next bytes of the stream, wherever they end.
+    /// Consumes the next bytes of the stream, which need not end at a frame boundary.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(bytes);
@@ -160,7 +162,7 @@ impl DumpWriter {
         Ok(())
     }
 
-    /// Returns how long the first frame is; `None` if it is not complete.
+    /// Stores the first frame in `bytes` and returns its length, or `None` if it is incomplete.
     fn take_frame(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
         let [length, second, ..] = bytes.as_chunks::<4>().0 else { return Ok(None) };
         let [length, sent] = [*length, *second].map(|it| u32::from_be_bytes(it) as usize);
@@ -213,7 +215,7 @@ impl DumpWriter {
         }
     }
 
-    /// Its source, or the previous export, may be deleted next.
+    /// Verifies the stored data, because the source or the previous export may be deleted next.
     fn read_back(&self) -> io::Result<()> {
         // `self.file` may be open for writing only.
         let file = File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
@@ -235,7 +237,7 @@ impl DumpWriter {
         }
     }
 
-    /// Flushes the dump, reads it back, and returns its length.
+    /// Flushes and verifies the dump, and returns its length in bytes.
     pub fn finish(self) -> io::Result<u64> {
         if self.sum.is_some() || !self.pending.is_empty() {
             return Err(damaged("the other node did not send the whole dump"));
@@ -263,7 +265,7 @@ mod tests {
         file
     }
 
-    /// Data, a piece of zeros, data, and zeros that do not fill a piece.
+    /// A chunk of data, a chunk of zeros, another chunk of data, and a partial chunk of zeros.
     fn content() -> Vec<u8> {
         [1, 0, 2].map(|byte| vec![byte; PIECE_BYTES]).concat().into_iter().chain([0; 5]).collect()
     }

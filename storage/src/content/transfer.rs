@@ -1,9 +1,9 @@
-//! A part of a disk as a stream of bytes, for a copy to another node (row D121).
+//! Streams a range of a disk, for copying it to another node.
 //!
-//! The stream is frames: the offset of a piece, its length, and its length in the stream, as three
-//! big-endian `u64`, and then its data. They are deflated if the second length is the smaller one.
-//! Holes and blocks of zeros are left out. The last frame has the length 0, and the checksum of all
-//! pieces in place of an offset. The writer compares it with what it reads back from its disk.
+//! A frame starts with three big-endian `u64`s: the offset of a chunk, its length, and the length
+//! of the payload. The payload is deflated if it is shorter than the chunk. Holes and chunks of
+//! zeros are skipped. The last frame has a length of 0, and the checksum of all chunks in place of
+//! the offset. The writer compares that checksum with the data that it reads back from its disk.
 //!
 //! All calls block their thread.
 
@@ -23,7 +23,7 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 use crate::content::direct_io::{AlignedBuffer, DirectFile};
 
-/// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
+/// The maximum chunk size. Smaller chunks need more thread switches; larger ones skip fewer zeros.
 const PIECE_BYTES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 24;
 
@@ -40,27 +40,28 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Turns a part of a disk into frames.
+/// Encodes a range of a disk as frames.
 pub struct PartReader {
     file: File,
     rest: Range<u64>,
     /// `None` after the last frame.
     sum: Option<Hasher>,
     compression: u8,
-    /// The frames that the network may still hold. Their memory is used again, because new pages
-    /// cost as much as reading into them.
+    /// Frames that the network may still be sending. Their memory is reused, because allocating new
+    /// pages costs as much as reading into them.
     sent: VecDeque<Bytes>,
 }
 
 impl PartReader {
-    /// For these bytes of a file or block device. `compression` is a level of deflate, or 0.
+    /// Opens a byte range of a file or block device. `compression` is the deflate level, or 0 for
+    /// no compression.
     pub fn open(device: &Path, part: Range<u64>, compression: u8) -> io::Result<Self> {
         let sum = Some(Hasher::new());
         let sent = VecDeque::new();
         Ok(Self { file: File::open(device)?, rest: part, sum, compression, sent })
     }
 
-    /// The next frame; `None` after the last.
+    /// Returns the next frame, or `None` after the last one.
     pub fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut sum) = self.sum.take() else { return Ok(None) };
         let unused = self.sent.pop_front_if(|frame| frame.is_unique());
@@ -97,22 +98,22 @@ impl PartReader {
 
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// Writes frames to the same part of another disk.
+/// Decodes frames and writes them to the same range of another disk.
 pub struct PartWriter {
     target: DirectFile,
     rest: Range<u64>,
     is_blank: bool,
-    /// What has come of the header of a frame, and of its data.
+    /// The header bytes of the current frame that have arrived so far. `piece` holds its payload.
     head: Vec<u8>,
     piece: AlignedBuffer,
     n_filled: usize,
     written: Vec<Range<u64>>,
-    /// From the last frame.
+    /// The checksum from the last frame, once that frame has arrived.
     sum: Option<u64>,
 }
 
 impl PartWriter {
-    /// `is_blank` says that the part reads as zeros already.
+    /// Opens a byte range of the target. `is_blank` means that the range already reads as zeros.
     pub fn open(device: &Path, part: Range<u64>, is_blank: bool) -> io::Result<Self> {
         Ok(Self {
             target: DirectFile::open(device, File::options().read(true).write(true))?,
@@ -126,7 +127,7 @@ impl PartWriter {
         })
     }
 
-    /// Takes the next bytes of the stream, wherever they end.
+    /// Consumes the next bytes of the stream, which need not end at a frame boundary.
     pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (head, rest) = bytes.split_at(bytes.len().min(HEADER_BYTES - self.head.len()));
@@ -183,7 +184,7 @@ impl PartWriter {
         self.target.at(&(start..start + length), |file| BulkWriter::new(file).write(start, piece))
     }
 
-    /// Flushes the part and verifies it. Returns how many bytes of it were sent.
+    /// Flushes and verifies the range. Returns the number of data bytes received, uncompressed.
     pub fn finish(mut self) -> io::Result<u64> {
         let expected = self.sum.ok_or_else(|| damaged("the other node did not send everything"))?;
         self.target.cached.sync_all()?;
@@ -209,7 +210,8 @@ mod tests {
 
     const SIZE: u64 = 5 * PIECE_BYTES;
 
-    /// The stream of a disk with data, a hole, zeros and data, and a disk full of old data.
+    /// Creates a target full of old data. Returns the stream of a source disk that contains data, a
+    /// hole, zeros and more data.
     fn stream_and_target(dir: &Path, compression: u8) -> Vec<u8> {
         let source = File::create(dir.join("source")).expect("created");
         source.write_all_at(&[7; 5000], 0).expect("written");

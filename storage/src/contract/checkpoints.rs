@@ -1,9 +1,10 @@
-//! What a storage promises that can tell what has changed on a disk.
+//! Changed-block tracking for incremental backups.
 //!
-//! - A *mark* is a snapshot that stays from one backup to the next. No configuration names it.
-//! - The marks of a disk are removed with it.
-//! - What [`Marks::changes`] leaves out is the same in both marks, whatever happened to the disk
-//!   in between.
+//! - A checkpoint is a snapshot that lasts from one backup to the next. It does not appear in the
+//!   configuration.
+//! - Removing a disk also removes its checkpoints.
+//! - Every range that [`Marks::changes`] omits is identical in both checkpoints, no matter what
+//!   happened to the disk in between.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,26 +16,27 @@ use crate::error::StorageError;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
-/// Tells marks from other snapshots in the names that a storage gives them.
+/// The name prefix that distinguishes checkpoints from other snapshots.
 pub(crate) const MARK_PREFIX: &str = "backup-";
 
-/// Disks that can have marks. A name has letters, digits and hyphens.
+/// A backend whose disks can have checkpoints. Their names consist of letters, digits and hyphens.
 pub trait Marks: Send + Sync {
-    /// The names of all marks of a disk.
+    /// Lists the names of a disk's checkpoints.
     fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>>;
 
-    /// Sets a mark that does not exist yet. A guest may be writing.
+    /// Creates a checkpoint, which must not exist yet. A guest may be writing to the disk.
     fn mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
 
-    /// A device to read a mark from.
+    /// Returns a device from which the checkpoint can be read.
     fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, PathBuf>;
 
-    /// Removes that device, if it exists.
+    /// Removes the checkpoint's device, if it exists.
     fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
 
-    /// The bytes that may differ between an older and a newer mark, in ascending order.
+    /// Returns the byte ranges that may differ between two checkpoints, in ascending order. The
+    /// older checkpoint comes first in `names`.
     fn changes<'a>(&'a self, disk: &'a Volume, marks: [&'a str; 2]) -> Done<'a, Vec<Range<u64>>>;
 
-    /// Removes a mark that exists.
+    /// Removes an existing checkpoint.
     fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;
 }

@@ -1,24 +1,25 @@
-//! What a shared storage promises that can keep a lost node from writing.
+//! Fencing for shared storage: prevents an unreachable node from writing to a disk.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
 
 use crate::error::StorageError;
 
-/// A node that is marked offline may still run a guest.
+/// A backend that can fence clients. A node that is marked offline may still be running a guest.
 pub trait Fence: Send + Sync {
-    /// Called when a guest has opened the disk, for a storage that forgets a silent client.
+    /// Records the current clients after a guest has opened the disk. Needed for storage that
+    /// forgets a client when it stops responding.
     ///
     /// # Errors
-    /// When that cannot be recorded.
+    /// The backend's tool error if the clients cannot be recorded.
     fn note_clients<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Ends when no earlier client can write to the disk. Their other disks are not affected.
-    /// Returns lines for the job's log.
+    /// Waits until no earlier client can write to the disk. The clients' other disks are not
+    /// affected. Returns lines for the job's log.
     ///
     /// # Errors
-    /// When a client may still write.
+    /// Any error means that a client may still be able to write.
     fn fence<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Vec<String>, StorageError>>;
 }

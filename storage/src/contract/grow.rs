@@ -1,11 +1,11 @@
-//! What a storage promises whose disks can become larger.
+//! The optional capability to grow disks.
 //!
-//! - The new size is absolute. A disk that already has it, or is larger, stays as it is: nothing
-//!   ever shrinks, and repeating a growth is harmless.
-//! - Content is kept. Whether what is added reads as zeros, the storage says.
-//! - All or nothing: a growth that fails leaves the disk as large as it was.
-//! - A disk can grow while a guest uses it. The guest sees the new size once its hypervisor is
-//!   told.
+//! - The new size is absolute. A disk that is already large enough is unchanged, so disks never
+//!   shrink and growing is idempotent.
+//! - The content is preserved. The backend reports whether the added space reads as zeros.
+//! - Growing is atomic: after a failure, the disk has its old size.
+//! - A disk can grow while a guest uses it. The guest sees the new size once its hypervisor has
+//!   been notified.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
@@ -13,11 +13,11 @@ use gantry_model::config::Volume;
 use crate::contract::Allocated;
 use crate::error::StorageError;
 
-/// Disks that can become larger.
+/// A backend whose disks can grow.
 pub trait Grow: Send + Sync {
-    /// Makes a disk at least as large as `disk` says.
+    /// Grows a disk to at least `disk.size`.
     ///
     /// # Errors
-    /// When the disk does not exist or there is not enough free space.
+    /// Fails if the disk does not exist (`NotFound`) or there is not enough free space.
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>>;
 }

@@ -1,17 +1,17 @@
-//! What a storage promises whose disks have a replica on each of two nodes.
+//! The optional capability to replicate each disk between two nodes.
 //!
-//! - Each replica is asked on its own node, and has a role there ([`MirrorRole`]). It is made with
-//!   [`Storage::create`](crate::Storage::create) on each node, and follows the other from then on.
-//! - [`Storage::attach`](crate::Storage::attach) makes a replica the primary one, unless it is
-//!   shared: then it stays so. [`Storage::detach`](crate::Storage::detach) makes it follow again.
-//! - Only a replica that is primary or shared is written to; the other gets the same.
-//! - A shared replica becomes the primary one alone only after the other follows, as DRBD has it: a
-//!   migration that could not close the new node's replica leaves both shared, and its guest runs
-//!   on.
-//! - A replica that lacks something is not used, unless the other one is there to give it.
-//! - Before a replica is used without its peer, the [`Arbiter`] is asked.
-//! - A replica that is in use keeps its role through every [`ReplicaChange`], and its guest runs
-//!   on.
+//! - Each replica is managed on its own node and has a [`MirrorRole`] there.
+//!   [`Storage::create`](crate::Storage::create) creates it on each node, as a secondary.
+//! - [`Storage::attach`](crate::Storage::attach) promotes a replica to primary, unless it is
+//!   shared (dual-primary). [`Storage::detach`](crate::Storage::detach) demotes it again.
+//! - Only a primary or shared replica accepts writes, and it replicates them to its peer.
+//! - As in DRBD, a shared replica becomes the only primary only after its peer has been demoted. If
+//!   a migration cannot close the replica on the target node, both replicas stay shared and the
+//!   guest keeps running.
+//! - An outdated replica is not used unless its peer is available to supply the missing data.
+//! - The [`Arbiter`] must agree before a replica is used without its peer.
+//! - A replica that is in use keeps its role through every [`ReplicaChange`], and its guest keeps
+//!   running.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,17 +24,18 @@ use gantry_model::rpc::calls::ReplicaChange;
 
 use crate::error::StorageError;
 
-/// Knows more about a replica than its own metadata: in a cluster, it asks the log.
+/// Decides whether a replica may be used. In a cluster it consults the Raft log, which knows more
+/// than the replica's own metadata.
 pub trait Arbiter: Send + Sync {
-    /// Records that the running replica of this disk is about to be used. It is asked before a
-    /// promotion without a current peer, and after every promotion.
+    /// Records that this node's running replica of `disk` is about to be used. Called before a
+    /// promotion without an up-to-date peer, and after every promotion.
     ///
     /// # Errors
-    /// When the replica is stale, or that cannot be ruled out.
+    /// A fault if the replica is stale or may be stale.
     fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>>;
 }
 
-/// The arbiter of a storage. A node that restarts its actors sets a new one.
+/// Holds a backend's arbiter. A node replaces the arbiter when it restarts its actors.
 #[derive(Default)]
 pub(crate) struct ArbiterSlot(Mutex<Option<Arc<dyn Arbiter>>>);
 
@@ -50,53 +51,53 @@ impl ArbiterSlot {
     }
 }
 
-/// One loss of the peer, after which a fenced replica holds its writes back.
+/// A suspension of writes on a fenced replica, caused by one loss of the connection to its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspension {
     pub(crate) disk: DiskUuid,
-    /// Tells it from later ones.
+    /// Distinguishes this suspension from later ones of the same disk.
     pub(crate) id: u32,
 }
 
-/// A running replica.
+/// The observed state of a running replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedReplica {
-    /// It is a request if there are suspensions.
+    /// The status to report. `is_request` is set if there are suspensions.
     pub status: ReplicaStatus,
-    /// Those that began before the status was read.
+    /// The suspensions that began before the status was read.
     pub suspensions: Vec<Suspension>,
 }
 
-/// Disks with a replica on each of two nodes, seen from one of them.
+/// A backend that replicates each disk between two nodes, seen from one of these nodes.
 pub trait Mirror: Send + Sync {
-    /// Sets who is asked before a replica is used. Until then, only the replica's own metadata
-    /// decide, which is not safe in a cluster.
+    /// Sets the arbiter that must agree before a replica is used. Without an arbiter only the
+    /// replica's own metadata decides, which is not safe in a cluster.
     fn set_arbiter(&self, arbiter: Arc<dyn Arbiter>);
 
-    /// All replicas that run on this node.
+    /// Lists all replicas that are running on this node.
     ///
     /// # Errors
-    /// When they cannot be listed.
+    /// `DrbdUnusable` or `Io` if the replicas cannot be listed.
     fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>>;
 
     /// Sets whether a primary replica suspends writes when it loses its peer.
     ///
     /// # Errors
-    /// When it does not run, or the node cannot do that.
+    /// `DrbdUnusable` or `Io` if the replica is not running or the node does not support fencing.
     fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>>;
 
-    /// Lets a suspended replica write alone. This has no effect if it has met its peer since.
+    /// Resumes writes without the peer. Has no effect if the replica has reconnected in between.
     ///
     /// # Errors
-    /// When the replica cannot be told.
+    /// `Io` if the replica cannot be notified.
     fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>>;
 
-    /// Gives this replica a role; done again, it changes nothing. `force` takes it as it is: what
-    /// only the other replica has is lost.
+    /// Sets the role of this node's replica. This is idempotent. `force` promotes even an outdated
+    /// replica, which loses any data that only the peer has.
     ///
     /// # Errors
-    /// When it is not there, is to be used and lacks something, or is to be used alone while both
-    /// are shared.
+    /// `NotFound` if the replica does not exist, `Outdated` or `Inconsistent` if it cannot be
+    /// promoted, and `StillShared` if it is to be the only primary while both replicas are shared.
     fn set_role<'a>(
         &'a self,
         disk: &'a Volume,
@@ -104,34 +105,35 @@ pub trait Mirror: Send + Sync {
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// Makes a change of this replica; done again, it changes nothing. [`ReplicaChange::Verify`]
-    /// only connects, and [`ReplicaChange::Confirm`] does nothing: the caller looks at the state.
+    /// Applies a change to this node's replica. This is idempotent. [`ReplicaChange::Verify`] only
+    /// connects, and [`ReplicaChange::Confirm`] does nothing: the caller then checks the state.
     ///
     /// # Errors
-    /// When its storage is missing, or a renewal would take the only current data from a guest.
+    /// Fails if the backing storage is missing, or if renewing the replica would destroy the only
+    /// up-to-date data of a guest.
     fn change<'a>(
         &'a self,
         disk: &'a Volume,
         change: &'a ReplicaChange,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// Stops this replica, which has no role afterwards. Its data stay.
+    /// Stops this node's replica, which then has no role. Its data is preserved.
     ///
     /// # Errors
-    /// When something has it open.
+    /// `InUse` if a process has the device open.
     fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// Stops all replicas on this node, even those of disks that it no longer knows, and returns
-    /// their ids.
+    /// Stops all replicas on this node, even those of disks that the node no longer knows, and
+    /// returns their ids.
     ///
     /// # Errors
-    /// When one is in use. The others are stopped all the same.
+    /// Fails if a replica is in use. The other replicas are still stopped.
     fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>>;
 
-    /// How this replica stands now. What it still has to get changes as long as it gets something:
-    /// whoever waits for it gives up otherwise.
+    /// Returns the current state of this node's replica. `missing` must keep changing while a
+    /// resync makes progress, because callers treat a constant value as a stall.
     ///
     /// # Errors
-    /// When it is not there, or that cannot be found out.
+    /// Fails if the replica does not exist or cannot be inspected.
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>>;
 }

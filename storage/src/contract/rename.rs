@@ -1,20 +1,20 @@
-//! What a storage promises whose disks can get another name.
+//! The optional capability to rename disks.
 //!
-//! So a volume that an administrator has made becomes a disk of an instance, with its content.
+//! It is used to adopt a volume that an administrator has created, with its content.
 //!
-//! - Absolute: done again, it changes nothing and succeeds.
-//! - Nothing is overwritten: a name that is taken is refused.
+//! - Renaming is idempotent.
+//! - Renaming never overwrites a disk: it fails if the new name is taken.
 
 use futures_util::future::BoxFuture;
 use gantry_model::rpc::calls::DiskRename;
 
 use crate::error::StorageError;
 
-/// Disks that can get another name.
+/// A backend whose disks can be renamed.
 pub trait Rename: Send + Sync {
-    /// Gives a disk its new name, and its owner.
+    /// Renames a disk and sets its owner.
     ///
     /// # Errors
-    /// When there is no disk of the old name, something uses it, or the new name is taken.
+    /// `NotFound` if no disk has the old name, `InUse`, or `Conflict` if the new name is taken.
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>>;
 }

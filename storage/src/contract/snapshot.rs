@@ -1,9 +1,9 @@
-//! What a storage promises that can take snapshots of disks.
+//! The optional capability to take temporary snapshots of disks.
 //!
-//! - A snapshot has the content that its disk had at one moment, even if a guest is writing.
-//! - It stays valid however much of the disk is overwritten afterwards.
-//! - It is a volume: it is found, attached, copied and removed like a disk. Remove it before its
-//!   disk grows or is removed.
+//! - A snapshot has the content of its disk at one point in time, even if a guest is writing.
+//! - It stays valid no matter how much of the disk is overwritten afterwards.
+//! - It is a volume, so it can be found, attached, copied and removed like a disk. Remove it before
+//!   growing or removing its disk.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
@@ -11,13 +11,13 @@ use gantry_model::ids::DiskUuid;
 
 use crate::error::StorageError;
 
-/// Disks that can have snapshots.
+/// A backend that can take temporary snapshots.
 pub trait Snapshot: Send + Sync {
-    /// Takes [`Volume::snapshot`] of `disk`. Repeated with the same `id`, it returns the first one,
-    /// so it is safe to call again after a crash.
+    /// Creates the volume that [`Volume::snapshot`] describes. A second call with the same `id`
+    /// returns the existing snapshot, so it is safe to retry after a crash.
     ///
     /// # Errors
-    /// When the disk does not exist or there is not enough free space.
+    /// Fails if the disk does not exist (`NotFound`) or there is not enough free space.
     fn snapshot<'a>(
         &'a self,
         disk: &'a Volume,

@@ -1,12 +1,12 @@
-//! What a storage promises whose disks can have snapshots that users keep.
+//! The optional capability to keep user snapshots of disks and to revert to them.
 //!
-//! - Such a snapshot lasts until it is removed, also while its disk grows or gets another name.
-//! - A revert keeps the size of the disk, and all snapshots.
-//! - The snapshots of a disk are removed with it.
+//! - A user snapshot lasts until it is removed, even if its disk grows or is renamed.
+//! - A revert preserves the size of the disk and all its snapshots.
+//! - Removing a disk also removes its snapshots.
 //! - Every operation can be repeated after a crash.
 //!
-//! Deliberately absent: reading a snapshot (see [`Snapshot`](crate::Snapshot)), and guests. The
-//! caller makes sure that nothing writes to the disk meanwhile.
+//! User snapshots cannot be read; [`Snapshot`](crate::Snapshot) provides readable ones. The caller
+//! must ensure that nothing writes to the disk during an operation.
 
 use std::path::PathBuf;
 
@@ -19,21 +19,22 @@ use crate::error::StorageError;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
-/// Disks that can have lasting snapshots.
+/// A backend that supports user snapshots.
 pub trait KeptSnapshots: Send + Sync {
-    /// Checks that there is room. If [`KeptSnapshots::take`] would have to copy the disk, this
-    /// returns an empty file of its size: once the disk is copied into it, that is the snapshot.
+    /// Checks that there is enough free space. If [`KeptSnapshots::take`] would have to copy the
+    /// disk, this returns an empty file of the disk's size. Copying the disk into that file creates
+    /// the snapshot.
     fn prepare<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a, Option<PathBuf>>;
 
     /// Takes a snapshot that does not exist yet, or was only prepared.
     fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
 
-    /// Fails if the snapshot is missing, or there is no room to revert to it.
+    /// Fails if the snapshot is missing, or there is not enough free space to revert to it.
     fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
 
-    /// Gives the disk the content of a snapshot. What the disk has grown by since reads as zeros.
+    /// Restores the content of a snapshot. Space that was added since then reads as zeros.
     fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> Done<'a>;
 
-    /// Removes a snapshot, or what there is of it.
+    /// Removes a snapshot, even an incomplete one.
     fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a>;
 }

@@ -1,4 +1,4 @@
-//! Volume groups as a whole, for the administrator.
+//! Administration of LVM volume groups.
 
 use futures_util::future::BoxFuture;
 use gantry_model::storage_units::{StorageUnit, VolumeDetails, VolumeReport};
@@ -7,55 +7,55 @@ use crate::error::StorageError;
 
 /// The volume groups of a node.
 pub trait VolumeGroups: Send + Sync {
-    /// Those of these devices that LVM reads when udev or an administrator runs it.
+    /// Returns the subset of `devices` that LVM scans when udev or an administrator runs it.
     ///
     /// # Errors
-    /// When LVM's configuration cannot be read.
+    /// Fails if LVM's configuration cannot be read.
     fn scanned(&self, devices: Vec<String>) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
 
-    /// Disks and partitions that LVM uses.
+    /// Lists the physical volumes.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// `Lvm` if the LVM command fails.
     fn devices(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
 
-    /// The groups.
+    /// Lists the volume groups.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// `Lvm` if the LVM command fails.
     fn groups(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>>;
 
-    /// All volumes, also those that are no disks of instances; one entry for each device that a
-    /// volume is on.
+    /// Lists all logical volumes, including those that are not instance disks. A volume has one
+    /// entry for each physical volume that it uses.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// `Lvm` if the LVM command fails.
     fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>>;
 
-    /// The segments of all volumes, with these fields of `lvs` as it prints them. Sizes are bytes.
+    /// Lists the segments of all volumes, with `fields` as `lvs` prints them. Sizes are in bytes.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// `Lvm` if the LVM command fails.
     fn details<'a>(
         &'a self,
         fields: &'a str,
     ) -> BoxFuture<'a, Result<Vec<VolumeDetails>, StorageError>>;
 
-    /// Lets new data be put on a device, or not. Done again, it changes nothing.
+    /// Allows or forbids new allocations on a physical volume. This is idempotent.
     ///
     /// # Errors
-    /// When there is no such device.
+    /// `Lvm` if the physical volume does not exist.
     fn set_allocatable<'a>(
         &'a self,
         device: &'a str,
         allocatable: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
 
-    /// Removes missing devices from a group, and only if told so the volumes that have data on
-    /// them. Done again, it changes nothing.
+    /// Removes missing physical volumes from a group. With `remove_volumes`, also removes the
+    /// logical volumes that have data on them. This is idempotent.
     ///
     /// # Errors
-    /// When there is no such group, or a volume would be lost and may not be.
+    /// Fails if the group does not exist, or if a volume would be lost without `remove_volumes`.
     fn remove_missing<'a>(
         &'a self,
         group: &'a str,

@@ -1,9 +1,9 @@
-//! DRBD's fencing policy: a primary replica that loses its peer suspends writes until its handler
-//! has ended.
+//! DRBD's fencing policy: a primary replica that loses its peer suspends writes until the
+//! fence-peer handler exits.
 //!
-//! The handler is `fence-peer.sh`, which waits at a named pipe and so outlives a restart of the
+//! The handler is `fence-peer.sh`. It waits on a named pipe, so it survives a restart of the
 //! daemon. `drbdsetup resume-io` would need no handler, but only the kernel can tell that an answer
-//! is about an earlier connection. The policy is set on primary replicas only, so that attaching
+//! refers to an earlier connection. The policy is set only on primary replicas, so that attaching
 //! and promoting work the same with and without it.
 
 use std::collections::BTreeSet;
@@ -25,15 +25,16 @@ use crate::error::StorageError;
 pub(super) const FENCING_ON: &str = "--fencing=resource-and-stonith";
 const FENCING_OFF: &str = "--fencing=dont-care";
 
-/// The kernel has one helper for the whole machine, so it is not in a state directory. Debian
-/// mounts `/run` with `noexec`.
+/// The kernel has one helper for the whole machine, so the handler is not in a state directory. It
+/// cannot be in `/run` either, because Debian mounts that with `noexec`.
 const HANDLER: &str = "/var/lib/gantry-drbd-helper";
 const HELPER_PARAMETER: &str = "parameters/usermode_helper";
 
-/// The pipes of waiting handlers.
+/// The directory with the named pipes of waiting handlers.
 const PIPES: &str = "/run/gantry-drbd";
 
-/// Names the helper that the handler has replaced, and calls for all other events.
+/// Contains the path of the helper that the handler replaced. The handler calls that helper for all
+/// other events.
 const REPLACED_HELPER: &str = "/run/gantry-drbd/helper";
 
 /// Exit codes of the handler.
@@ -45,7 +46,7 @@ pub(super) enum Answer {
     PeerOutdated = 4,
 }
 
-/// The usermode helper that is in effect, directly or behind the handler.
+/// Returns the operator's usermode helper, whether the kernel or the handler calls it.
 pub(super) fn operators_helper(runner: &dyn CommandRunner) -> String {
     let helper = of_module(runner, HELPER_PARAMETER).unwrap_or_default();
     if helper != HANDLER {
@@ -64,7 +65,7 @@ fn install_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
         fs::write(REPLACED_HELPER, helper)?;
         fs::write(HANDLER, include_str!("fence-peer.sh"))?;
         fs::set_permissions(HANDLER, Permissions::from_mode(0o700))?;
-        // Without a handler that runs, writes would stay suspended. This fails with `noexec`.
+        // If the handler could not run, writes would stay suspended. This check detects `noexec`.
         nix::unistd::access(HANDLER, nix::unistd::AccessFlags::X_OK)?;
         fs::write(Path::new(MODULE).join(HELPER_PARAMETER), HANDLER)
     };
@@ -100,7 +101,7 @@ pub(super) async fn observe(
     runner: &dyn CommandRunner,
 ) -> Result<Vec<ObservedReplica>, StorageError> {
     let is_installed = runner.has_path(Path::new(PIPES));
-    // Before the status, which must not be older than a suspension that it gets an answer for.
+    // List the suspensions first: the status that answers a suspension must not be older than it.
     let mut waiting = if is_installed { suspensions()? } else { Vec::new() };
     let running = resource::all(runner).await?;
     let mut fenced = BTreeSet::new();
@@ -109,7 +110,7 @@ pub(super) async fn observe(
         fenced = fenced_disks(&shown.map_err(|error| unusable(error.to_string()))?.text());
     }
     if !fenced.is_empty() {
-        // Somebody may have set another helper.
+        // Someone may have installed a different helper in the meantime.
         install_handler(runner)?;
     }
 
@@ -161,7 +162,7 @@ pub(super) fn answer(suspension: Suspension, answer: Answer) -> Result<(), Stora
     send().map_err(|source| StorageError::Io { attempt: "answer", path, source })
 }
 
-/// Reads the output of `drbdsetup show`.
+/// Finds the disks that have fencing enabled in the output of `drbdsetup show`.
 fn fenced_disks(shown: &str) -> BTreeSet<DiskUuid> {
     let mut fenced = BTreeSet::new();
     let mut disk: Option<DiskUuid> = None;

@@ -1,9 +1,9 @@
-//! Disks that DRBD replicates between logical volumes of two nodes (template `drbd`, row D71).
+//! The `drbd` template: disks that DRBD replicates between logical volumes on two nodes.
 //!
 //! A replica keeps running and stays connected while its guest is stopped, so the next start does
-//! not wait for a connection. After a boot of the node it starts when it is first used.
+//! not wait for a connection. After the node boots, a replica starts when it is first used.
 //!
-//! Deliberately absent: DRBD's configuration files and `drbdadm`; every call is complete.
+//! Gantry uses neither `drbdadm` nor DRBD's configuration files. Each command gets all its options.
 
 mod fencing;
 mod options;
@@ -33,12 +33,12 @@ use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage}
 use crate::error::StorageError;
 use crate::lvm::{LvmStorage, OWNER_TAG};
 
-/// How long a replica waits for the other one before it is used alone. DRBD tries to connect every
-/// ten seconds, so with less an outdated replica could be used although the current one is there.
-/// More delays each start while the secondary node is down.
+/// How long a replica waits for its peer before it is used alone. DRBD tries to connect every ten
+/// seconds, so with a shorter timeout an outdated replica could be used although the up-to-date one
+/// is reachable. A longer timeout delays every start while the secondary node is down.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The replicas of a machine.
+/// The DRBD replicas on one node.
 pub struct DrbdStorage {
     runner: Arc<dyn CommandRunner>,
     lvm: Arc<LvmStorage>,
@@ -47,13 +47,13 @@ pub struct DrbdStorage {
 }
 
 impl DrbdStorage {
-    /// On the volume groups of `lvm`.
+    /// Creates a backend whose replicas are stored in the volume groups of `lvm`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>, lvm: Arc<LvmStorage>) -> Self {
         Self { runner, lvm, patience: PATIENCE, arbiter: ArbiterSlot::default() }
     }
 
-    /// Waits this long for the other replica. For tests of replicas that have none.
+    /// Overrides how long a replica waits for its peer. For tests with replicas that have no peer.
     #[must_use]
     pub fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
@@ -90,7 +90,7 @@ impl DrbdStorage {
         Ok(Device::Path(resource.device()))
     }
 
-    /// Whatever is not certainly done is done again: each operation continues where it stopped.
+    /// Repeats anything that has not certainly finished. Each operation resumes where it stopped.
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         match intent {
             DiskIntent::Create(create) => {
@@ -102,7 +102,7 @@ impl DrbdStorage {
             }
             DiskIntent::Remove(remove) => {
                 let resource = self.resource(&remove.disk)?;
-                // The data go last.
+                // The data volume is removed last.
                 let is_gone = self.lvm.tools.find(resource.data).await?.is_none()
                     && self.lvm.tools.find(resource.meta).await?.is_none()
                     && resource.status().await?.is_none();
@@ -204,7 +204,7 @@ impl Grow for DrbdStorage {
     }
 }
 
-/// Its volumes keep their names, and only get the tag of the new owner.
+/// The volumes keep their names. Only their owner tag changes.
 impl Rename for DrbdStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
@@ -274,14 +274,14 @@ impl Mirror for DrbdStorage {
                 ReplicaChange::Outdate => {
                     self.start(resource).await?;
                     match resource.outdate().await {
-                        // It is connected, so DRBD knows better.
+                        // The replica is connected, so DRBD already knows whether it is outdated.
                         Err(StorageError::Drbd { status: Some(resource::REFUSED), .. }) => Ok(()),
                         outdated => outdated,
                     }
                 }
                 ReplicaChange::Verify => {
                     self.start(resource).await?;
-                    // A replica that is in use cannot be outdated without knowing it.
+                    // A primary replica would already know if it were outdated.
                     if !replica::running(resource).await?.is_primary {
                         self.await_peer(resource).await?;
                     }

@@ -1,4 +1,4 @@
-//! The options of `drbdsetup` for Ganeti's disk parameters (rows D20 to D34, D82, D83).
+//! Translates Ganeti's DRBD disk parameters into `drbdsetup` options.
 
 use gantry_model::config::disks::{DrbdLink, DrbdProtocol};
 use gantry_model::params::InheritedValue;
@@ -7,7 +7,7 @@ fn split_options(custom: &str) -> impl Iterator<Item = String> {
     custom.split_whitespace().map(str::to_owned)
 }
 
-/// For `attach` and `disk-options`. DRBD 8.4 also takes those of the resync there.
+/// Options for `attach` and `disk-options`. DRBD 8.4 also takes the resync options there.
 pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
     let params = link.parameters.filled();
     let mut options = vec!["--on-io-error=detach".to_owned()];
@@ -29,7 +29,7 @@ pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
     options
 }
 
-/// For `peer-device-options` of DRBD 9.
+/// Resync options, which DRBD 9 takes in `peer-device-options`.
 pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
     let params = link.parameters.filled();
     if params.dynamic_resync {
@@ -41,15 +41,15 @@ pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
             format!("--c-min-rate={}", params.c_min_rate),
         ];
     }
-    // DRBD's controller is on by default, and then ignores the rate.
+    // DRBD's dynamic resync controller is on by default and would ignore the fixed rate.
     vec![format!("--resync-rate={}", params.resync_rate), "--c-plan-ahead=0".to_owned()]
 }
 
-/// For `connect` and `net-options`. Two primaries need protocol C.
+/// Options for `connect` and `net-options`. Dual-primary mode needs protocol C.
 pub(super) fn of_network(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
     let params = link.parameters.filled();
     let protocol = if two_primaries { DrbdProtocol::C } else { params.protocol };
-    // A split brain is only resolved where one side has changed nothing.
+    // Resolve a split brain automatically only if one replica has no changes.
     let policies = ["--after-sb-0pri=discard-zero-changes", "--after-sb-1pri=consensus"];
     let mut options = Vec::from(policies.map(str::to_owned));
     options.extend(split_options(&params.net_custom));

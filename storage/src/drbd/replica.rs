@@ -1,7 +1,7 @@
-//! Starting a replica, connecting it, and changing its role (rows D71, D87).
+//! Starts and connects a DRBD replica, and changes its role.
 //!
-//! A start neither resolves a split brain nor attaches failed storage: both may destroy the
-//! only good data, so they wait for the operator.
+//! Starting a replica neither resolves a split brain nor attaches failed storage. Both could
+//! destroy the only good data, so they are left to the operator.
 
 use std::time::Duration;
 
@@ -15,21 +15,21 @@ use super::status::{Connection, DiskState, Network, Status};
 use super::{DrbdStorage, options};
 use crate::error::StorageError;
 
-/// How often the kernel is asked whether a change has happened.
+/// How often the kernel is polled for a state change.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often a connection is set up again that DRBD has refused. More delays the report of a wrong
-/// option.
+/// How many times a connection that DRBD has refused is retried. More retries would delay the error
+/// for a wrong option.
 const CONNECT_RETRIES: u32 = 4;
 
-/// How often a device is closed again that something has open, and the wait between them. udev
-/// opens devices that have just been written to.
+/// How many times to try demoting a device that is still open, and the delay between attempts. udev
+/// briefly opens devices that have just been written to.
 const CLOSE_TRIES: u32 = 20;
 const CLOSE_PAUSE: Duration = Duration::from_millis(250);
 
 impl DrbdStorage {
-    /// Starts a replica as far as it is not running, and gives it the present peer and parameters.
-    /// Its role stays.
+    /// Starts the replica if needed, and applies the current peer address and parameters. Does not
+    /// change the role.
     pub(super) async fn start(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         let status = resource.define().await?;
         let is_new = !status.is_primary && status.connection == Connection::StandAlone;
@@ -42,7 +42,7 @@ impl DrbdStorage {
         connect(resource, &status, None).await
     }
 
-    /// Polls until `is_done`, or until the patience has run out; returns the last status.
+    /// Polls until `is_done` returns true or the peer timeout expires. Returns the last status.
     pub(super) async fn wait(
         &self,
         resource: &Resource<'_>,
@@ -51,7 +51,7 @@ impl DrbdStorage {
         poll(resource, self.patience, is_done).await
     }
 
-    /// Only the other replica can tell whether this one is outdated, so it gets time to answer.
+    /// Waits for the connection, because only the peer can tell whether this replica is outdated.
     pub(super) async fn await_peer(&self, resource: &Resource<'_>) -> Result<Status, StorageError> {
         self.wait(resource, |status| status.connection != Connection::Connecting).await
     }
@@ -85,12 +85,12 @@ impl DrbdStorage {
         if status.disk == DiskState::Inconsistent && !has_source {
             return Err(StorageError::Inconsistent { disk });
         }
-        // A promotion alone already makes DRBD count the replicas as different.
+        // Ask first: promoting without the peer already makes DRBD treat the replicas as diverged.
         if !force && !status.is_primary && status.of_disk().is_some() {
             self.arbiter.permit(disk).await?;
         }
         if status.is_suspended && !status.is_primary {
-            // It lost its peer as the idle side of a migration.
+            // The replica lost its peer while it was the idle side of a migration.
             resource.resume_io().await?;
         }
         match resource.promote(force).await {
@@ -183,7 +183,7 @@ pub(super) async fn running(resource: &Resource<'_>) -> Result<Status, StorageEr
     resource.status().await?.ok_or_else(gone)
 }
 
-/// Both replicas are connected and have the same data.
+/// Checks that this replica is connected and up to date.
 pub(super) fn check_equal(resource: &Resource<'_>, status: &Status) -> Result<(), StorageError> {
     let disk = resource.disk.uuid;
     match status.trouble() {
@@ -193,15 +193,15 @@ pub(super) fn check_equal(resource: &Resource<'_>, status: &Status) -> Result<()
     }
 }
 
-/// Connects to the peer of the configuration. `shared` says whether there may be two primaries;
-/// `None` leaves that as it is for a primary replica.
+/// Connects to the configured peer. `shared` enables or disables dual-primary mode. With `None`, a
+/// primary replica keeps its current setting.
 pub(super) async fn connect(
     resource: &Resource<'_>,
     status: &Status,
     shared: Option<bool>,
 ) -> Result<(), StorageError> {
     let mut outcome = connect_once(resource, status, shared).await;
-    // After a split brain, a replica gives up its connection between a look and the next command.
+    // After a split brain, DRBD may disconnect between reading the status and the next command.
     for _ in 0..CONNECT_RETRIES {
         if !matches!(outcome, Err(StorageError::Drbd { status: Some(_), .. })) {
             break;
@@ -233,8 +233,8 @@ async fn connect_once(
     resource.connect(&ends, shared).await
 }
 
-/// The kernel does not protect a handshake against a change of options. So a replica that waits for
-/// its peer is left alone, or is reconnected.
+/// The kernel does not protect a handshake from option changes. So a replica that is waiting for
+/// its peer is left alone if its options are right, and is reconnected otherwise.
 async fn set_network(
     resource: &Resource<'_>,
     network: &Network,
@@ -250,8 +250,8 @@ async fn set_network(
     resource.connect(&network.ends, shared).await
 }
 
-/// Makes a running replica secondary. Replicas that disagree about two primaries refuse each other
-/// at their next connection, so that setting goes, too.
+/// Demotes a running replica to secondary. Also disables dual-primary mode, because replicas that
+/// disagree about that setting refuse their next connection.
 pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
     let Some(status) = resource.status().await?.filter(|status| status.is_primary) else {
         return Ok(());

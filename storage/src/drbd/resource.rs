@@ -1,4 +1,4 @@
-//! One replica in the kernel: the commands of DRBD 8.4 and 9, and nothing about when to run them.
+//! The commands that manage one DRBD 8.4 or 9 resource. Other modules decide when to run them.
 //!
 //! The resource is named after the disk, so a minor or a port that something else uses is never
 //! mistaken for this disk.
@@ -29,25 +29,25 @@ const HELPER: &str = "/bin/true";
 
 const DEFAULT_HELPER: &str = "/sbin/drbdadm";
 
-/// DRBD 9 wants a name for each connection.
+/// DRBD 9 requires a name for each connection.
 const PEER_NAME: &str = "--_name=peer";
 
-/// How long a command may take. Lower fails while the metadata of a large disk are written.
+/// Timeout of most commands. Writing the metadata of a large disk can take minutes.
 const TIME: Duration = Duration::from_secs(4 * 60);
 
-/// How long the list of all resources may take. The report of the node waits for it.
+/// Timeout for listing all resources. It is short because the node's report waits for the list.
 pub(super) const LIST_TIME: Duration = Duration::from_secs(5);
 
-/// The exit status if the present state forbids a change, for example because the device is open.
+/// The exit status if the current state forbids a change, for example because the device is open.
 pub(super) const REFUSED: i32 = 11;
-/// The exit status if no replica has current data.
+/// The exit status if no replica has up-to-date data.
 pub(super) const NO_CURRENT_DATA: i32 = 17;
 
-/// DRBD refuses changes with these words during a handshake. After a split brain the replicas begin
-/// one again and again.
+/// DRBD refuses changes with this message during a handshake. After a split brain, the replicas
+/// start new handshakes continually.
 const TRANSIENT: &str = "In transient state";
 
-/// Together ten seconds. Less fails on a busy node; more only delays the error.
+/// Ten seconds in total. A shorter time fails on a busy node; a longer one only delays the error.
 const TRANSIENT_RETRIES: u32 = 50;
 const TRANSIENT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -59,7 +59,7 @@ pub(super) struct Resource<'a> {
     pub(super) meta: Name<'a>,
     name: String,
     minor: String,
-    /// The ids of this replica and of its peer in DRBD 9.
+    /// The DRBD 9 node ids of this replica and its peer.
     ids: [&'static str; 2],
 }
 
@@ -76,12 +76,12 @@ pub(super) fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String
     Some(text.trim().to_owned())
 }
 
-/// Whether the loaded module is DRBD 9. It names a peer by its id, where 8.4 takes the addresses.
+/// Whether the loaded module is DRBD 9, which identifies a peer by node id instead of by address.
 pub(super) fn is_9(runner: &dyn CommandRunner) -> bool {
     of_module(runner, "version").is_some_and(|version| version.starts_with("9."))
 }
 
-/// Loads the module if it is not loaded yet, and checks that it is one that we can drive.
+/// Loads the kernel module if needed, and checks its version and its usermode helper.
 pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(), StorageError> {
     if !runner.has_program(Path::new(DRBDSETUP)) {
         return Err(unusable("drbdsetup is missing; install the package drbd-utils"));
@@ -99,10 +99,11 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
     }
     let actual = operators_helper(runner);
     let wanted = helper;
-    // `drbdadm status` loads the module with its default, and no guest would start after a boot.
+    // If `drbdadm status` loads the module after a boot, it has the default helper and no guest
+    // could start. So replace that helper as long as there are no resources.
     let is_unused = async || {
         let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
-        // Without any, 8.4 prints nothing, and 9 a comment.
+        // Without resources, 8.4 prints nothing and 9 prints a comment.
         shown.is_ok_and(|shown| !shown.text().lines().any(|line| line.starts_with("resource")))
     };
     if actual != wanted && actual == DEFAULT_HELPER && is_unused().await {
@@ -119,7 +120,7 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
     Ok(())
 }
 
-/// Finds what would make [`load`] fail, and replicas that nobody expects. It loads nothing.
+/// Reports anything that would make [`load`] fail, and unknown replicas. Does not load the module.
 pub(super) async fn examine(
     runner: &dyn CommandRunner,
     checkup: &Checkup,
@@ -164,7 +165,7 @@ pub(super) async fn examine(
     found.unknown_replicas.extend(running.into_iter().map(|(disk, _)| disk).filter(is_unknown));
 }
 
-/// All replicas that run on this node.
+/// Lists all replicas that are running on this node.
 pub(super) async fn all(
     runner: &dyn CommandRunner,
 ) -> Result<Vec<(DiskUuid, Status)>, StorageError> {
@@ -258,7 +259,7 @@ impl<'a> Resource<'a> {
         self.run(attempt, Command::new(DRBDMETA).args(words).args(n_peers)).await.map(drop)
     }
 
-    /// A command of DRBD 9 on the connection to the peer.
+    /// Runs a DRBD 9 command on the connection to the peer.
     async fn on_peer(&self, verb: &str, rest: Vec<String>) -> Result<(), StorageError> {
         self.setup("set up the connection of", &[verb, &self.name, self.ids[1]], rest).await
     }
@@ -268,7 +269,7 @@ impl<'a> Resource<'a> {
         self.on_peer("peer-device-options", rest).await
     }
 
-    /// Each part stays when the connection ends, and is only made if it is missing.
+    /// The peer and the path outlive a connection, so they are only created if they are missing.
     async fn connect_9(&self, ends: &[String; 2], two_primaries: bool) -> Result<(), StorageError> {
         let known = self.network().await?;
         if !known.has_peer {
@@ -306,7 +307,7 @@ impl<'a> Resource<'a> {
         Ok(Network::read(&self.run("inspect", show).await?))
     }
 
-    /// Makes the resource and its device, as far as they are missing.
+    /// Creates the resource and its minor device if they are missing.
     pub(super) async fn define(&self) -> Result<Status, StorageError> {
         self.load_module().await?;
         let found = self.status().await?;
@@ -331,13 +332,13 @@ impl<'a> Resource<'a> {
         Ok(status)
     }
 
-    /// Overwrites the metadata: DRBD then knows nothing about the data.
+    /// Creates fresh metadata, so DRBD forgets the state of the data.
     pub(super) async fn format(&self) -> Result<(), StorageError> {
         self.on_metadata("create the metadata of", "create-md").await
     }
 
     pub(super) async fn attach(&self) -> Result<(), StorageError> {
-        // After a crash the activity log says which parts may differ.
+        // After a crash, the activity log records which extents may differ.
         self.on_metadata("apply the activity log of", "apply-al").await?;
         let data = path_of(self.data);
         let meta = path_of(self.meta);
@@ -345,7 +346,7 @@ impl<'a> Resource<'a> {
         let mut sized = self.disk_options();
         sized.push(format!("--size={}m", self.disk.size.0));
         match self.setup("attach", &words, sized).await {
-            // It has grown since the disk was described, and DRBD refuses to truncate it.
+            // The disk has grown beyond `self.disk.size`, and DRBD refuses to truncate it.
             Err(StorageError::Drbd { said, .. }) if said.contains("too small") => {
                 self.setup("attach", &words, self.disk_options()).await
             }
@@ -353,7 +354,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Its own end and the other one, as the configuration has them.
+    /// Returns the configured local and remote endpoints.
     pub(super) async fn ends(&self) -> Result<[String; 2], StorageError> {
         let [primary, secondary] = &self.link.addresses;
         let is_primary = self.disk.replica == Some(Replica::Primary);
@@ -388,7 +389,7 @@ impl<'a> Resource<'a> {
         self.setup("disconnect", &["disconnect", one, two, "--force"], Vec::new()).await
     }
 
-    /// In 8.4, a connected peer takes over the protocol and whether there may be two primaries.
+    /// In DRBD 8.4, a connected peer adopts the protocol and the dual-primary setting.
     pub(super) async fn set_network(
         &self,
         [own, other]: &[String; 2],
@@ -412,7 +413,7 @@ impl<'a> Resource<'a> {
         self.setup("set the options of", &words, self.disk_options()).await
     }
 
-    /// What has a role: in DRBD 9 the resource, before that its device.
+    /// The object that `primary` and `secondary` act on: the resource in DRBD 9, the minor in 8.4.
     fn with_role(&self) -> &str {
         if is_9(self.runner) { &self.name } else { &self.minor }
     }
@@ -430,17 +431,17 @@ impl<'a> Resource<'a> {
         self.setup("mark as outdated", &["outdate", &self.minor], Vec::new()).await
     }
 
-    /// DRBD refuses this for a primary replica, unless its peer has current data.
+    /// DRBD refuses to detach a primary replica unless its peer is up to date.
     pub(super) async fn detach(&self) -> Result<(), StorageError> {
         self.setup("detach the storage of", &["detach", &self.minor], Vec::new()).await
     }
 
-    /// The same for storage that no longer answers.
+    /// Forcibly detaches storage that no longer responds.
     pub(super) async fn detach_failed(&self) -> Result<(), StorageError> {
         self.setup("detach the storage of", &["detach", &self.minor, "--force"], Vec::new()).await
     }
 
-    /// Connects a replica that stands alone, as the loser of a split brain.
+    /// Connects a `StandAlone` replica as the loser of a split brain.
     pub(super) async fn connect_discarding(
         &self,
         [own, other]: &[String; 2],

@@ -1,6 +1,6 @@
-//! What `drbdsetup events2 --now --statistics` and `drbdsetup show` say about one resource.
+//! Parses the output of `drbdsetup events2 --now --statistics` and `drbdsetup show`.
 //!
-//! Unknown lines and keys are ignored: other versions of the tools have more.
+//! Unknown lines and keys are ignored, because other versions of the tools print more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +14,19 @@ use gantry_model::units::MiB;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) is_primary: bool,
-    /// Whether the fencing policy holds its writes back.
+    /// Whether the fencing policy has suspended writes.
     pub(super) is_suspended: bool,
-    /// What DRBD 9 calls the peer.
+    /// The peer's node id in DRBD 9.
     pub(super) peer_id: Option<u8>,
-    /// `None` until it has a device.
+    /// `None` until the resource has a device.
     pub(super) minor: Option<u16>,
     pub(super) disk: DiskState,
     pub(super) connection: Connection,
-    /// As last heard, which is only known while it is connected.
+    /// Only known while the replica is connected.
     pub(super) peer_is_primary: bool,
     pub(super) peer_disk: DiskState,
     pub(super) size_kib: u64,
-    /// How much differs between the replicas.
+    /// The amount of data that differs between the replicas.
     pub(super) out_of_sync_kib: u64,
 }
 
@@ -35,7 +35,7 @@ pub(super) enum DiskState {
     /// Not attached, or detached after an error.
     #[default]
     Diskless,
-    /// The target of a copy that has not finished.
+    /// The target of a resync that has not finished.
     Inconsistent,
     /// Attached, but outdated or unknown.
     Behind,
@@ -44,7 +44,7 @@ pub(super) enum DiskState {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Connection {
-    /// It does not try to connect.
+    /// The replica is not trying to connect.
     #[default]
     StandAlone,
     Connecting,
@@ -87,15 +87,15 @@ impl Status {
                 status.note(object, key, value);
             }
         }
-        // DRBD says "Connected" before it has compared the replicas. An outdated one still calls
-        // itself current then.
+        // DRBD reports "Connected" before it has compared the replicas. At that point an outdated
+        // replica still claims to be up to date.
         if status.connection == Connection::Connected && !are_compared {
             status.connection = Connection::Connecting;
         }
         exists.then_some(status)
     }
 
-    /// Of all resources that are named after a disk.
+    /// Parses the status of every resource that is named after a disk.
     pub(super) fn read_all(events: &str) -> Vec<(DiskUuid, Self)> {
         let mut lines: BTreeMap<DiskUuid, String> = BTreeMap::new();
         for line in events.lines() {
@@ -107,7 +107,7 @@ impl Status {
         lines.into_iter().filter_map(|(disk, own)| Some((disk, Self::read(&own)?))).collect()
     }
 
-    /// What is wrong with either replica, as this one sees it.
+    /// The problem with either replica, as seen from this node.
     pub(super) fn of_disk(&self) -> Option<DiskTrouble> {
         let missing = MiB(self.out_of_sync_kib.div_ceil(1024));
         Some(match (self.trouble(), self.disk, self.peer_disk) {
@@ -157,10 +157,10 @@ impl Status {
 /// The network settings of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Network {
-    /// Its own end and the other one, as `drbdsetup` takes them: `ipv4:192.0.2.1:11000`.
+    /// The local and remote endpoints, in `drbdsetup`'s syntax: `ipv4:192.0.2.1:11000`.
     pub(super) ends: [String; 2],
     pub(super) allows_two_primaries: bool,
-    /// Whether DRBD 9 knows a peer, which it keeps while it stands alone.
+    /// Whether DRBD 9 has a peer defined. It keeps the peer in the `StandAlone` state.
     pub(super) has_peer: bool,
     /// The settings that differ from DRBD's defaults, as `--name=value`.
     options: BTreeSet<String>,
@@ -192,7 +192,7 @@ impl Network {
         network
     }
 
-    /// False also for an option that is written in another way than DRBD shows it.
+    /// Whether `option` is in effect. False if `drbdsetup show` spells the option differently.
     pub(super) fn has(&self, option: &str) -> bool {
         match option {
             "--allow-two-primaries=no" => !self.allows_two_primaries,

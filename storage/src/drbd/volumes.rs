@@ -1,8 +1,7 @@
-//! The two logical volumes of a replica: creating, replacing, growing and removing them (rows D71,
-//! D81, D89, D93).
+//! Creates, replaces, grows and removes the data and metadata volumes of a DRBD replica.
 //!
-//! Every operation can be interrupted anywhere and repeated. Tags on the volumes say how far it
-//! came.
+//! Every operation can be interrupted at any point and repeated. LVM tags on the volumes record its
+//! progress.
 
 use gantry_model::config::Replica;
 use gantry_model::config::disks::{drbd_metadata_for, drbd_size_max};
@@ -19,13 +18,13 @@ use crate::lvm::OWNER_TAG;
 use crate::lvm::report::LogicalVolume;
 use crate::lvm::tools::Name;
 
-/// Marks a metadata volume until it is ready. It may contain the metadata of a removed disk.
+/// Tags a metadata volume until it is formatted. Until then it may hold a removed disk's metadata.
 const UNFORMATTED: &str = "gantry+unformatted";
 
-/// Marks the volumes of one renewal.
+/// Tags the volumes that one replacement has created.
 const RENEWAL_TAG: &str = "gantry+renewal+";
 
-/// The volumes of a replica that is complete.
+/// The volumes of a fully created replica.
 pub(super) struct Volumes {
     pub(super) data: LogicalVolume,
     meta: LogicalVolume,
@@ -41,13 +40,13 @@ fn has_tag(volume: &LogicalVolume, tag: &str) -> bool {
     volume.lv_tags.iter().any(|own| own == tag)
 }
 
-/// Marks metadata that were made for the present link. Others are left from an earlier life of
-/// the disk, and would call data equal that have been written without DRBD since.
+/// Tags metadata that was created for the current link. Other metadata is left from an earlier use
+/// of the volume, and would claim that data is in sync although it was since written without DRBD.
 fn link_tag(resource: &Resource<'_>) -> String {
     format!("gantry+link+{:08x}", crc32fast::hash(resource.link.salt.0.as_bytes()))
 }
 
-/// The name under which a renewal keeps a volume.
+/// The name under which a replaced volume is kept.
 fn replaced(name: Name<'_>) -> String {
     format!("{}_replaced", name.volume)
 }
@@ -67,7 +66,7 @@ fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), 
 }
 
 impl DrbdStorage {
-    /// `None` unless both exist and the metadata are ready.
+    /// Returns `None` unless both volumes exist and the metadata is formatted.
     pub(super) async fn volumes(
         &self,
         resource: &Resource<'_>,
@@ -91,8 +90,8 @@ impl DrbdStorage {
         Ok(())
     }
 
-    /// Makes the volumes that are missing, empty metadata, and a running replica of them. The data
-    /// of a source count as current, those of any other replica as unknown.
+    /// Creates any missing volumes and fresh metadata, and starts the replica. With `is_source` its
+    /// data counts as up to date; otherwise it counts as inconsistent.
     async fn build(
         &self,
         resource: &Resource<'_>,
@@ -153,7 +152,7 @@ impl DrbdStorage {
         created.map(drop)
     }
 
-    /// Keeps a data volume that exists, with its content.
+    /// Creates a replica. An existing data volume is reused with its content.
     pub(super) async fn create_replica(
         &self,
         resource: &Resource<'_>,
@@ -179,7 +178,7 @@ impl DrbdStorage {
         self.create_replica(resource, owner).await
     }
 
-    /// Stops the replica and removes its metadata. Its data stay.
+    /// Stops the replica and removes its metadata. The data volume is preserved.
     pub(super) async fn release(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         stop(resource).await?;
         self.lvm.tools.remove(resource.meta).await?;
@@ -194,7 +193,8 @@ impl DrbdStorage {
         Ok(())
     }
 
-    /// A guest that uses the replica reads from the other one meanwhile.
+    /// Replaces the replica's volumes with new ones. A guest that uses the replica reads from the
+    /// peer in the meantime.
     pub(super) async fn renew(
         &self,
         resource: &Resource<'_>,
@@ -219,13 +219,13 @@ impl DrbdStorage {
             Some(status) if status.disk != DiskState::Diskless => resource.detach().await?,
             Some(_) | None => {}
         }
-        // The metadata first: with new data they would call an empty volume current.
+        // Metadata first: old metadata would claim that a new, empty data volume is up to date.
         for name in [resource.meta, resource.data] {
             if tools.find(name).await?.is_none_or(|found| has_tag(&found, &mark)) {
                 continue;
             }
             if is_unfinished && keeps_old {
-                // An earlier renewal did not finish, and what that one has kept is complete.
+                // An earlier replacement did not finish, and has already kept the good volumes.
                 tools.remove(name).await?;
                 continue;
             }
@@ -236,7 +236,7 @@ impl DrbdStorage {
         self.build(resource, vec![format!("{OWNER_TAG}{owner}"), mark], false).await
     }
 
-    /// The secondary replica grows first. The primary one then tells DRBD the new size.
+    /// The secondary replica grows first. The primary then tells DRBD the new size.
     pub(super) async fn grow_replica(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
         let size = resource.disk.size;
         let Volumes { data, meta } = self.existing(resource).await?;

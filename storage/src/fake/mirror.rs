@@ -1,8 +1,8 @@
-//! The rules of fake disks with two replicas, as the world keeps them.
+//! Simulates the replication of fake disks.
 //!
-//! What is written goes to every replica that follows. One that does not, lacks it from then on,
-//! and gets it when it follows again: at once, unless the world is told to take its time.
-//! While their link is cut, replicas know nothing of each other, as in DRBD.
+//! A write goes to every connected replica. A disconnected replica misses it, and catches up when
+//! it reconnects: immediately, unless a test has paused resyncs. As in DRBD, replicas know nothing
+//! about each other while their link is cut.
 
 use std::io;
 
@@ -17,40 +17,40 @@ use crate::contract::mirror::{ObservedReplica, Suspension};
 /// The link between the replicas of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FakeLink {
-    /// It works.
+    /// The link works.
     Up,
-    /// It has just failed, and only a replica that is written to notices. With DRBD, the other one
-    /// needs up to ten seconds more.
+    /// The link has just failed, and only a replica that is written to notices. With DRBD, the peer
+    /// needs up to ten seconds longer.
     Failing,
-    /// All replicas know that it is down.
+    /// All replicas know that the link is down.
     Cut,
 }
 
-/// What a replica of a mirrored disk is, beside a disk.
+/// The replication state of a fake disk on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FakeReplica {
-    /// Its role; `None` after its machine lost its power.
+    /// `None` after the node has lost power.
     pub role: Option<MirrorRole>,
-    /// Whether it has all that was written.
+    /// Whether the replica has received all writes.
     pub in_sync: bool,
-    /// Why it does not reach the other one.
+    /// The reason why the replica cannot reach its peer.
     pub trouble: Option<ReplicaTrouble>,
-    /// Whether it was written to meanwhile.
+    /// Whether the replica was written to while it was disconnected.
     pub is_ahead: bool,
-    /// Whether it has not noticed its trouble yet.
+    /// Whether the replica has not noticed the link failure yet.
     pub is_unaware: bool,
-    /// Whether it has never been filled.
+    /// Whether the initial sync has not finished.
     pub is_inconsistent: bool,
-    /// Whether it suspends writes when its link fails.
+    /// Whether the replica suspends writes when its link fails.
     pub is_fenced: bool,
-    /// Whether it does that now.
+    /// Whether writes are currently suspended.
     pub is_suspended: bool,
-    /// How often its link has failed.
+    /// How many times the link has failed.
     pub n_disconnects: u32,
 }
 
 impl FakeReplica {
-    /// The trouble that it reports.
+    /// The problem that the replica has noticed and reports.
     pub(super) fn known_trouble(self) -> Option<ReplicaTrouble> {
         self.trouble.filter(|_| !self.is_unaware)
     }
@@ -63,7 +63,7 @@ impl FakeReplica {
         }
     }
 
-    /// Whether something may be using it.
+    /// Whether the replica is primary or shared, so that a guest may be using it.
     #[must_use]
     pub fn is_used(&self) -> bool {
         matches!(self.role, Some(MirrorRole::Primary | MirrorRole::Shared))
@@ -86,15 +86,15 @@ impl View<'_, '_> {
         Ok(all.filter_map(|other| Some((other.node.clone(), replica(&other)?))).collect())
     }
 
-    /// Those that this one can talk to.
+    /// The replicas on other nodes whose link is up.
     fn reached(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
         let mut all = self.other_replicas(node, disk)?;
         all.retain(|(_, replica)| replica.trouble.is_none());
         Ok(all)
     }
 
-    /// When the link returns, a replica gets what only the other one has. If both were written,
-    /// they refuse each other.
+    /// When the link is restored, each replica receives the writes that it missed. If both were
+    /// written to, they refuse to connect (split brain).
     pub(super) fn set_link(&mut self, disk: DiskUuid, link: FakeLink) -> io::Result<()> {
         let all = self.other_replicas("", disk)?;
         let n_ahead = all.iter().filter(|(_, replica)| replica.is_ahead).count();
@@ -145,7 +145,7 @@ impl View<'_, '_> {
         Ok(observed)
     }
 
-    /// Gives up what only this replica has, which ends a split brain.
+    /// Discards this replica's unreplicated writes, which ends a split brain.
     pub(super) fn discard(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         self.change_replica(node, disk, |own| {
             own.role = Some(MirrorRole::Secondary);
@@ -170,7 +170,7 @@ impl View<'_, '_> {
         self.check_written(node, disk)
     }
 
-    /// Like DRBD, a replica refuses the mark while it is in use or believes that it is connected.
+    /// As in DRBD, a replica is not outdated while it is in use or believes that it is connected.
     pub(super) fn outdate(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         self.change_replica(node, disk, |replica| {
             replica.in_sync &= replica.known_trouble().is_none() || replica.is_used();
@@ -213,7 +213,7 @@ impl View<'_, '_> {
         self.sync_replicas(disk)
     }
 
-    /// Gives every replica that follows what it lacks, if there is one that has it.
+    /// Resynchronizes every connected, outdated replica from an up-to-date one, if there is one.
     pub(super) fn sync_replicas(&mut self, disk: DiskUuid) -> io::Result<()> {
         let replicas = self.disks_of(disk)?;
         let is = |record: &&FakeDisk, in_sync: bool| {
@@ -238,7 +238,7 @@ impl View<'_, '_> {
         })
     }
 
-    /// Gives a replica a role. The world lets it happen also where it must not.
+    /// Sets a replica's role. An unsafe change is applied too, and recorded as a violation.
     pub(super) fn set_role(
         &mut self,
         node: &str,
@@ -262,7 +262,7 @@ impl View<'_, '_> {
                     "disk {disk} became {here} on {node} while it is {there} on {other}"
                 ))?;
             }
-            // What is written here from now on is not written there.
+            // From now on, the peer misses the writes to this replica.
             if (there.role.is_none() || forced) && there.trouble.is_none() {
                 self.change_replica(&other, disk, |replica| replica.in_sync = false)?;
             }
@@ -273,7 +273,7 @@ impl View<'_, '_> {
         self.sync_replicas(disk)
     }
 
-    /// Whether a replica can be used: it has everything, or the other one is there to give it.
+    /// Whether a replica is up to date, or can read from a peer that is.
     pub(super) fn is_usable(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
         let own = self.disk(node, disk)?.as_ref().and_then(replica);
         if own.is_none_or(|replica| replica.in_sync) {
@@ -283,14 +283,14 @@ impl View<'_, '_> {
         Ok(others.iter().any(|(_, replica)| replica.role.is_some() && replica.in_sync))
     }
 
-    /// Whether this replica is shared and the other one in use.
+    /// Whether this replica is shared and its peer is in use.
     pub(super) fn is_still_shared(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
         let own = self.disk(node, disk)?.as_ref().and_then(replica);
         let is_used = self.other_replicas(node, disk)?.iter().any(|(_, other)| other.is_used());
         Ok(is_used && own.is_some_and(|replica| replica.role == Some(MirrorRole::Shared)))
     }
 
-    /// Whatever is written to a replica must not be written to one that follows.
+    /// Records a write to a replica. A write to a secondary is a violation.
     pub(super) fn check_written(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         match self.disk(node, disk)?.as_ref().and_then(replica) {
             Some(replica) if !replica.is_used() => {
@@ -303,7 +303,7 @@ impl View<'_, '_> {
         }
     }
 
-    /// What was written to one replica is on each that follows and lacks nothing else.
+    /// Copies this replica's content to every connected replica that is in sync.
     pub(super) fn spread_content(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let Some(written) = self.disk(node, disk)?.filter(|record| record.replica.is_some()) else {
             return Ok(());
@@ -353,8 +353,8 @@ impl View<'_, '_> {
         self.connect(node, disk)
     }
 
-    /// The machine of a replica loses its power. A replica that is used elsewhere goes on without
-    /// it.
+    /// Simulates a power loss on `node`. If the peer is in use, it continues alone, so this replica
+    /// becomes outdated.
     pub(super) fn lose_power(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let used = self.other_replicas(node, disk)?.iter().any(|(_, replica)| replica.is_used());
         self.change(node, disk, |record| record.attached = false)?;

@@ -1,10 +1,10 @@
-//! Disks that are only records, in a world outside of every agent.
+//! A fake storage backend whose disks are only records.
 //!
-//! A shipped backend, chosen by configuration: simulations, tests and the demo run on it. Its world
-//! ([`FakeStore`]) is shared by several nodes and survives the crash of any agent. It lets happen
-//! what real storage would let happen (the same disk made on two nodes, a disk removed under a
-//! guest, both replicas of a mirrored one used at once) and records it as a violation. Images are
-//! real files; of their content only the name is kept.
+//! The backend is shipped and selected by configuration: simulations, tests and the demo run on it.
+//! Its state ([`FakeStore`]) is shared by several nodes and survives the crash of any agent. It
+//! allows the same mistakes as real storage (creating a disk on two nodes, removing a disk that a
+//! guest uses, using both replicas at once) and records them as violations. Images are real files,
+//! but only their names are recorded.
 
 mod mirror;
 mod storage;

@@ -1,4 +1,4 @@
-//! The fake storage of one node: a view of the world.
+//! One node's fake storage backend, which operates on the shared [`FakeStore`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::fake::mirror::FakeReplica;
 use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, View};
 use crate::image::{ImageFile, ImageFormat};
 
-/// The storage of one node in a [`FakeStore`]: of disks that are there alone, or of replicas.
+/// One node's backend in a [`FakeStore`], for either plain or mirrored disks.
 pub struct FakeStorage {
     world: FakeStore,
     node: String,
@@ -29,7 +29,7 @@ pub struct FakeStorage {
 }
 
 impl FakeStorage {
-    /// Of this node; the name is any that distinguishes it in the world.
+    /// Creates a backend for plain disks. `node` can be any name that is unique in the store.
     #[must_use]
     pub fn new(world: &FakeStore, node: &str) -> Self {
         let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
@@ -41,7 +41,7 @@ impl FakeStorage {
         }
     }
 
-    /// The same for disks with a replica on each of two nodes.
+    /// Creates a backend for disks with a replica on each of two nodes.
     #[must_use]
     pub fn mirrored(world: &FakeStore, node: &str) -> Self {
         Self { mirrored: true, ..Self::new(world, node) }
@@ -62,7 +62,7 @@ impl FakeStorage {
         Ok(())
     }
 
-    /// The disk, if it is whole.
+    /// Returns the disk if it has been created completely.
     async fn whole(&self, disk: &Volume) -> Result<Option<FakeDisk>, StorageError> {
         self.check(disk)?;
         let node = self.node.clone();
@@ -75,19 +75,19 @@ impl FakeStorage {
         format!("fake disk of {}", self.node)
     }
 
-    /// The disk, which must exist, of whatever size.
+    /// Returns the disk, which must exist. Its size is not checked.
     async fn found(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
         let missing = || StorageError::NotFound { disk: disk.uuid, place: self.place() };
         self.whole(disk).await?.ok_or_else(missing)
     }
 
-    /// The disk, which must exist and be large enough.
+    /// Returns the disk, which must exist and be large enough.
     async fn existing(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
         let found = self.found(disk).await?;
         if found.size >= disk.size { Ok(found) } else { Err(self.conflict(disk, &found)) }
     }
 
-    /// The disk as it was created, which must exist and have exactly its size.
+    /// Checks that the disk exists and has exactly the configured size.
     async fn created(&self, disk: &Volume) -> Result<(), StorageError> {
         let found = self.found(disk).await?;
         if found.size == disk.size { Ok(()) } else { Err(self.conflict(disk, &found)) }
@@ -101,7 +101,7 @@ impl FakeStorage {
         }
     }
 
-    /// One effect on the world, with everything that can be made to go wrong with it.
+    /// Applies one change to the store, with fault injection before and after it.
     async fn effect(
         &self,
         effect: FakeStoreEffect,
@@ -141,7 +141,7 @@ impl FakeStorage {
         };
         let finished = self.effect(FakeStoreEffect::Create, uuid, finish).await;
         if finished.is_err() {
-            // As real storage does: what is not whole goes.
+            // Like real storage, remove the incomplete disk.
             self.drop_replica(uuid).await?;
         }
         finished.map(|()| created)
@@ -220,7 +220,7 @@ impl FakeStorage {
         .await
     }
 
-    /// How a replica stands, which must be there.
+    /// Returns the state of a replica, which must exist.
     async fn replica(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
         self.existing(disk).await?;
         let node = self.node.clone();
@@ -244,8 +244,8 @@ impl FakeStorage {
         })
     }
 
-    /// A record is not a volume that another template could take over, so a conversion makes new
-    /// disks instead of adopting or releasing these.
+    /// Another template cannot take over a fake record, so a conversion creates new disks instead
+    /// of adopting or releasing these.
     async fn change_replica(
         &self,
         disk: &Volume,
@@ -347,7 +347,7 @@ impl FakeStorage {
     }
 }
 
-/// What is in a disk is only noted, so that nothing is known to be zeros.
+/// The content of a fake disk is only recorded, so it is never known to be zeros.
 fn allocated(disk: &Volume) -> Allocated {
     Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false }
 }
@@ -372,7 +372,7 @@ impl Grow for FakeStorage {
     }
 }
 
-/// A record has no name but the id of its disk, so there is nothing to change.
+/// A record is identified only by its disk's id, so there is nothing to rename.
 impl Rename for FakeStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { self.found(&rename.disk).await.map(drop) })
@@ -394,7 +394,7 @@ impl Mirror for FakeStorage {
         Box::pin(self.world.work(move |view| {
             view.change_replica(&node, disk, |own| {
                 own.is_fenced = is_on;
-                // It will notice the failed link under the new policy.
+                // The replica will notice the failed link under the new policy.
                 own.is_suspended |= is_on && own.is_unaware;
             })
         }))

@@ -1,4 +1,4 @@
-//! The world of the fake disks.
+//! The state of all fake disks, shared by all nodes.
 
 use std::io;
 use std::path::Path;
@@ -15,51 +15,50 @@ use serde::{Deserialize, Serialize};
 use super::mirror::{FakeLink, FakeReplica};
 use crate::error::StorageError;
 
-/// Space of a fake node if nothing else is said: enough for every test that does not want to run
-/// out of it.
+/// The default capacity of a fake node. It is enough for any test that does not want to run out.
 const CAPACITY_DEFAULT: MiB = MiB(1024 * 1024);
 
-/// The effects that a fake storage has; each can be made to fail, to crash or to take time.
+/// The operations of the fake backend. A test can make each one fail, crash or take time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FakeStoreEffect {
-    /// Space is taken for a disk, which is not whole yet.
+    /// Reserves space for a disk, which is still incomplete.
     Reserve,
-    /// The disk is whole.
+    /// Completes the creation of a disk.
     Create,
-    /// It is removed.
+    /// Removes a disk.
     Remove,
-    /// An image is written onto it.
+    /// Writes an image onto a disk.
     WriteImage,
-    /// A part becomes zeros.
+    /// Zeroes a range of a disk.
     Wipe,
-    /// It is attached.
+    /// Attaches a disk.
     Attach,
-    /// It is detached.
+    /// Detaches a disk.
     Detach,
-    /// A replica of a mirrored disk gets a role.
+    /// Changes the role or the state of a replica.
     SetRole,
-    /// A disk becomes larger.
+    /// Grows a disk.
     Grow,
 }
 
-/// A disk on a node of the world.
+/// The record of a fake disk on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FakeDisk {
-    /// The disk.
+    /// The id of the disk. Both replicas of a mirrored disk have the same id.
     pub disk: DiskUuid,
-    /// The node.
+    /// The name of the node that stores this record.
     pub node: String,
-    /// Its size.
+    /// The current size.
     pub size: MiB,
-    /// Whether its creation came to its end.
+    /// Whether the creation has finished.
     pub whole: bool,
     /// Whether a hypervisor may be using it.
     pub attached: bool,
-    /// The image that was written onto it last.
+    /// The path of the image that was last written onto the disk.
     pub image: Option<String>,
-    /// How far it was wiped.
+    /// The end of the highest range that was wiped.
     pub wiped: MiB,
-    /// What it is as a replica, if it is one of two.
+    /// The replication state, if the disk is mirrored.
     pub replica: Option<FakeReplica>,
 }
 
@@ -71,23 +70,23 @@ struct Inner {
     syncs_held: AtomicBool,
 }
 
-/// Where fake disks are; clones are the same world.
+/// The store of all fake disks. Clones share the same state.
 #[derive(Clone)]
 pub struct FakeStore {
     inner: Arc<Inner>,
 }
 
 impl FakeStore {
-    /// A world in memory, for nodes of one process.
+    /// Creates a store in memory, for nodes that run in one process.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::over(RecordStore::in_memory(), Arc::new(Inline))
     }
 
-    /// A world in a directory, for daemons that share a machine. Blocks.
+    /// Opens a store in a directory, for daemons that share a machine. Blocks the thread.
     ///
     /// # Errors
-    /// When the directory cannot be made.
+    /// [`StorageError::Io`] if the directory cannot be created.
     pub fn in_directory(path: &Path, blocking: Arc<dyn Blocking>) -> Result<Self, StorageError> {
         let store = RecordStore::in_directory(path).map_err(|source| StorageError::Io {
             attempt: "create",
@@ -104,18 +103,18 @@ impl FakeStore {
         Self { inner: Arc::new(Inner { store, blocking, injector, capacity, syncs_held }) }
     }
 
-    /// What goes wrong in it.
+    /// The fault injector for operations on this store.
     #[must_use]
     pub fn injector(&self) -> &Injector<FakeStoreEffect> {
         &self.inner.injector
     }
 
-    /// Space of each node from now on, in this process.
+    /// Sets the capacity of every node. Affects only this process.
     pub fn set_capacity(&self, capacity: MiB) {
         *self.inner.capacity.lock().unwrap_or_else(PoisonError::into_inner) = capacity;
     }
 
-    /// Whether replicas that lack something keep lacking it from now on, in this process.
+    /// Pauses or resumes all resyncs. Affects only this process.
     pub fn hold_syncs(&self, held: bool) {
         self.inner.syncs_held.store(held, Ordering::Release);
     }
@@ -123,25 +122,25 @@ impl FakeStore {
     /// Sets the state of the link between the replicas of a disk.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// [`StorageError::Io`] if the store cannot be written.
     pub async fn set_link(&self, disk: DiskUuid, link: FakeLink) -> Result<(), StorageError> {
         self.work(move |view| view.set_link(disk, link)).await
     }
 
-    /// The guest on this node writes to a disk. It is a violation if it thereby continues without
-    /// what a guest has written to the other replica.
+    /// Simulates a write by the guest on `node`. Records a violation if this replica is missing
+    /// data that a guest has written to the peer.
     ///
     /// # Errors
-    /// When the records of the fake disks cannot be written.
+    /// [`StorageError::Io`] if the store cannot be written.
     pub async fn guest_writes(&self, node: &str, disk: DiskUuid) -> Result<(), StorageError> {
         let node = node.to_owned();
         self.work(move |view| view.guest_writes(&node, disk)).await
     }
 
-    /// A node loses its power: nothing there is attached any more, and no replica has a role.
+    /// Simulates a power loss on `node`: all its disks are detached and its replicas stop.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// [`StorageError::Io`] if the store cannot be written.
     pub async fn power_cut(&self, node: &str) -> Result<(), StorageError> {
         let node = node.to_owned();
         self.work(move |view| {
@@ -161,10 +160,10 @@ impl FakeStore {
         &*self.inner.blocking
     }
 
-    /// Everything that must never happen and did, in order.
+    /// Returns all recorded safety violations, in order.
     ///
     /// # Errors
-    /// When the world cannot be read.
+    /// [`StorageError::Io`] if the store cannot be read.
     pub async fn violations(&self) -> Result<Vec<String>, StorageError> {
         self.work(|view| {
             let names = view.records.names("violation.")?;
@@ -173,15 +172,15 @@ impl FakeStore {
         .await
     }
 
-    /// All disks, by id and node, those that are not whole included.
+    /// Returns all disks, including incomplete ones, sorted by id and node.
     ///
     /// # Errors
-    /// When the world cannot be read.
+    /// [`StorageError::Io`] if the store cannot be read.
     pub async fn disks(&self) -> Result<Vec<FakeDisk>, StorageError> {
         self.work(|view| view.disks("disk.")).await
     }
 
-    /// Works on the world while nobody else does.
+    /// Runs `work` with exclusive access to the store.
     pub(super) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut View<'_, '_>) -> io::Result<T> + Send + 'static,
@@ -201,7 +200,7 @@ impl FakeStore {
     }
 }
 
-/// Exclusive access to the world.
+/// Exclusive access to the store.
 pub(super) struct View<'w, 'r> {
     records: &'w mut Records<'r>,
     syncs_held: bool,
@@ -231,7 +230,7 @@ impl View<'_, '_> {
         own.filter_map(|name| self.get(name).transpose()).collect()
     }
 
-    /// A disk on all nodes that have it.
+    /// Returns a disk's records on all nodes.
     pub(super) fn disks_of(&self, disk: DiskUuid) -> io::Result<Vec<FakeDisk>> {
         self.disks(&format!("disk.{disk}."))
     }
@@ -244,7 +243,7 @@ impl View<'_, '_> {
         self.get(&disk_name(node, disk))
     }
 
-    /// Space taken on a node.
+    /// The space that disks use on a node.
     pub(super) fn used(&self, node: &str) -> io::Result<MiB> {
         let disks = self.disks("disk.")?;
         Ok(MiB(disks.iter().filter(|disk| disk.node == node).map(|disk| disk.size.0).sum()))
@@ -256,8 +255,8 @@ impl View<'_, '_> {
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
-    /// Takes space for a disk, or for a replica of one. The world lets it happen also where it must
-    /// not.
+    /// Reserves space for a disk or a replica. An unsafe request succeeds too, and is recorded as a
+    /// violation.
     pub(super) fn reserve(
         &mut self,
         node: &str,
@@ -290,7 +289,7 @@ impl View<'_, '_> {
         self.put(&disk_name(node, disk), &record)
     }
 
-    /// Changes a disk, if it is there.
+    /// Updates a disk's record, if it exists.
     pub(super) fn change(
         &mut self,
         node: &str,
@@ -302,13 +301,13 @@ impl View<'_, '_> {
         self.put(&disk_name(node, disk), &record)
     }
 
-    /// Whether a disk that is no replica is attached. A replica has to be, to be written to.
+    /// Whether the disk is attached and not mirrored. A replica must be attached to accept writes.
     fn is_attached_whole(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
         let record = self.disk(node, disk)?;
         Ok(record.is_some_and(|record| record.attached && record.replica.is_none()))
     }
 
-    /// Writes an image. The world lets it happen also where it must not.
+    /// Writes an image. Overwriting an attached disk is recorded as a violation.
     pub(super) fn write_image(
         &mut self,
         node: &str,
@@ -323,8 +322,8 @@ impl View<'_, '_> {
         self.spread_content(node, disk)
     }
 
-    /// Overwrites a part of a disk. The world lets it happen also where it must not. What is left
-    /// of an image is no image.
+    /// Wipes a range of a disk, which destroys its image. Wiping an attached disk is recorded as a
+    /// violation.
     pub(super) fn wipe(
         &mut self,
         node: &str,
@@ -343,7 +342,7 @@ impl View<'_, '_> {
         self.spread_content(node, disk)
     }
 
-    /// Removes a disk. The world lets it happen also where it must not.
+    /// Removes a disk. Removing an attached disk is recorded as a violation.
     pub(super) fn remove(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         if self.disk(node, disk)?.is_some_and(|record| record.attached) {
             self.violate(&format!("disk {disk} on {node} was removed while attached"))?;

@@ -1,7 +1,7 @@
-//! Where image files may be made on a node: a list that only its administrator writes, so that the
-//! master of a cluster cannot have files made in any directory of a node (row S33).
+//! The list of directories in which a node allows disk image files.
 //!
-//! As in Ganeti, a list that is missing or empty allows nothing.
+//! Only the node's administrator writes the list, so the master cannot create files in arbitrary
+//! directories. As in Ganeti, a missing or empty list allows nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -9,17 +9,17 @@ use gantry_host::{PathList, listed};
 
 use crate::error::StorageError;
 
-/// The list.
+/// A node's list of allowed directories (`file-storage-paths`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowedPaths(PathList);
 
 impl AllowedPaths {
-    /// The list in this file.
+    /// Uses the list in the file at this path.
     pub fn new(list: impl Into<PathBuf>) -> Self {
         Self(PathList::new(list))
     }
 
-    /// The text of such a file that allows these directories besides what it has `written` now.
+    /// Returns the new content of the list file: `existing` plus any missing `directories`.
     #[must_use]
     pub fn text<'a>(written: &'a str, directories: impl IntoIterator<Item = &'a str>) -> String {
         let head = "# Directories below which image files of disks may be made on this node.";
@@ -43,10 +43,11 @@ impl AllowedPaths {
         Ok(directories.unwrap_or_default())
     }
 
-    /// Whether a file may be made here.
+    /// Checks that a file may be created at `path`.
     ///
     /// # Errors
-    /// When no directory in the list is above it, or the list cannot be read.
+    /// [`StorageError::PathNotAllowed`] if `path` is not below a listed directory, and
+    /// [`StorageError::Io`] if the list cannot be read.
     pub fn check(&self, path: &Path) -> Result<(), StorageError> {
         let directories = self.directories()?;
         if directories.iter().any(|directory| path != directory && path.starts_with(directory)) {

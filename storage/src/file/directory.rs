@@ -1,5 +1,7 @@
-//! Where the files of disks may be. The cluster can change its directory, but only to one that the
-//! node's administrator has listed, so a master never chooses freely where a node writes.
+//! Validates the paths of disk files.
+//!
+//! The cluster can change its storage directory, but only to one that the node's administrator has
+//! listed. So the master can never choose freely where a node writes.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +13,7 @@ use crate::file::allowed_paths::AllowedPaths;
 
 #[derive(Clone)]
 pub(super) struct Directory {
-    /// The cluster's directory when the node joined.
+    /// The cluster's storage directory at the time when the node joined.
     pub(super) path: PathBuf,
     pub(super) template: DiskTemplate,
     pub(super) allowed: Option<AllowedPaths>,
@@ -25,7 +27,7 @@ impl Directory {
         Ok(listed.filter(|path| is_plain(path) && !path.starts_with(&self.path)).collect())
     }
 
-    /// The directory that `path` belongs to: this one, or else the innermost one of the list.
+    /// The directory that contains `path`: this one, or else the innermost listed one.
     pub(super) fn around(&self, path: &Path) -> Result<Self, StorageError> {
         if path.starts_with(&self.path) {
             return Ok(self.clone());
@@ -35,7 +37,7 @@ impl Directory {
         Ok(Self { path: innermost.unwrap_or_else(|| self.path.clone()), ..self.clone() })
     }
 
-    /// Where a disk is, if it may be there.
+    /// Validates a disk's location and returns its file.
     pub(super) fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
         let path = match &disk.location {
             DiskLocation::File { path } | DiskLocation::SharedFile { path }
@@ -64,7 +66,7 @@ impl Directory {
         Ok(Place { path, base, disk, size_bytes })
     }
 
-    /// Refuses what is not inside.
+    /// Checks that `candidate` is a valid path inside this directory.
     pub(super) fn check(&self, place: &Path) -> Result<(), StorageError> {
         if place.as_os_str().len() > PATH_BYTES_MAX
             || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
@@ -92,11 +94,11 @@ impl Directory {
         })
     }
 
-    /// Whether a path is inside also when symbolic links are followed.
+    /// Whether a path is still inside this directory after resolving symbolic links.
     fn holds(&self, place: &Path) -> Result<bool, StorageError> {
         let real = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
         if !self.path.exists() {
-            // Nothing is in it yet, so no link either.
+            // The directory does not exist yet, so it contains no links.
             return Ok(true);
         }
         if place.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {

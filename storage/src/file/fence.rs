@@ -1,4 +1,4 @@
-//! Waits until a file server has dropped the locks of a node that is gone.
+//! Waits until a file server has released the locks of a failed node.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::{FileStorage, io_error};
 use crate::contract::fence::Fence;
 use crate::error::StorageError;
 
-/// An NFS 4 server keeps them for its lease, by default 90 s, and may take as long again to notice.
+/// An NFS 4 server keeps locks for the lease time (90 s by default), and may need as long again to
+/// notice that the lease has expired.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 

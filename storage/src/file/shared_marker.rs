@@ -1,42 +1,40 @@
-//! The file by which nodes know that they see the same shared directory. It has the id of the
-//! cluster.
+//! The marker file that proves that all nodes see the same shared directory.
 //!
-//! If the directory is not mounted on a node, its path is a local directory there, and the other
-//! nodes would not see a disk made in it.
+//! The file contains the cluster's id. If the directory is not mounted on a node, its path is a
+//! local directory there, and other nodes would not see a disk that is created in it.
 
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 
 use crate::error::StorageError;
 
-/// The name of the file.
 const MARK: &str = ".gantry-cluster";
 
-/// The mark of one cluster.
+/// The marker of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedMark(String);
 
 impl SharedMark {
-    /// That of the cluster with this id.
+    /// Creates the marker for the cluster with this id.
     pub fn new(cluster: impl ToString) -> Self {
         Self(cluster.to_string())
     }
 
-    /// Its file in a shared directory.
+    /// The path of the marker file in a shared directory.
     #[must_use]
     pub fn path_in(directory: &Path) -> std::path::PathBuf {
         directory.join(MARK)
     }
 
-    /// Whether some cluster has marked the directory.
+    /// Whether the directory contains the marker of any cluster.
     pub(crate) fn is_in(directory: &Path) -> bool {
         directory.join(MARK).exists()
     }
 
-    /// Makes the directory and marks it.
+    /// Creates the directory and writes the marker file into it.
     ///
     /// # Errors
-    /// When it is that of another cluster, or cannot be written.
+    /// [`StorageError::OfAnotherCluster`], or [`StorageError::Io`] if writing fails.
     pub fn put(&self, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(MARK);
         let failed = |attempt, path: &Path| {
@@ -55,10 +53,10 @@ impl SharedMark {
         }
     }
 
-    /// Takes the mark away again: the cluster has ended.
+    /// Removes the marker file when the cluster is destroyed.
     ///
     /// # Errors
-    /// When the directory has another mark or none, or it cannot be removed.
+    /// The errors of [`Self::check`], or [`StorageError::Io`] if the file cannot be removed.
     pub fn remove(&self, directory: &Path) -> Result<(), StorageError> {
         self.check(directory)?;
         let path = directory.join(MARK);
@@ -66,10 +64,11 @@ impl SharedMark {
         removed.map_err(|source| StorageError::Io { attempt: "remove", path, source })
     }
 
-    /// That the directory is the one that was marked.
+    /// Checks that the directory contains this cluster's marker.
     ///
     /// # Errors
-    /// When it is another one, or cannot be read.
+    /// [`StorageError::NotMounted`] if there is no marker, [`StorageError::OfAnotherCluster`] if it
+    /// names another cluster, and [`StorageError::Io`] if it cannot be read.
     pub fn check(&self, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(MARK);
         match std::fs::read_to_string(&path) {

@@ -1,7 +1,7 @@
-//! Snapshots of files: clones where the file system has them, otherwise sparse copies.
+//! User snapshots of file disks: reflinks if the file system supports them, or else sparse copies.
 //!
-//! They are in `.snapshots/<disk>/<snapshot>` below the storage directory, so they stay where they
-//! are when their instance gets another name.
+//! Snapshots are stored as `.snapshots/<disk>/<snapshot>` in the storage directory, so they do not
+//! move when their instance is renamed.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -26,7 +26,7 @@ fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-/// The parts of a file that are not holes.
+/// The ranges of a file that are not holes.
 fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>> {
     let mut from = Some(0);
     std::iter::from_fn(move || {
@@ -36,7 +36,7 @@ fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>
     })
 }
 
-/// A copy that cannot succeed would fill the file system, and the guests on it would stop.
+/// A copy that cannot succeed would fill the file system and stop the guests on it.
 fn check_room(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let size = MiB(bytes.div_ceil(MIB_BYTES));
     if size > room_at(path)?.free {
@@ -55,7 +55,8 @@ impl Place {
         self.snapshots().join(id.to_string())
     }
 
-    /// The disk, and the file of its snapshot unless that is a clone of it already.
+    /// Creates the snapshot file. Returns the disk and that file if the data still has to be
+    /// copied, and `None` if a reflink has completed the snapshot.
     fn begin_snapshot(&self, id: SnapshotUuid) -> Result<Option<(File, File)>, StorageError> {
         let bytes = self.actual_bytes()?;
         let disk = self.open_disk(false)?;
@@ -70,7 +71,7 @@ impl Place {
         let sizes = data_of(&disk).map(|part| part.map(|part| part.end - part.start));
         check_room(&path, sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?)?;
         file.set_len(bytes).map_err(failed())?;
-        // So the check of the next disk sees what is left.
+        // Reserve the space now, so that the check for the next disk sees what is left.
         data_of(&disk).try_for_each(|part| sparse::reserve(&file, part?)).map_err(failed())?;
         Ok(Some((disk, file)))
     }
@@ -91,8 +92,8 @@ impl Place {
         })
     }
 
-    /// The new file is made beside the disk and replaces it as a whole. Without `replaces`, this
-    /// only finds out whether that is possible.
+    /// Writes the snapshot to a new file next to the disk, and atomically replaces the disk with
+    /// it. Without `should_replace`, only checks that this is possible.
     fn restore(&self, id: SnapshotUuid, replaces: bool) -> Result<(), StorageError> {
         let snapshot = self.open_snapshot(id)?;
         let temporary = self.temporary()?;
@@ -103,7 +104,7 @@ impl Place {
             let mut file = file.map_err(failed())?;
             let is_clone = sparse::clone(&snapshot, &file).map_err(failed())?;
             let cloned_bytes = file.metadata().map_err(failed())?.len();
-            // Either may be larger than recorded, and a disk never shrinks.
+            // The snapshot or the disk may be larger than configured, and a disk never shrinks.
             let present_bytes = self.path.metadata().map_or(0, |disk| disk.len());
             let size_bytes = snapshot
                 .metadata()
@@ -128,7 +129,7 @@ impl Place {
     fn remove_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
         let path = self.snapshot(id);
         durable::remove(&path).map_err(io_error("remove", &path))?;
-        // It stays while it has other snapshots.
+        // This fails while the directory contains other snapshots.
         let _not_empty = std::fs::remove_dir(self.snapshots());
         Ok(())
     }
@@ -146,7 +147,7 @@ impl Place {
     }
 }
 
-/// Into a file that reads as zeros.
+/// Copies only the data ranges, so `target` must already read as zeros.
 fn copy_data(source: &File, target: &File) -> io::Result<()> {
     let writer = BulkWriter::new(target);
     data_of(source).try_for_each(|part| writer.copy_part(source, part?))?;

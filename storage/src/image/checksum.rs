@@ -8,7 +8,7 @@ use gantry_host::stall;
 use gantry_model::config::images::is_checksum;
 use sha2::{Digest, Sha256, Sha512};
 
-/// Lower takes more calls; higher no longer fits into the processor's cache.
+/// Smaller chunks need more system calls; larger ones no longer fit into the CPU cache.
 const PIECE_BYTES: usize = 256 * 1024;
 
 fn digest<D: Digest>(file: &File) -> io::Result<String> {
@@ -26,18 +26,18 @@ fn digest<D: Digest>(file: &File) -> io::Result<String> {
     }
 }
 
-/// The SHA-256 of a file, in lowercase hexadecimal. Blocks its thread.
+/// Returns the SHA-256 of a file in lowercase hexadecimal. Blocks the thread.
 ///
 /// # Errors
-/// When it cannot be read.
+/// The I/O error if the file cannot be read.
 pub fn sha256_of(file: &File) -> io::Result<String> {
     digest::<Sha256>(file)
 }
 
-/// Fails unless a file has this SHA-256 or SHA-512. Blocks its thread.
+/// Verifies a file against a SHA-256 or SHA-512 checksum. Blocks the thread.
 ///
 /// # Errors
-/// Also when it cannot be read.
+/// An I/O error if the checksum differs or the file cannot be read.
 pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
     let found = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
     if found.eq_ignore_ascii_case(expected) {
@@ -47,7 +47,7 @@ pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
     }
 }
 
-/// The checksum of a file in a list as `sha256sum` and `sha512sum` write it, also with `--tag`.
+/// Finds a file's checksum in the output of `sha256sum` or `sha512sum`, with or without `--tag`.
 #[must_use]
 pub fn listed_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
     let entry = |line: &'a str| {

@@ -1,4 +1,4 @@
-//! Copies what an image contains onto a disk.
+//! Decompresses or converts an image while copying it onto a disk.
 
 use std::io::{self, Read, Seek};
 use std::net::Shutdown;
@@ -19,22 +19,21 @@ use super::format::{ImageFormat, ImageProblem};
 use super::size::Content;
 use crate::error::StorageError;
 
-/// How long a program that reads an image may do nothing. Lower ends it on a node whose disks are
-/// overloaded; higher keeps the job and the locks of its instance waiting for one that hangs.
+/// How long a program that reads an image may make no progress. A shorter timeout kills it on a
+/// node with overloaded disks. With a longer one, a hung program blocks the job and its locks.
 const NOTHING_DONE_MAX: Duration = Duration::from_secs(300);
 
-/// Bytes that are unpacked at once, and looked at whether they are all zeros. Lower takes more
-/// calls; higher finds fewer parts that are.
+/// The unit of decompression and of zero detection. Smaller chunks need more system calls; larger
+/// ones are less often all zeros.
 const PIECE_BYTES: usize = 256 * 1024;
 
 static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
 
-/// The disk that is written to.
+/// The disk that an image is written to.
 pub(crate) struct Target<'a> {
     pub(crate) writer: BulkWriter<'a>,
-    /// For messages.
+    /// Only used in error messages.
     pub(crate) path: &'a Path,
-    /// Its size.
     pub(crate) size_bytes: u64,
 }
 
@@ -45,16 +44,16 @@ impl Target<'_> {
     }
 }
 
-/// Largest raw file. With more, a small image could keep a node computing the checksum of its holes
-/// for hours.
+/// The maximum size of a raw file. Without a limit, a small image could keep a node busy for hours
+/// computing the checksum of its holes.
 const RAW_BYTES_MAX: u64 = 1 << 40;
 
 impl ImageFile {
-    /// Writes what the image contains to a new raw file of whole MiB, with holes, and flushes it.
-    /// `path` is for messages. Blocks its thread.
+    /// Converts the image to a new sparse raw file, rounded up to whole MiB, and flushes the file.
+    /// `path` is only used in error messages. Blocks the thread.
     ///
     /// # Errors
-    /// When the image is damaged, or the file cannot be written.
+    /// `UnfitImage` or `NotConverted` if the image is damaged, and `Io` if writing fails.
     pub fn to_raw(&self, file: &std::fs::File, path: &Path) -> Result<(), StorageError> {
         let raw = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
         self.check_fits(RAW_BYTES_MAX)?;
@@ -64,11 +63,11 @@ impl ImageFile {
         whole.and_then(|it| file.set_len(it)).and_then(|()| file.sync_all()).map_err(raw.failed())
     }
 
-    /// If the file at `packed` is a compressed image that is not raw, such as a `.qcow2.xz`,
-    /// unpacks it into a new `file`, which is at `path`, and returns true. Blocks its thread.
+    /// Decompresses an image such as a `.qcow2.xz` into the new `file` at `path`. Returns false and
+    /// does nothing unless `compressed` is a compressed non-raw image. Blocks the thread.
     ///
     /// # Errors
-    /// When the image is damaged, or the file cannot be written.
+    /// `UnfitImage` or `NotConverted` if the image is damaged, and `Io` if writing fails.
     pub fn unwrap_to(
         packed: &Path,
         file: &std::fs::File,
@@ -79,8 +78,8 @@ impl ImageFile {
         file.set_len(packed.unpack_to(&target)?).map_err(target.failed()).map(|()| true)
     }
 
-    /// Copies the image to the start of a disk that is large enough, and flushes it. What follows
-    /// the image stays as it is.
+    /// Copies the image to the start of a disk, which must be large enough, and flushes the disk.
+    /// The rest of the disk is unchanged.
     pub(crate) fn copy_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         match self.format() {
             ImageFormat::Raw => self.copy_as_it_is(disk)?,
@@ -103,7 +102,7 @@ impl ImageFile {
         Ok(())
     }
 
-    /// Returns how many bytes there were.
+    /// Decompresses the image onto the disk and returns the decompressed size in bytes.
     fn unpack_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
         let (program, mut content) = self.unpack()?;
         let progress = program.progress();
@@ -132,10 +131,10 @@ impl ImageFile {
         program.end().map(|()| done).map_err(|source| self.not_converted(source))
     }
 
-    /// Starts unpacking a compressed image.
+    /// Starts the decompressor, and returns it with the pipe that carries its output.
     pub(super) fn unpack(&self) -> Result<(Confined, io::PipeReader), StorageError> {
         let (content, packed) = io::pipe().map_err(self.unreadable())?;
-        // The program reads on from where this is.
+        // The program shares this file offset and starts reading there.
         (&mut self.file()).rewind().map_err(self.unreadable())?;
         let image = self.file().try_clone().map_err(self.unreadable())?;
         let program = self.start(&["-d", "-c"], image.into(), packed.into())?;
@@ -158,7 +157,7 @@ impl ImageFile {
         StorageError::NotConverted { path: self.path().to_owned(), format: self.format(), source }
     }
 
-    /// QEMU sees the image and the disk as remote ones, and nothing else.
+    /// Runs `qemu-img convert`, which can access nothing but the image and the disk, both over NBD.
     fn convert_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         let pair = || UnixStream::pair().map_err(self.unreadable());
         let (image, image_end) = pair()?;
@@ -192,16 +191,17 @@ impl ImageFile {
 
 fn serve(client: &UnixStream, export: &dyn Export, progress: &Progress) -> io::Result<()> {
     let served = nbd::serve(client, export, || progress.made());
-    // Whoever broke the protocol must not wait for an answer. Fails if the client has left.
+    // A client that broke the protocol must not wait for a reply. This fails if it has left.
     let _gone = client.shutdown(Shutdown::Both);
     served
 }
 
-/// The disk as QEMU's standard output, by its own options. The format is always named: QEMU would
-/// guess it otherwise.
+/// Describes the disk as an NBD export on QEMU's standard output. The format is always explicit,
+/// because QEMU would otherwise probe it.
 const TARGET_OPTIONS: &str = "driver=raw,file.driver=nbd,file.server.type=fd,file.server.str=1";
 
-/// The image as QEMU's standard input. That it has no backing file was checked, and is said again.
+/// Describes the image as an NBD export on QEMU's standard input. The header check has ruled out a
+/// backing file, but this disables it as well.
 fn source_options(format: ImageFormat) -> String {
     let backing = match format {
         ImageFormat::Qcow2 | ImageFormat::Vmdk => r#""backing":null,"#,
@@ -211,7 +211,7 @@ fn source_options(format: ImageFormat) -> String {
     format!(r#"json:{{"driver":"{format}",{backing}"file":{{"driver":"nbd","server":{server}}}}}"#)
 }
 
-/// Reads until the buffer is full or there is no more.
+/// Reads until the buffer is full or the input ends.
 pub(super) fn read_full(from: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
     let mut done = 0;
     while done < bytes.len() {
@@ -225,12 +225,14 @@ pub(super) fn read_full(from: &mut impl Read, bytes: &mut [u8]) -> io::Result<us
     Ok(done)
 }
 
-/// Bytes that QEMU is told to be behind the end of an image. It reads zeros behind the end without
-/// asking, and so makes an incomplete disk of an incomplete download; this way it has to ask. Lower
-/// would miss parts of large images; higher is more than QEMU takes.
+/// Extra bytes that are reported to QEMU beyond the end of an image. QEMU reads zeros past the end
+/// without asking, so a truncated download would silently become an incomplete disk. The extra
+/// length makes it request those bytes, which reveals the truncation. A smaller value would miss
+/// parts of large images, and QEMU rejects a larger one.
 const BEYOND_END_BYTES: u64 = 1 << 50;
 
-/// An image is read through its checked beginning: what it refers to cannot change any more.
+/// The image as an NBD export. Its header is served from the validated copy in memory, so it cannot
+/// be changed later to refer to other files.
 struct Source<'a> {
     image: &'a ImageFile,
     is_cut_off: AtomicBool,
@@ -253,7 +255,7 @@ impl Export for Source<'_> {
             self.is_cut_off.store(true, Ordering::Relaxed);
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // The last cluster need not be whole.
+        // The last cluster may be partial.
         let (there, beyond) = bytes.split_at_mut(n_bytes);
         beyond.fill(0);
         self.image.read_exact(offset, there)
@@ -268,7 +270,8 @@ impl Export for Source<'_> {
     }
 }
 
-/// The part of a disk that the image covers. QEMU hears only that writing failed; why is kept here.
+/// The range of the disk that the image covers, as an NBD export. QEMU only learns that a write has
+/// failed, so the first error is stored here.
 struct Written<'a> {
     writer: &'a BulkWriter<'a>,
     length: u64,

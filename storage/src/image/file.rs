@@ -1,4 +1,4 @@
-//! An image that was opened, looked at and found fit.
+//! Opens and validates an image file.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,7 @@ use super::format::{HEAD_BYTES, ImageFormat, ImageProblem, describe, is_disk, re
 use super::size::{self, Content, SizeError};
 use crate::error::StorageError;
 
-/// An image in one file, of a format that this node can read.
+/// A validated single-file image in a format that this node can read.
 pub struct ImageFile {
     path: PathBuf,
     file: File,
@@ -26,16 +26,17 @@ pub struct ImageFile {
 }
 
 impl ImageFile {
-    /// Opens an image and finds out what it is. Blocks its thread.
+    /// Opens an image and determines its format and size. Blocks the thread.
     ///
     /// # Errors
-    /// When it may not be used, cannot be read, or is no image that can be copied.
+    /// [`StorageError::BadImage`] if the file cannot be read, and [`StorageError::UnfitImage`] if
+    /// it is not allowed or is not a supported image.
     pub fn open(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
         let image = Self::unmeasured(path, images)?;
         Ok(Self { disk_bytes: image.find_disk_bytes()?, ..image })
     }
 
-    /// `None` unless it is compressed, and contains an image in one of QEMU's formats.
+    /// Returns `None` unless the file is compressed and contains an image in a QEMU format.
     pub(super) fn open_wrapped(path: &Path) -> Result<Option<Self>, StorageError> {
         let image = Self::unmeasured(path, &ImagePaths::anywhere())?;
         let can_unpack = image.format.program().is_some_and(|it| Path::new(it.0).exists());
@@ -51,7 +52,7 @@ impl ImageFile {
         if !path.is_absolute() {
             return Err(bad(None));
         }
-        // Before it is opened: that alone would wait where it is a pipe.
+        // Check before opening, because opening a named pipe would block.
         if !path.metadata().map_err(|source| bad(Some(source)))?.is_file() {
             return Err(bad(None));
         }
@@ -64,7 +65,7 @@ impl ImageFile {
         };
         check(path)?;
         let file = File::open(path).map_err(|source| bad(Some(source)))?;
-        // What was opened may be another file than the one that was checked by its name.
+        // The path may have been replaced between the check and the open.
         check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))?;
         let length = file.metadata().map_err(|source| bad(Some(source)))?.len();
         let mut head = vec![0; HEAD_BYTES.min(usize::try_from(length).unwrap_or(HEAD_BYTES))];
@@ -98,8 +99,8 @@ impl ImageFile {
         Ok(head)
     }
 
-    /// Whether a disk was compressed here, and its size: as its partition table says, or else as
-    /// the file does, whose end may be missing.
+    /// Checks that the compressed content is a disk, and returns its size. The partition table is
+    /// preferred to the size stored in the file, because the end of the file may be missing.
     fn look_inside(&self, stored_bytes: u64) -> Result<u64, StorageError> {
         let head = self.unpacked_head()?;
         if !is_disk(&head) {
@@ -109,20 +110,20 @@ impl ImageFile {
         Ok(size::by_partition_table(&head).unwrap_or(stored_bytes).max(head.len() as u64))
     }
 
-    /// What it is.
+    /// The format that was detected from the first bytes.
     #[must_use]
     pub fn format(&self) -> ImageFormat {
         self.format
     }
 
-    /// The size of the smallest disk that holds it, rounded up. Of a compressed image this is what
-    /// it says itself; it may turn out to have more.
+    /// The size of the smallest disk that holds the image, rounded up. For a compressed image this
+    /// is the declared size, and the actual content may be larger.
     #[must_use]
     pub fn disk_size(&self) -> MiB {
         MiB(self.disk_bytes.div_ceil(MiB(1).bytes()))
     }
 
-    /// Whether a disk of this size is large enough.
+    /// Checks that the image fits into a disk of this size.
     pub(crate) fn check_fits(&self, disk_bytes: u64) -> Result<(), StorageError> {
         let path = self.path.clone();
         let image_bytes = self.disk_bytes;
@@ -137,8 +138,8 @@ impl ImageFile {
         self.disk_bytes
     }
 
-    /// Whether its reader looks for something at its end: then its length has to be the true one,
-    /// and a missing end is noticed.
+    /// Whether QEMU depends on the end of the file for this format. It must then be told the true
+    /// length, and it notices a truncation by itself.
     pub(super) fn has_its_end_last(&self) -> bool {
         match self.format {
             ImageFormat::Vmdk => size::is_stream(&self.head),
@@ -163,7 +164,7 @@ impl ImageFile {
         StorageError::UnfitImage { path: self.path.clone(), problem }
     }
 
-    /// Fills the buffer. The beginning is always as it was when it was checked.
+    /// Fills the buffer. The header always comes from the copy that was validated.
     pub(super) fn read_exact(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
         let known = self.head.get(start..).unwrap_or_default();

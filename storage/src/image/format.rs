@@ -1,33 +1,32 @@
-//! What an image is, by its first bytes.
+//! Detects an image's format from its first bytes.
 
 use gantry_model::units::MiB;
 
-/// What is accepted, for refusals.
+/// The supported formats, for error messages.
 const ACCEPTED: &str = "a raw disk image (also compressed by gzip, xz or zstd), or a qcow2, vdi, \
                         vhdx or vmdk image in one file";
 
-/// Bytes from the beginning that decide: the signature of btrfs is the last that we look for, at
-/// 64 KiB. Lower would not find it; higher only reads more.
+/// How many bytes are read to detect the format. The last signature is that of btrfs, at 64 KiB.
 pub(super) const HEAD_BYTES: usize = 128 * 1024;
 
-/// A format of images.
+/// The format of an image file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageFormat {
-    /// The bytes of the disk.
+    /// An uncompressed raw image.
     Raw,
-    /// Those, compressed by gzip.
+    /// A raw image compressed with gzip.
     Gzip,
-    /// Those, compressed by xz.
+    /// A raw image compressed with xz.
     Xz,
-    /// Those, compressed by zstd.
+    /// A raw image compressed with zstd.
     Zstd,
-    /// QEMU's.
+    /// QEMU's native format.
     Qcow2,
-    /// VirtualBox's.
+    /// The format of VirtualBox.
     Vdi,
-    /// Hyper-V's.
+    /// The format of Hyper-V.
     Vhdx,
-    /// VMware's.
+    /// The format of VMware.
     Vmdk,
 }
 
@@ -38,7 +37,7 @@ impl std::fmt::Display for ImageFormat {
 }
 
 impl ImageFormat {
-    /// As QEMU and the compressing programs call it.
+    /// The name that QEMU or the compression program uses for the format.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -53,7 +52,7 @@ impl ImageFormat {
         }
     }
 
-    /// The program that reads it, and the package that has it in Debian. Raw images need none.
+    /// The program that reads the format, and its Debian package. Raw images need none.
     pub(super) fn program(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Raw => None,
@@ -66,61 +65,61 @@ impl ImageFormat {
         }
     }
 
-    /// Whether it is a raw image that was compressed.
+    /// Whether this is a compressed raw image.
     #[must_use]
     pub fn is_compressed(self) -> bool {
         matches!(self, Self::Gzip | Self::Xz | Self::Zstd)
     }
 }
 
-/// Why an image cannot be copied onto a disk. Each follows the name of the image.
+/// The reason why an image cannot be copied onto a disk. Each message follows the image's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageProblem {
-    /// It is something else.
+    /// The file is not in a supported format.
     #[error("is {found}; use {ACCEPTED}")]
     Unknown {
-        /// What it is, as far as we know.
+        /// A description of what the file appears to be.
         found: String,
     },
-    /// The administrator of the node does not allow it.
+    /// The node's administrator does not allow this path.
     #[error("may not be used: it must be {accepted}")]
     NotAllowed {
-        /// What would be allowed.
+        /// A description of the allowed paths.
         accepted: String,
     },
-    /// Its content is in other files, which may be any files of the node.
+    /// The image refers to other files, which could expose any file on the node.
     #[error(
         "is a {format} image that refers to other files: {reference}; copy it into one file with \
          `qemu-img convert -O qcow2` first"
     )]
     RefersToFiles {
-        /// Its format.
+        /// The detected format.
         format: ImageFormat,
-        /// How.
+        /// The kind of reference, such as a backing file.
         reference: &'static str,
     },
-    /// Nobody can read it without a key.
+    /// The image cannot be read without a key.
     #[error("is an encrypted {0} image; decrypt it with `qemu-img convert` first")]
     Encrypted(ImageFormat),
-    /// It has the signature of a format and does not keep to it.
+    /// The file has the signature of a format but violates that format.
     #[error("is a damaged {format} image: {what}")]
     Damaged {
-        /// Its format.
+        /// The detected format.
         format: ImageFormat,
-        /// What is wrong.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// The node lacks what reads it.
+    /// The program that reads the format is not installed on this node.
     #[error("is a {format} image, and this node has no {program} to read it; install {package}")]
     NoProgram {
-        /// Its format.
+        /// The detected format.
         format: ImageFormat,
-        /// What is missing.
+        /// The path of the missing program.
         program: &'static str,
-        /// Where Debian has it.
+        /// The Debian package that provides the program.
         package: &'static str,
     },
-    /// Found out only when it was unpacked.
+    /// The image turned out to be too large during decompression.
     #[error("is larger than the disk ({disk_size}) when unpacked")]
     LargerUnpacked {
         /// The size of the disk.
@@ -132,10 +131,10 @@ fn has(head: &[u8], offset: usize, signature: &[u8]) -> bool {
     head.get(offset..).is_some_and(|rest| rest.starts_with(signature))
 }
 
-/// The format of a file that begins like this.
+/// Detects the format of a file that starts with `head`.
 ///
 /// # Errors
-/// When it is none that can be copied.
+/// `Unknown` for an unsupported format, and `RefersToFiles` for a bare VMDK descriptor.
 pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
     let known: [(usize, &[u8], ImageFormat); 7] = [
         (0, b"QFI\xfb", ImageFormat::Qcow2),
@@ -161,14 +160,14 @@ pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
     }
 }
 
-/// Whether a disk begins like this: one with partitions or a boot sector, a CD, or one that a file
-/// system or volume fills. Firmware boots nothing else, and a kernel from outside (`kernel_path`)
-/// needs a file system.
+/// Whether `head` looks like the start of a disk: a partition table, a boot sector, a CD, a file
+/// system or a volume. Firmware boots nothing else, and an external kernel (`kernel_path`) needs a
+/// file system.
 pub(super) fn is_disk(head: &[u8]) -> bool {
     let signatures: [(usize, &[u8]); 14] = [
-        // A boot sector: MBR, the one that protects a GPT, FAT, NTFS.
+        // A boot sector: MBR, protective MBR, FAT, NTFS.
         (510, &[0x55, 0xaa]),
-        // GPT without the former, with sectors of 512 and 4096 bytes.
+        // GPT without a protective MBR, with sectors of 512 and 4096 bytes.
         (512, b"EFI PART"),
         (4096, b"EFI PART"),
         // CD and DVD.
@@ -180,7 +179,7 @@ pub(super) fn is_disk(head: &[u8]) -> bool {
         (0x400, &0xf2f5_2010_u32.to_le_bytes()),
         (0x400, &0xe0f5_e1e2_u32.to_le_bytes()),
         (0, b"hsqs"),
-        // LVM, encrypted volumes, swap, labels of BSD.
+        // LVM, LUKS, swap, BSD disklabel.
         (512, b"LABELONE"),
         (0, b"LUKS\xba\xbe"),
         (4086, b"SWAPSPACE2"),
@@ -189,7 +188,7 @@ pub(super) fn is_disk(head: &[u8]) -> bool {
     signatures.into_iter().any(|(offset, signature)| has(head, offset, signature))
 }
 
-/// What a file is that is no image for us.
+/// Describes an unsupported file for an error message.
 pub(super) fn describe(head: &[u8]) -> String {
     let known: [(usize, &[u8], &str); 13] = [
         (257, b"ustar", "a tar archive (or an OVA)"),
@@ -220,7 +219,7 @@ pub(super) fn describe(head: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// Such a signature among other bytes.
+    /// Returns filler bytes with `signature` at `offset`.
     fn head(offset: usize, signature: &[u8]) -> Vec<u8> {
         let mut head = vec![b'x'; HEAD_BYTES];
         head[offset..offset + signature.len()].copy_from_slice(signature);

@@ -1,9 +1,9 @@
-//! Images: files on a node that are copied onto disks.
+//! Disk images: files on a node that are copied onto disks.
 //!
-//! The first bytes decide the format, and only images in one file are accepted. Raw images are
-//! copied here. Other formats are read by programs that cannot open any file
-//! ([`gantry_host::Confined`]): `qemu-img` reads the image and writes the disk through two sockets,
-//! on which this process serves both with the NBD protocol ([`gantry_host::nbd`]).
+//! The format is detected from the first bytes, and only single-file images are accepted. This
+//! process copies raw images itself. Other formats are read by sandboxed programs that cannot open
+//! any file ([`gantry_host::Confined`]). `qemu-img` reads the image and writes the disk through two
+//! sockets, on which this process serves them over NBD ([`gantry_host::nbd`]).
 
 mod checksum;
 mod convert;

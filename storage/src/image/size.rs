@@ -1,6 +1,6 @@
-//! How large a disk an image needs, and whether all of it is in one file.
+//! Reads the virtual size of an image from its headers.
 //!
-//! Reads only headers. Whatever refers to another file is refused: it may be any file of the node.
+//! An image that refers to another file is refused, because that could be any file on the node.
 
 use std::io;
 
@@ -8,26 +8,26 @@ use super::format::{ImageFormat, ImageProblem};
 
 const SECTOR_BYTES: u64 = 512;
 
-/// Where a VHDX has the first copy of its table of regions, and the most bytes of that.
+/// The offset and maximum length of the first region table in a VHDX file.
 const REGIONS: (u64, usize) = (192 * 1024, 64 * 1024);
 
-/// Most entries in either table of a VHDX, by its specification.
+/// The maximum number of entries in a VHDX region or metadata table, per the specification.
 const VHDX_ENTRIES_MAX: usize = 2047;
 
-/// Most bytes of the index of an xz file that are read for its size: about a million blocks. Lower
-/// leaves the size of large images open until they are unpacked; higher takes more memory.
+/// The largest xz index that is read to compute the size: about a million blocks. The size of a
+/// file with a larger index is unknown until it is decompressed. The limit bounds memory use.
 const XZ_INDEX_BYTES_MAX: u64 = 8 << 20;
 
 /// The bytes of an image.
 pub(super) trait Content {
-    /// How many there are.
+    /// The length in bytes.
     fn length(&self) -> u64;
 
-    /// Those from an offset on, fewer at the end.
+    /// Reads `n_bytes` at `offset`, or fewer at the end of the image.
     fn read(&self, offset: u64, n_bytes: usize) -> io::Result<Vec<u8>>;
 }
 
-/// Why there is no answer.
+/// The reason why the size could not be determined.
 #[derive(Debug)]
 pub(super) enum SizeError {
     Problem(ImageProblem),
@@ -46,15 +46,15 @@ impl From<io::Error> for SizeError {
     }
 }
 
-/// Bytes that a disk must have for this image. Of a compressed one it may be more: the formats do
-/// not always say it, and gzip only the last 32 bits.
+/// Returns the disk size that an image needs, in bytes. A compressed image may need more, because
+/// these formats do not always store the size, and gzip stores only its low 32 bits.
 pub(super) fn disk_bytes(format: ImageFormat, image: &dyn Content) -> Result<u64, SizeError> {
     match format {
         ImageFormat::Raw => Ok(image.length()),
         ImageFormat::Gzip => {
             let end = image.read(image.length().saturating_sub(4), 4)?;
             let size = le32(&end, 0).map_or(0, u64::from);
-            // Where the end is missing there is anything, and hardly ever the size of a disk.
+            // A truncated file ends in arbitrary bytes, which are rarely a valid disk size.
             Ok(if size.is_multiple_of(SECTOR_BYTES) { size } else { 0 })
         }
         ImageFormat::Xz => Ok(xz(image)?.unwrap_or(0)),
@@ -94,8 +94,8 @@ fn refers(format: ImageFormat, reference: &'static str) -> ImageProblem {
     ImageProblem::RefersToFiles { format, reference }
 }
 
-/// Size of the whole disk by its GUID partition table, if it has one. The last sector has a copy of
-/// the table.
+/// Returns the disk size according to its GUID partition table, if it has one. The table points to
+/// its backup copy, which is in the last sector.
 pub(super) fn by_partition_table(head: &[u8]) -> Option<u64> {
     [512_usize, 4096].into_iter().find_map(|sector| {
         let table = head.get(sector..)?;
@@ -128,7 +128,7 @@ fn qcow2(header: &[u8]) -> Result<u64, ImageProblem> {
 fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
     let format = ImageFormat::Vdi;
     match le32(header, 0x4c) {
-        // Growing and of fixed size.
+        // Dynamic and fixed-size images.
         Some(1 | 2) => {}
         Some(3 | 4) => {
             return Err(refers(format, "it only contains the differences from another image"));
@@ -139,13 +139,13 @@ fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
 }
 
 fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
-    /// How long a description QEMU reads.
+    /// The maximum descriptor length that QEMU reads.
     const DESCRIPTION_BYTES: usize = 20 * SECTOR_BYTES as usize;
     let format = ImageFormat::Vmdk;
     let incomplete = || damaged(format, "its header is incomplete");
     let capacity = le64(head, 12).ok_or_else(incomplete)?;
     let described_at = le64(head, 28).ok_or_else(incomplete)?;
-    // QEMU takes such a header for a mere description of other files.
+    // QEMU treats such a header as a mere descriptor of other files.
     if capacity == 0 || described_at == 0 {
         return Err(refers(format, "it is one of several files"));
     }
@@ -167,17 +167,17 @@ fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
     capacity.checked_mul(SECTOR_BYTES).ok_or_else(|| damaged(format, "its size is impossible"))
 }
 
-/// Whether the tables of a vmdk image are at its end.
+/// Whether a VMDK image is stream-optimized, with its tables at the end.
 pub(super) fn is_stream(head: &[u8]) -> bool {
     le64(head, 56) == Some(u64::MAX)
 }
 
 fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
-    /// Region of the metadata, and two of its items, as they are in the file.
+    /// The GUIDs of the metadata region and of two of its items, in on-disk byte order.
     const METADATA: u128 = 0x6e88_0f05_5f57_feb8_4b9a_4790_8b7c_a206;
     const SIZE: u128 = 0xb8f4_3bd8_be5d_11b2_4876_cd1b_2fa5_4224;
     const PARAMETERS: u128 = 0x6be7_44aa_f033_b6b3_4d43_fa36_caa1_6737;
-    /// Flag of an image that only has what differs from another one.
+    /// The flag of a differencing image.
     const HAS_PARENT: u32 = 1 << 1;
     let format = ImageFormat::Vhdx;
     let lacks = |what| move || SizeError::Problem(damaged(format, what));
@@ -198,14 +198,14 @@ fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
     le64(&item(SIZE)?, 0).ok_or_else(lacks("its metadata is incomplete"))
 }
 
-/// The entry of 32 bytes with this id, in a table with a header of that length.
+/// Finds the 32-byte entry with this id, in a table whose header has `header` bytes.
 fn entry(table: &[u8], header: usize, n_entries: Option<u32>, id: u128) -> Option<&[u8]> {
     let n_entries = usize::try_from(n_entries?).ok()?.min(VHDX_ENTRIES_MAX);
     let mut entries = table.get(header..)?.chunks_exact(32).take(n_entries);
     entries.find(|entry| entry.starts_with(&id.to_le_bytes()))
 }
 
-/// Sum of the blocks in the index at the end.
+/// Sums the uncompressed block sizes in the index at the end of the file.
 fn xz(image: &dyn Content) -> io::Result<Option<u64>> {
     const FOOTER_BYTES: u64 = 12;
     let Some(footer_at) = image.length().checked_sub(FOOTER_BYTES) else { return Ok(None) };
@@ -241,7 +241,7 @@ fn sum_of_blocks(index: &[u8]) -> Option<u64> {
     Some(sum)
 }
 
-/// What the first frame says of its content, if it does.
+/// Returns the content size from the first frame header, if it is present.
 fn zstd(header: &[u8]) -> Option<u64> {
     let flags = *header.get(4)?;
     let is_single = flags & 0x20 != 0;

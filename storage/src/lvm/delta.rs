@@ -1,4 +1,4 @@
-//! The blocks in which two thin volumes differ, from the metadata of their pool.
+//! Finds the blocks that differ between two thin volumes, using their pool's metadata.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use gantry_model::config::disks::THIN_POOL;
 use super::tools::{Name, Tools, failed};
 use crate::error::StorageError;
 
-/// A terabyte takes seconds.
+/// Comparing a terabyte takes only seconds.
 const TIME: Duration = Duration::from_secs(5 * 60);
 
-/// The metadata of a pool in use can only be read from its one snapshot. A shell holds that, so
-/// that it is released even if the daemon dies meanwhile; the lock makes others wait for it.
+/// The metadata of an active pool can only be read from its single metadata snapshot. A shell holds
+/// that snapshot, so it is released even if the daemon dies. The lock makes other readers wait.
 const SCRIPT: &str = r#"exec 9</dev/mapper/control && flock 9 &&
 dmsetup message "$1-tpool" 0 reserve_metadata_snap || exit
 trap 'dmsetup message "$1-tpool" 0 release_metadata_snap' EXIT
@@ -21,7 +21,7 @@ trap 'exit 1' TERM PIPE
 thin_delta --metadata-snap --snap1 "$2" --snap2 "$3" "/dev/mapper/$1_tmeta""#;
 
 impl Tools {
-    /// The bytes in which the volumes with these numbers may differ.
+    /// Returns the byte ranges in which the volumes with these thin ids may differ.
     pub(super) async fn delta(
         &self,
         group: &str,
@@ -46,7 +46,7 @@ fn attribute(element: &str, name: &str) -> Option<u64> {
     element.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0.parse().ok()
 }
 
-/// `None` for anything unknown, because a change that is overlooked would damage the backup.
+/// Returns `None` for any unknown element, because a missed change would corrupt the backup.
 fn read(xml: &str) -> Option<Vec<Range<u64>>> {
     let mut elements = xml.split('<').skip(1);
     let block_bytes = attribute(elements.next()?, "data_block_size")?.checked_mul(512)?;

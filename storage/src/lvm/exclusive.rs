@@ -1,6 +1,6 @@
-//! Volumes that have whole devices to themselves (exclusive storage, rows D101 to D104).
+//! Exclusive storage: logical volumes that have whole physical volumes to themselves.
 //!
-//! Such a volume has a stripe on each of its devices, so none of them looks vacant to the next one.
+//! Such a volume has a stripe on each of its devices, so none of them looks empty to the next one.
 
 use gantry_model::config::Volume;
 use gantry_model::units::MiB;
@@ -16,7 +16,7 @@ impl PhysicalVolume {
     }
 }
 
-/// The smallest vacant devices that can hold the disk in equal parts.
+/// Selects the smallest empty devices that can hold the disk in equal parts.
 fn choose(
     mut all: Vec<PhysicalVolume>,
     name: Name<'_>,
@@ -47,7 +47,7 @@ impl LvmStorage {
         self.tools.create_on(name, disk.size, &devices, tag).await
     }
 
-    /// The devices on which a disk may grow; none means all.
+    /// The devices on which a disk may grow. An empty list means any device.
     pub(super) async fn own_devices(&self, disk: &Volume) -> Result<Vec<String>, StorageError> {
         let name = name_of(disk)?;
         if disk.location.spindles().is_none() {

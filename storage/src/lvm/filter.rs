@@ -1,12 +1,12 @@
-//! Keeps LVM away from the disks of guests.
+//! LVM device filters that prevent LVM from scanning the disks of guests.
 //!
-//! A guest that gives a volume group the name of the node's would otherwise make every command
-//! fail. A filter on the command line replaces the operator's, which multipath setups need, so ours
-//! is put in front of theirs.
+//! Otherwise a guest could make every LVM command fail by creating a volume group with the same
+//! name as the node's. A filter on the command line replaces the operator's filter, which multipath
+//! setups need, so Gantry prepends its rule to the operator's rules.
 
 use gantry_model::query::Pattern;
 
-/// The kinds of device that only guests write to: DRBD, RBD, NBD and ZFS volumes.
+/// Rejects the devices that only guests write to: DRBD, RBD, NBD and ZFS volumes.
 pub(super) const REJECT_GUESTS: &str = "r|^/dev/(drbd|rbd|nbd|zd)|";
 
 /// The node's own settings, as `lvmconfig --typeconfig full devices` prints them.
@@ -14,7 +14,7 @@ pub(super) const REJECT_GUESTS: &str = "r|^/dev/(drbd|rbd|nbd|zd)|";
 pub(crate) struct DeviceSettings {
     filter: Vec<String>,
     global_filter: Vec<String>,
-    /// LVM then reads only the devices in a list, and ignores filters.
+    /// If set, LVM scans only the devices in its devices file and ignores filters.
     uses_devices_file: bool,
 }
 
@@ -25,7 +25,7 @@ impl DeviceSettings {
         let rules = |key| {
             let mut rules: Vec<String> =
                 value(key).split('"').skip(1).step_by(2).map(str::to_owned).collect();
-            // That is the default anyway, and it would accept a rejected device by another name.
+            // Accept-all is the default anyway, and would accept an alias of a rejected device.
             rules.pop_if(|last| last.starts_with('a') && expression(last) == ".*");
             rules
         };
@@ -36,7 +36,7 @@ impl DeviceSettings {
         }
     }
 
-    /// For `--config`.
+    /// Returns the value for `--config` that adds the guest filter to these settings.
     pub(super) fn without_guests(&self) -> String {
         if self.uses_devices_file {
             return String::new();
@@ -49,7 +49,7 @@ impl DeviceSettings {
         )
     }
 
-    /// Whether udev and the administrator's commands read the device with this path.
+    /// Whether LVM scans `device` when udev or the administrator runs it.
     pub(super) fn scans(&self, device: &str) -> bool {
         let matches = |rule: &&String| {
             Pattern::new(expression(rule)).is_ok_and(|pattern| pattern.is_in(device))
@@ -59,7 +59,7 @@ impl DeviceSettings {
     }
 }
 
-/// A rule is `a` or `r`, and a regular expression between two delimiters.
+/// Extracts the regular expression of a rule, which is `a` or `r` followed by a delimited pattern.
 fn expression(rule: &str) -> &str {
     rule.get(2..rule.len().saturating_sub(1)).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Volume groups as a whole.
+//! Implements volume group administration for the LVM backend.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +90,8 @@ impl VolumeGroups for LvmStorage {
     }
 }
 
-/// LVM has a row for each segment, with all its devices: `/dev/sdb(0),/dev/sdc(0)`.
+/// Returns one report per volume and device. LVM prints one row per segment, with all its devices:
+/// `/dev/sdb(0),/dev/sdc(0)`.
 fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
     let mut parts = Vec::new();
     let mut seen = BTreeSet::new();
@@ -98,7 +99,7 @@ fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
         let LogicalVolume {
             vg_name, lv_name, lv_size, lv_health_status, mut devices, pool_lv, ..
         } = segment;
-        // A thin volume is on no device of its own.
+        // A thin volume has no device of its own.
         if devices.is_empty() {
             devices.push(format!("{vg_name}/{pool_lv}"));
         }

@@ -1,4 +1,4 @@
-//! Which volumes have lost a device, and which are in a thin pool that fills up.
+//! Detects volumes that have lost a device or whose thin pool is nearly full.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -11,17 +11,17 @@ use super::report::LogicalVolume;
 use super::{LvmStorage, POOLS_AGE_MAX};
 use crate::error::StorageError;
 
-/// How old the list may be on a machine with a thin pool, which guests can fill in minutes.
+/// The maximum age of the cached list on a node with a thin pool, which guests can fill in minutes.
 const THIN_AGE_MAX: Duration = Duration::from_secs(8);
 
-/// From how many percent on a thin pool is reported.
+/// A thin pool is reported when its usage reaches this percentage.
 const NEARLY_FULL: u8 = 80;
 
-/// All volumes at some time.
+/// A list of all volumes and the time at which it was read.
 pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
 
 impl LvmStorage {
-    /// All volumes of the machine, as of a short time ago.
+    /// Lists all volumes of the node, from the cache if it is recent enough.
     pub(super) async fn listing(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
         let known = self.listed.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((at, all)) = known {
@@ -41,7 +41,8 @@ impl LvmStorage {
     }
 }
 
-/// Of the volumes that are named after a disk. An idle replica does not notice a lost device.
+/// Finds problems of the volumes that are named after a disk. DRBD cannot report these, because an
+/// idle replica does not notice a lost device.
 pub(super) fn troubles(all: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
     let pools: Vec<_> = all.iter().filter(|volume| volume.is_thin_pool()).collect();
     let trouble = |volume: &LogicalVolume| {

@@ -1,7 +1,7 @@
-//! Disks that are logical volumes of LVM (template `plain`, row D70).
+//! The `plain` template: disks that are LVM logical volumes.
 //!
-//! Volumes stay active, as in Ganeti: a node that has just started activates them when they are
-//! attached. Each has a tag with the name of its instance, for the administrator.
+//! Volumes stay active, as in Ganeti. After a boot, a volume is activated when it is attached. Each
+//! volume is tagged with the name of its instance, to help the administrator.
 
 mod delta;
 mod exclusive;
@@ -37,31 +37,31 @@ use crate::contract::volume_groups::VolumeGroups;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
 
-/// How old the space of groups may be in the reports of a node, if only others change it. To ask
-/// costs LVM some 50 ms of a processor: lower than this is felt on idle nodes, higher keeps a group
-/// that an administrator has made out of lists.
+/// How long the capacity of volume groups is cached for the node's reports, unless Gantry itself
+/// changes it. A query costs about 50 ms of CPU time, which would be noticeable on idle nodes. A
+/// longer time would delay the listing of a group that an administrator has just created.
 const POOLS_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// Ganeti's tag for the instance that a volume was made for (row D52).
+/// The prefix of Ganeti's tag for the instance that a volume was created for.
 pub(crate) const OWNER_TAG: &str = "originstname+";
 
-/// Volumes of all groups of a machine.
+/// The logical volumes in all volume groups of a node.
 pub struct LvmStorage {
     pub(crate) tools: Tools,
     pools: Mutex<Option<Measured>>,
     listed: Mutex<Option<health::Listing>>,
-    /// Held from the choice of vacant devices until they have their volume.
+    /// Held from selecting empty physical volumes until the new volume has been created on them.
     choosing: tokio::sync::Mutex<()>,
 }
 
-/// The space of all groups at some time.
+/// The capacity of all volume groups and the time at which it was measured.
 struct Measured {
     at: Instant,
     pools: Vec<(String, Room)>,
 }
 
 impl LvmStorage {
-    /// Through this runner.
+    /// Creates a backend that runs LVM commands with `runner`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
         let (pools, listed, choosing) = Default::default();
@@ -79,7 +79,7 @@ impl LvmStorage {
         *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = pools;
     }
 
-    /// The volume of a disk, which must exist and be large enough.
+    /// Returns a disk's volume, which must exist and be large enough.
     async fn existing(&self, disk: &Volume) -> Result<LogicalVolume, StorageError> {
         let name = name_of(disk)?;
         let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
@@ -90,7 +90,7 @@ impl LvmStorage {
         }
     }
 
-    /// The volume of a disk as it was created, if it exists.
+    /// Returns a disk's volume if it exists, and checks that it has the size of a new volume.
     async fn created(&self, disk: &Volume) -> Result<Option<Allocated>, StorageError> {
         let name = name_of(disk)?;
         let stripes = stripes_of(disk);
@@ -109,8 +109,8 @@ impl LvmStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        // Each of LVM's commands scans all devices, so the usual case needs only one. If the volume
-        // is there, an earlier attempt has made it, and this one has failed.
+        // Every LVM command scans all devices, so the common case runs only `lvcreate`. If that
+        // fails but the volume exists, an earlier attempt has created it.
         let name = name_of(disk)?;
         let made = self.make_volume(new).await;
         if matches!(made, Ok(true)) {
@@ -122,7 +122,7 @@ impl LvmStorage {
         }
     }
 
-    /// Returns whether the volume is known to have exactly the size of the disk.
+    /// Runs `lvcreate`. Returns whether the volume is known to have exactly the disk's size.
     async fn make_volume(&self, new: &DiskCreate) -> Result<bool, StorageError> {
         let disk = &new.disk;
         let name = name_of(&new.disk)?;
@@ -174,7 +174,7 @@ impl LvmStorage {
         self.tools.rename(old, new.volume).await
     }
 
-    /// Whether the disk has its new name, and nothing has the old one.
+    /// Whether the disk exists under its new name and not under the old one.
     async fn is_renamed(&self, rename: &DiskRename) -> Result<bool, StorageError> {
         let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
         let old = name_of(&before)?;
@@ -274,7 +274,7 @@ impl Storage for LvmStorage {
         })
     }
 
-    /// Also those of thin volumes.
+    /// This also covers thin volumes.
     fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
         Box::pin(async { Ok(health::troubles(&self.listing().await?)) })
     }

@@ -1,11 +1,11 @@
-//! What LVM's reports say.
+//! Parses LVM's JSON reports.
 //!
-//! In them every value is a string, and an empty one means nothing. Other versions have more keys;
-//! those are ignored.
+//! Every value is a string, and an empty string means that the field does not apply. Unknown keys
+//! are ignored, because other LVM versions print more.
 
 use serde::{Deserialize, Deserializer, de};
 
-/// A report, with the rows that were asked for.
+/// The rows of a `pvs` or `lvs` report.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -20,7 +20,7 @@ pub(crate) struct Report {
 #[serde(default)]
 pub(crate) struct PhysicalVolume {
     pub(crate) pv_name: String,
-    /// Its volume group; empty if it is in none.
+    /// Empty if the device is not in a volume group.
     pub(crate) vg_name: String,
     #[serde(deserialize_with = "number")]
     pub(crate) pv_size: u64,
@@ -28,55 +28,55 @@ pub(crate) struct PhysicalVolume {
     pub(crate) pv_free: u64,
     #[serde(deserialize_with = "number")]
     pub(crate) pv_used: u64,
-    /// Whether new volumes may be on it.
+    /// Whether new extents may be allocated on the device.
     #[serde(deserialize_with = "flag")]
     pub(crate) pv_allocatable: bool,
-    /// Whether its group lacks it.
+    /// Whether the device is missing from its volume group.
     #[serde(deserialize_with = "flag")]
     pub(crate) pv_missing: bool,
 }
 
-/// A volume, with the fields that were asked for.
+/// A logical volume. Fields that were not requested have their default values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(crate) struct LogicalVolume {
     pub(crate) vg_name: String,
     pub(crate) lv_name: String,
-    /// The volume that it is a snapshot of; empty if it is none.
+    /// The origin of a snapshot. Empty for other volumes.
     pub(crate) origin: String,
-    /// `partial` if a device is missing that has data of it.
+    /// `partial` if a device that holds data of this volume is missing.
     pub(crate) lv_health_status: String,
-    /// Ten letters, of which the first is its kind.
+    /// Ten attribute letters. The first is the volume type.
     pub(crate) lv_attr: String,
-    /// The thin pool that it is in; empty if it is no thin volume.
+    /// The pool of a thin volume. Empty for other volumes.
     pub(crate) pool_lv: String,
-    /// Of an active thin pool: `error` or `queue`.
+    /// For an active thin pool: `error` or `queue`.
     pub(crate) lv_when_full: String,
-    /// Of a thin pool: whether it clears new blocks.
+    /// For a thin pool: whether it zeroes newly allocated blocks.
     #[serde(deserialize_with = "flag")]
     pub(crate) zero: bool,
-    /// Of an active thin pool, rounded down.
+    /// For an active thin pool: its usage, rounded down.
     #[serde(deserialize_with = "percent")]
     pub(crate) data_percent: u8,
     #[serde(deserialize_with = "percent")]
     pub(crate) metadata_percent: u8,
-    /// Of one segment: where it begins on each of its devices.
+    /// For a segment: each device with the first extent on it, such as `/dev/sdb(0)`.
     #[serde(deserialize_with = "list")]
     pub(crate) devices: Vec<String>,
     #[serde(deserialize_with = "number")]
     pub(crate) lv_size: u64,
-    /// Of a thin volume: its number in its pool.
+    /// For a thin volume: its device id within the pool.
     #[serde(deserialize_with = "number")]
     pub(crate) thin_id: u64,
-    /// Whether its device exists.
+    /// Whether the volume's device exists.
     #[serde(deserialize_with = "flag")]
     pub(crate) lv_active: bool,
-    /// Whether something has its device open.
+    /// Whether a process has the device open.
     #[serde(deserialize_with = "flag")]
     pub(crate) lv_device_open: bool,
     #[serde(deserialize_with = "list")]
     pub(crate) lv_tags: Vec<String>,
-    /// Of its group: sizes are multiples of it.
+    /// The group's extent size in bytes. Volume sizes are multiples of it.
     #[serde(deserialize_with = "number")]
     pub(crate) vg_extent_size: u64,
 }
@@ -86,7 +86,7 @@ impl LogicalVolume {
         self.lv_attr.starts_with('t')
     }
 
-    /// Whether it stores other volumes, which LVM removes with it: a thin or VDO pool.
+    /// Whether this is a thin or VDO pool. Removing a pool also removes the volumes in it.
     pub(crate) fn is_pool(&self) -> bool {
         self.lv_attr.starts_with(['t', 'd'])
     }
@@ -98,10 +98,10 @@ pub(crate) const PHYSICAL_FIELDS: &str =
     "pv_name,vg_name,pv_size,pv_free,pv_used,pv_allocatable,pv_missing";
 pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,\
      origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent,thin_id";
-/// With a row for each segment.
+/// Requesting `devices` makes LVM print one row per segment.
 pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices,pool_lv";
 
-/// Reads a report in JSON.
+/// Parses a JSON report.
 pub(crate) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {
     #[derive(Deserialize)]
     struct Document {
@@ -125,7 +125,7 @@ fn percent<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
     }
 }
 
-/// LVM writes a word for yes and nothing for no.
+/// LVM prints a word for true and an empty string for false.
 fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     Ok(!["", "unknown"].contains(&String::deserialize(from)?.as_str()))
 }

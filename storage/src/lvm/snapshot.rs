@@ -1,4 +1,4 @@
-//! Classic LVM snapshots. Those of thin volumes are in `thin.rs`.
+//! Classic (copy-on-write) LVM snapshots. Thin snapshots are in `thin.rs`.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
@@ -21,7 +21,7 @@ impl Snapshot for LvmStorage {
             let name = name_of(&snapshot)?;
             match self.tools.find(name).await? {
                 Some(found) if found.origin == origin.volume => return Ok(snapshot),
-                // LVM first creates an ordinary volume, and was interrupted before it went on.
+                // LVM starts by creating an ordinary volume. It was interrupted after that step.
                 Some(found) if found.origin.is_empty() => self.tools.remove(name).await?,
                 Some(_) | None => {}
             }
@@ -34,8 +34,8 @@ impl Snapshot for LvmStorage {
     }
 }
 
-/// A snapshot that overflows is lost, so it gets room for the whole origin and for its own tables,
-/// which take 16 bytes per chunk of 4 KiB. LVM reduces a size that is larger than it can use.
+/// A snapshot that overflows is lost, so it gets space for the whole origin and for its exception
+/// tables, which take 16 bytes per 4 KiB chunk. LVM reduces a size that is larger than it can use.
 fn space_for(origin: MiB) -> MiB {
     MiB(origin.0 + origin.0 / 32 + 1)
 }

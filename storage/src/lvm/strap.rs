@@ -1,4 +1,4 @@
-//! Making a volume group of the disks that a machine does not use.
+//! Lists a machine's disks and creates a volume group from unused ones.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ struct Block {
     children: Vec<Block>,
 }
 
-/// The exit status of `blkid` for a disk without any content that it knows.
+/// The exit status of `blkid` if it finds no known signature on a disk.
 const NOTHING_FOUND: i32 = 2;
 
 const COLUMNS: &str = "PATH,SIZE,TYPE,FSTYPE,MOUNTPOINTS,RM,RO,MODEL";
@@ -35,10 +35,10 @@ fn failed(attempt: &'static str, name: &str) -> impl FnOnce(CommandError) -> Sto
     move |source| StorageError::Lvm { attempt, name, source: source.into() }
 }
 
-/// All disks of the machine.
+/// Lists all disks of the machine and what they are used for.
 ///
 /// # Errors
-/// When they cannot be listed.
+/// [`StorageError::Lvm`] if `lsblk` or `blkid` fails.
 pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk>, StorageError> {
     #[derive(Deserialize)]
     struct Document {
@@ -62,8 +62,8 @@ pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk
     Ok(disks)
 }
 
-/// What is at the start and the end of a disk now. The list above comes from udev, which may not
-/// have seen yet what was written a moment ago.
+/// Probes a disk for signatures. `lsblk` gets its information from udev, which may not have seen a
+/// recent write yet.
 async fn probed(runner: &dyn CommandRunner, path: &str) -> Result<DiskUse, StorageError> {
     let form = ["--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE"];
     match runner.run(Command::new("/sbin/blkid").args(form).arg(path)).await {
@@ -118,10 +118,11 @@ fn use_of(block: &Block) -> DiskUse {
     }
 }
 
-/// Makes a volume group of these disks. What is on them is lost.
+/// Creates a volume group from `disks`. This destroys their content.
 ///
 /// # Errors
-/// When there is such a group, or LVM cannot use one of the disks.
+/// [`StorageError::GroupExists`], [`StorageError::InUse`] if one of the disks is in use, and
+/// [`StorageError::Lvm`] if a command fails.
 pub async fn create_group(
     runner: Arc<dyn CommandRunner>,
     name: &str,
@@ -131,7 +132,7 @@ pub async fn create_group(
     if tools.groups().await?.contains_key(name) {
         return Err(StorageError::GroupExists { name: name.to_owned() });
     }
-    // Once more, because it cannot be taken back.
+    // Check again, because wiping the disks cannot be undone.
     let all = machine_disks(&*runner).await?;
     for disk in disks {
         let known = all.iter().find(|known| known.path == *disk);

@@ -1,7 +1,7 @@
-//! Disks that are thin volumes (template `thin`), in the pool that the administrator has made.
+//! The `thin` template: disks that are thin volumes in a pool that the administrator has created.
 //!
-//! All disks together may be larger than their pool. Each new one must fit into what is left, and
-//! a tenth of the pool stays for the guests that run.
+//! A pool may be overcommitted, but each new disk must fit into the remaining space. A tenth of the
+//! pool is reserved for running guests.
 
 use std::sync::Arc;
 
@@ -27,10 +27,10 @@ use crate::error::StorageError;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
-/// How full a pool may be, in percent, when a new disk or a growth has been written completely.
+/// The highest pool usage, in percent, that a new or grown disk may cause once it is fully written.
 const FULL_MAX: u64 = 90;
 
-/// The thin volumes of all groups of a machine.
+/// The thin volumes in all volume groups of a node.
 pub struct ThinStorage(Arc<LvmStorage>);
 
 fn room_of(pool: &LogicalVolume) -> Room {
@@ -41,13 +41,13 @@ fn room_of(pool: &LogicalVolume) -> Room {
 }
 
 impl ThinStorage {
-    /// In the volume groups of `lvm`.
+    /// Creates a backend for the thin pools in the volume groups of `lvm`.
     #[must_use]
     pub fn new(lvm: Arc<LvmStorage>) -> Self {
         Self(lvm)
     }
 
-    /// The pool of a group, ready for guests.
+    /// Returns a group's thin pool, after activating it and making it fail writes when it is full.
     async fn pool(&self, group: &str) -> Result<LogicalVolume, StorageError> {
         let tools = &self.0.tools;
         let name = Name { group, volume: THIN_POOL };
@@ -63,7 +63,7 @@ impl ThinStorage {
         tools.find(name).await?.ok_or(StorageError::NotSetUp { why })
     }
 
-    /// Returns whether the pool clears the blocks that it gives to a volume.
+    /// Checks that the pool has `size` free. Returns whether the pool zeroes new blocks.
     async fn check_room(&self, name: Name<'_>, size: MiB) -> Result<bool, StorageError> {
         let pool = self.pool(name.group).await?;
         self.0.forget_listing();
@@ -161,7 +161,7 @@ impl Storage for ThinStorage {
         Box::pin(async move {
             let tools = &self.0.tools;
             let group = name_of(disk)?.group;
-            // Otherwise a small write would show the old content of the rest of its chunk.
+            // Otherwise a small write would expose old data in the rest of its chunk.
             if !self.pool(group).await?.zero {
                 tools.zero_new_chunks(Name { group, volume: THIN_POOL }).await?;
             }
@@ -208,7 +208,7 @@ impl crate::Snapshot for ThinStorage {
             if tools.find(name).await?.is_none() {
                 check_holds(disk, self.size(disk).await?)?;
                 self.check_room(origin, MiB(1)).await?;
-                // One without a tag could not be activated.
+                // Without a tag, the clone could not be activated.
                 tools.clone_thin(origin, name.volume, Some("temporary")).await?;
             }
             Ok(snapshot)
@@ -216,16 +216,16 @@ impl crate::Snapshot for ThinStorage {
     }
 }
 
-/// The name of a volume that belongs to the snapshots of a disk.
+/// The name of the volume for one of a disk's snapshots.
 fn beside(disk: &Volume, id: impl std::fmt::Display) -> String {
     format!("{}.snap.{id}", disk.uuid)
 }
 
-/// A revert makes the new volume under this name, and then replaces the disk with it.
+/// A revert creates the new volume under this snapshot id, and then replaces the disk with it.
 const REVERTING: &str = "new";
 
 impl KeptSnapshots for ThinStorage {
-    /// After a snapshot every write takes a new block, so a pool that is nearly full gets none.
+    /// After a snapshot every write allocates a new block, so a nearly full pool is refused.
     fn prepare<'a>(
         &'a self,
         disk: &'a Volume,
@@ -257,7 +257,7 @@ impl KeptSnapshots for ThinStorage {
         })
     }
 
-    /// LVM's own way back, `lvconvert --merge`, would use the snapshot up.
+    /// Does not use `lvconvert --merge`, because that would consume the snapshot.
     fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
         Box::pin(async move {
             let tools = &self.0.tools;

@@ -19,22 +19,22 @@ use super::report::{
 use crate::contract::Room;
 use crate::error::StorageError;
 
-/// All commands of LVM are in this program.
+/// This program provides all LVM commands.
 pub(crate) const LVM: &str = "/sbin/lvm";
 
 const DEVICES_FILE: &str = "/etc/lvm/devices/system.devices";
 const CONFIGURATION: [&str; 3] = ["/etc/lvm/lvm.conf", "/etc/lvm/lvmlocal.conf", DEVICES_FILE];
 
-/// How long a command may take. LVM waits for its own locks without a limit, so lower fails jobs
-/// while an administrator moves data; higher keeps an instance locked for a group that hangs.
+/// How long a command may take. LVM waits for its locks without a limit. A shorter timeout fails
+/// jobs while an administrator moves data; a longer one keeps an instance locked if a group hangs.
 const TIME: Duration = Duration::from_secs(5 * 60);
 
-/// How often a volume is removed again that something has open, and the wait between them. udev
-/// opens devices that have just been written to; a guest that runs was ruled out before.
+/// How many times to try removing a volume that is still open, and the delay between attempts. udev
+/// briefly opens devices that have just been written to. The caller has ruled out a running guest.
 const REMOVE_TRIES: u32 = 20;
 const REMOVE_PAUSE: Duration = Duration::from_millis(500);
 
-/// The name of a volume.
+/// The full name of a logical volume, displayed as `group/volume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Name<'a> {
     pub(crate) group: &'a str,
@@ -52,18 +52,18 @@ impl std::fmt::Display for Name<'_> {
 pub(crate) struct Group {
     pub(crate) room: Room,
     pub(crate) used: MiB,
-    /// How many physical volumes can take new data.
+    /// The number of physical volumes that can take new data.
     pub(crate) n_usable: u32,
 }
 
-/// LVM's commands.
+/// A wrapper around the LVM commands.
 #[derive(Clone)]
 pub(crate) struct Tools {
     pub(super) runner: Arc<dyn CommandRunner>,
     settings: Arc<Mutex<Option<CachedSettings>>>,
 }
 
-/// With the times at which the files in [`CONFIGURATION`] were changed.
+/// The settings, with the modification times of the files in [`CONFIGURATION`].
 type CachedSettings = ([Option<SystemTime>; 3], Arc<DeviceSettings>);
 
 pub(super) fn failed(
@@ -74,7 +74,7 @@ pub(super) fn failed(
     move |source| StorageError::Lvm { attempt, name: name.clone(), source: source.into() }
 }
 
-/// Whether a command has failed and said this.
+/// Whether a failed command printed `text`.
 fn says(error: &CommandError, words: &str) -> bool {
     matches!(error, CommandError::Failed { stdout_tail, stderr_tail, .. }
         if stderr_tail.contains(words) || stdout_tail.contains(words))
@@ -130,7 +130,7 @@ impl Tools {
         })
     }
 
-    /// All devices of the machine that LVM uses.
+    /// Lists all physical volumes.
     pub(crate) async fn devices(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
@@ -139,12 +139,12 @@ impl Tools {
         Ok(report.map_err(failed("list", &"devices"))?.pv)
     }
 
-    /// All volume groups of the machine.
+    /// Lists all volume groups.
     pub(crate) async fn groups(&self) -> Result<BTreeMap<String, Group>, StorageError> {
         Ok(sum(self.devices().await?))
     }
 
-    /// The segments of all volumes.
+    /// Lists the segments of all volumes.
     pub(crate) async fn volumes(&self) -> Result<Vec<LogicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
@@ -153,7 +153,7 @@ impl Tools {
         Ok(report.map_err(failed("list", &"volumes"))?.lv)
     }
 
-    /// The segments of all volumes, with any fields.
+    /// Lists the segments of all volumes, with arbitrary `lvs` fields.
     pub(crate) async fn details(&self, fields: &str) -> Result<Vec<VolumeDetails>, StorageError> {
         #[derive(serde::Deserialize)]
         struct Document {
@@ -173,7 +173,7 @@ impl Tools {
         Ok(lists.into_values().flatten().collect())
     }
 
-    /// All volumes, with what can be wrong with them.
+    /// Lists all volumes with their health fields.
     pub(crate) async fn health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
@@ -181,7 +181,7 @@ impl Tools {
         Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(failed("list", &"volumes"))?.lv)
     }
 
-    /// By default a write to a full pool hangs for a minute before it fails.
+    /// By default, a write to a full pool hangs for a minute before it fails.
     pub(crate) async fn fail_when_full(&self, pool: Name<'_>) -> Result<(), StorageError> {
         match self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await {
             Err(error) if says(&error, "already set") => Ok(()),
@@ -208,8 +208,8 @@ impl Tools {
         self.run("lvcreate", arguments).await.map(drop).map_err(failed("create", &name))
     }
 
-    /// Makes a thin volume that shares the blocks of another one. With the tag of an owner it is a
-    /// disk; without, it is read-only and stays inactive.
+    /// Creates a thin snapshot of `origin`. With a tag, it is writable and can serve as a disk.
+    /// Without a tag, it is read-only and stays inactive.
     pub(crate) async fn clone_thin(
         &self,
         origin: Name<'_>,
@@ -249,13 +249,13 @@ impl Tools {
         }
     }
 
-    /// One of them.
+    /// Returns one volume group, or `NoGroup`.
     pub(crate) async fn group(&self, name: &str) -> Result<Group, StorageError> {
         let missing = || StorageError::NoGroup { name: name.to_owned() };
         self.groups().await?.remove(name).ok_or_else(missing)
     }
 
-    /// Makes a group of disks that are erased.
+    /// Creates a volume group from disks that have been wiped.
     pub(crate) async fn create_group(
         &self,
         name: &str,
@@ -266,13 +266,13 @@ impl Tools {
         made.map(drop).map_err(failed("create volume group", &name))
     }
 
-    /// A volume, if it exists.
+    /// Looks up a volume. Returns `None` if it does not exist.
     pub(crate) async fn find(&self, name: Name<'_>) -> Result<Option<LogicalVolume>, StorageError> {
         let select = format!("lv_name=\"{}\"", name.volume);
         let found = self.report("lvs", LOGICAL_FIELDS, &["--select", &select, name.group]).await;
         match found {
             Ok(report) => Ok(report.lv.into_iter().next()),
-            // That a command fails does not mean that the volume is not there.
+            // A failed command does not prove that the volume is missing.
             Err(error) if says(&error, "not found") => {
                 Err(StorageError::NoGroup { name: name.group.to_owned() })
             }
@@ -280,8 +280,8 @@ impl Tools {
         }
     }
 
-    /// Makes a volume, with fewer stripes where there is no space for as many. Returns whether it
-    /// has exactly this size.
+    /// Creates a volume, with fewer stripes if there is not enough space for all of them. Returns
+    /// whether the volume is known to have exactly this size.
     pub(crate) async fn create(
         &self,
         name: Name<'_>,
@@ -292,12 +292,12 @@ impl Tools {
         let bytes = format!("{}b", size.bytes());
         for stripes in (1..=stripes.max(1)).rev() {
             let stripes_word = stripes.to_string();
-            // Active, because only then the signatures of what was there before are wiped.
+            // Create the volume active, because only then does LVM wipe old signatures.
             let arguments = ["-y", "-Wy", "-Zy", "-i", &stripes_word, "-L", &bytes, "-n"];
             let tags = tags.iter().flat_map(|tag| ["--addtag", tag]);
             let rest = [name.volume].into_iter().chain(tags).chain([name.group]);
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
-                // `log/silent` in its configuration suppresses both lines.
+                // `log/silent` in LVM's configuration suppresses both messages.
                 Ok(said) => {
                     return Ok(said.text().contains("created") && !said.text().contains("Rounding"));
                 }
@@ -314,7 +314,7 @@ impl Tools {
         Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
     }
 
-    /// Makes a volume that has a stripe on each of these devices.
+    /// Creates a volume with one stripe on each of `devices`.
     pub(crate) async fn create_on(
         &self,
         name: Name<'_>,
@@ -332,8 +332,8 @@ impl Tools {
             .map_err(failed("create", &name))
     }
 
-    /// Makes a volume larger, near its other parts if possible, and only on `devices` if there are
-    /// any.
+    /// Extends a volume, close to its existing extents if possible. Uses only `devices`, unless
+    /// that list is empty.
     pub(crate) async fn extend(
         &self,
         name: Name<'_>,
@@ -354,7 +354,7 @@ impl Tools {
         Err(StorageError::NoSpace { path: place.into(), size, source: None })
     }
 
-    /// Takes a read-only snapshot that has `size` for what is overwritten in its origin.
+    /// Takes a read-only snapshot with `size` of copy-on-write space.
     pub(crate) async fn snapshot(
         &self,
         origin: Name<'_>,
@@ -377,14 +377,14 @@ impl Tools {
         activated.map(drop).map_err(failed("activate", &name))
     }
 
-    /// For a volume that is usually inactive.
+    /// Activates or deactivates a volume, even if it has the activation skip flag.
     pub(crate) async fn set_active(&self, name: Name<'_>, is: bool) -> Result<(), StorageError> {
         let (option, attempt) = if is { ("-ay", "activate") } else { ("-an", "deactivate") };
         let changed = self.run("lvchange", ["-y", "-K", option, &name.to_string()]).await;
         changed.map(drop).map_err(failed(attempt, &name))
     }
 
-    /// Removes a volume. One that is not there is removed.
+    /// Removes a volume. Succeeds if it does not exist.
     pub(crate) async fn remove(&self, name: Name<'_>) -> Result<(), StorageError> {
         for _ in 0..REMOVE_TRIES {
             if self.find(name).await?.is_none() {
@@ -399,7 +399,7 @@ impl Tools {
         Err(StorageError::InUse { name: name.to_string() })
     }
 
-    /// Takes some tags off a volume and gives it another.
+    /// Removes the `old` tags from a volume and adds the `new` one.
     pub(crate) async fn tag<'a>(
         &self,
         name: Name<'_>,
@@ -422,7 +422,7 @@ impl Tools {
     }
 }
 
-/// The free space that LVM reports for a group includes that on disks which are gone or locked.
+/// Sums physical volumes by group. LVM's own free space includes missing and unallocatable devices.
 fn sum(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {

@@ -1,7 +1,7 @@
-//! Puts the clients of an image on Ceph's blocklist.
+//! Fences an RBD image by putting its clients on Ceph's blocklist.
 //!
-//! Ceph forgets a watcher that is silent for 30 seconds, and lets it write again when it returns.
-//! So the addresses of a guest's clients are kept in the image's metadata.
+//! Ceph forgets a watcher that is silent for 30 seconds, but lets it write again when it returns.
+//! So the addresses of a guest's clients are stored in the image's metadata.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,8 +18,8 @@ const CEPH: &str = "/usr/bin/ceph";
 const CEPH_TIMEOUT: Duration = Duration::from_secs(120);
 const CLIENTS_KEY: &str = "gantry.clients";
 
-/// Ten years instead of Ceph's hour. An entry names one mapping or process by a random number, so
-/// it hinders nothing once the node has restarted or released the image.
+/// Ten years instead of Ceph's default of one hour. An entry identifies one mapping or process by a
+/// random nonce, so it blocks nothing once the node has restarted or released the image.
 const BLOCKLIST_SECONDS: &str = "315360000";
 
 #[derive(Deserialize)]
@@ -72,7 +72,7 @@ impl Image<'_> {
     }
 }
 
-/// Without a number, an address would stand for a whole machine.
+/// Without a nonce, an address would match all clients on a machine.
 fn is_one_client(address: &str) -> bool {
     let number = address.rsplit_once('/').and_then(|(_, number)| number.parse::<u64>().ok());
     !address.starts_with('-') && number.is_some_and(|number| number != 0)
@@ -98,7 +98,7 @@ impl Fence for RbdStorage {
     fn fence<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            // A mapping that is left here would be blocklisted too.
+            // A leftover mapping on this node would be blocklisted too.
             image.unmap().await?;
             let mut lines = Vec::new();
             for address in image.all_clients().await? {

@@ -1,4 +1,4 @@
-//! Disks that are records: the conformance suite, and what their world notices.
+//! Tests of the fake backend: the conformance suites and the detection of violations.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl FakeBench {
         Self::over(false, false)
     }
 
-    /// Of replicas, without the others.
+    /// A fixture for mirrored disks whose peer replica is never created.
     fn mirrored() -> Self {
         Self::over(false, true)
     }
@@ -54,7 +54,7 @@ impl FakeBench {
         }
     }
 
-    /// Hangs for ever at this point, as an agent does that dies there.
+    /// Makes the operation hang forever at this point, to simulate an agent that dies there.
     fn die_at(&self, effect: FakeStoreEffect, point: CrashPoint) {
         self.world.injector().set_crash_hook(Some(Arc::new(move |here, at| {
             if (here, at) == (effect, point) { Verdict::Hang } else { Verdict::Go }
@@ -115,7 +115,7 @@ impl Bench for FakeBench {
     }
 }
 
-/// Waits until there is a disk that is not whole.
+/// Waits until the store contains an incomplete record of `disk`.
 async fn half_made(world: &FakeStore, disk: &Volume) {
     loop {
         let disks = world.disks().await.expect("reads");

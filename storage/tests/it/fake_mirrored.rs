@@ -1,4 +1,4 @@
-//! Disks with a replica on each of two nodes: what their world does and what it notices.
+//! Tests of mirrored fake disks: replication and the detection of violations.
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};

@@ -1,4 +1,4 @@
-//! Disks that are files: the conformance suite, and what only files can do wrong.
+//! Tests of the file backend: the conformance suites and file-specific failures.
 //!
 //! covers: D72 D73
 
@@ -25,8 +25,8 @@ struct FileBench {
 }
 
 impl FileBench {
-    /// On a file system in memory where there is one: there a disk larger than all of it is refused
-    /// without first filling it, so that being full can be tested for real and quickly.
+    /// Uses tmpfs if possible. It refuses an oversized file without filling up first, so a lack of
+    /// space can be tested quickly and without mocks.
     fn over(blocking: Arc<dyn Blocking>, shared: bool) -> Self {
         let shm = Path::new("/dev/shm");
         let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
@@ -302,13 +302,13 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
     let second = node(Arc::new(Pool));
     first.create(&new_disk(&disk)).await.expect("has room");
     writer().write_image(&first, &disk, &image).await.expect("written");
-    // Told again to another node, it is the same disk and not an empty one.
+    // Creating the disk again on another node finds the existing disk and keeps its content.
     second.create(&new_disk(&disk)).await.expect("is there");
     let Device::Path(path) = second.attach(&disk).await.expect("is there") else {
         panic!("a file has a path")
     };
     assert_eq!(std::fs::read(&path).expect("reads")[..512], sector);
-    // A node that goes, or has nothing to do with it any more, takes nothing away.
+    // The disk survives if a node goes away or detaches it.
     drop(first);
     second.detach(&disk).await.expect("given up");
     assert!(second.find(&disk).await.expect("asked").is_some());

@@ -1,4 +1,4 @@
-//! Images of every format, made by the programs that people make them with.
+//! Tests with images of every format, created by the real tools.
 
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// With a disk of this size that is full of old data.
+    /// Creates a fixture with a disk of this size that is full of old data.
     async fn with_disk(size: MiB) -> Self {
         let dir = tempfile::tempdir().expect("tempdir");
         let storage = FileStorage::new(dir.path().join("disks"), Arc::new(Pool)).expect("absolute");
@@ -82,7 +82,8 @@ impl Bench {
         writer().write_image(&self.storage, &self.disk, &self.path(image)).await
     }
 
-    /// That the image `packed` of `raw` arrives whole, and what follows it stays.
+    /// Writes the image file `packed`. Checks that the disk starts with `raw` and that the rest of
+    /// the disk is unchanged.
     async fn check(&self, raw: &[u8], format: ImageFormat) {
         let image = ImageFile::open(&self.path("packed"), &ImagePaths::anywhere()).expect("fit");
         assert_eq!((image.format(), image.disk_size()), (format, MiB((raw.len() / MIB) as u64)));
@@ -167,7 +168,7 @@ async fn an_image_whose_virtual_size_is_too_large_writes_nothing() {
     assert!(bench.is_untouched());
 }
 
-/// xz does not tell the size of what is packed in several streams.
+/// The gzip trailer only has the size of the last member, so the overflow is found while writing.
 #[tokio::test]
 async fn more_data_than_the_disk_has_is_an_error() {
     let bench = Bench::with_disk(MiB(3)).await;

@@ -1,7 +1,7 @@
 //! The conformance suites for thin volumes, DRBD, Ceph, Gluster and external providers.
 //!
-//! They need the real software, which `cargo xtask lab conformance` sets up. It names the volume
-//! group in `GANTRY_TEST_VG`. Only in `pair` do DRBD's replicas have a peer.
+//! They need the real software, which `cargo xtask lab conformance` sets up. That command passes
+//! the volume group in `GANTRY_TEST_VG`. DRBD replicas have a peer only in the `pair` module.
 //!
 //! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
 
@@ -137,10 +137,10 @@ impl Bench for LabBench {
         path
     }
 
-    /// Each use makes a new storage anyway.
+    /// `storage` creates a new backend on every call anyway.
     fn restart(&mut self) {}
 
-    /// DRBD's volume for the data exists, that for the metadata not yet. The others make one thing.
+    /// Creates DRBD's data volume but not its metadata volume. The other backends are atomic.
     fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let [(group, name), _] = disk.location.logical_volumes()[..] else { return };
@@ -190,7 +190,7 @@ mod pair {
         let mut disk = bench.disk(MiB(8));
         let link = disk.location.link_mut().expect("is DRBD");
         link.addresses = ENDS.map(Into::into);
-        // By default it takes ten seconds to notice a cut link, and as long to try again.
+        // By default, DRBD needs ten seconds to notice a cut link and ten more to reconnect.
         link.parameters.net_custom = Some("--ping-int=2 --connect-int=2".into());
         Machines(bench, disk)
     }
@@ -227,7 +227,7 @@ mod pair {
         }
     }
 
-    /// It runs until it is killed.
+    /// Serves requests for the secondary replica until it is killed.
     #[tokio::test]
     #[ignore = "needs a lab machine"]
     async fn serves_the_peer() {

@@ -1,4 +1,4 @@
-//! The backends against recordings of their real tools; see `gantry_replay`.
+//! Tests of the backends against recordings of their real tools; see `gantry_replay`.
 
 mod drbd;
 mod lvm;
@@ -67,7 +67,7 @@ async fn snapshot_and_revert(storage: &dyn Storage, disk: &Volume) {
     snapshots.check(disk, id).await.expect_err("is gone");
 }
 
-/// One mark stays, for the removal of the disk to find.
+/// Leaves one checkpoint behind, so that removing the disk has to clean it up.
 async fn track_changes(session: &Session, storage: &dyn Storage, disk: &Volume) {
     const WRITTEN: Range<u64> = 0x40_0000..0x41_0000;
     let marks = storage.capabilities().marks.expect("tracks changes");

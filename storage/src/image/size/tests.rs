@@ -1,4 +1,4 @@
-//! Headers of images, made by hand: what the readers take and what they refuse.
+//! Tests of the size readers, with hand-made image headers.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn put(bytes: &mut [u8], offset: usize, part: &[u8]) {
     bytes[offset..offset + part.len()].copy_from_slice(part);
 }
 
-/// The header of a qcow2 image of 1 GiB, with this at an offset.
+/// The header of a 1 GiB qcow2 image, with `patch` written at `offset`.
 fn qcow2_with(offset: usize, part: &[u8]) -> Vec<u8> {
     let mut header = vec![0; 512];
     put(&mut header, 0, b"QFI\xfb\0\0\0\x03");
@@ -58,7 +58,7 @@ fn a_qcow2_image_that_is_encrypted_or_damaged_is_refused() {
     }
 }
 
-/// The beginning of a vmdk image of 1 GiB with this description.
+/// The start of a VMDK image with `capacity` sectors and this descriptor.
 fn vmdk_with(capacity: u64, description: &str) -> Vec<u8> {
     let mut head = vec![0; 64 * 1024];
     put(&mut head, 0, b"KDMV");

@@ -1,6 +1,6 @@
-//! Disks that are volumes of LVM: the conformance suites.
+//! The conformance suites for LVM volumes.
 //!
-//! They need device-mapper and a volume group that they may fill, named by `GANTRY_TEST_VG`;
+//! They need device-mapper and a volume group that they may fill, named by `GANTRY_TEST_VG`.
 //! `cargo xtask lab conformance::lvm` provides both.
 //!
 //! covers: D2 D70 S27
@@ -72,7 +72,7 @@ impl Bench for LvmBench {
         self.storage = Self::open();
     }
 
-    /// LVM records a volume at once or not at all.
+    /// LVM creates a volume atomically.
     fn half_make<'a>(&'a mut self, _disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }

@@ -1,4 +1,4 @@
-//! Both replicas of a disk on one machine, connected over loopback.
+//! Replay test of DRBD, with both replicas on one machine and connected over loopback.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Plain and thin volumes. The lab has the group `xenvg` on one disk of 8 GiB, with a thin pool.
+//! Replay tests of plain and thin volumes.
+//!
+//! The lab has the volume group `xenvg` on one disk of 8 GiB, with a thin pool.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Ceph, Gluster and the lab's storage provider.
+//! Replay tests of Ceph, Gluster and the lab's external storage provider.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -68,8 +68,8 @@ async fn the_life_of_a_file_in_gluster() {
     session.finish();
 }
 
-/// The provider keeps this volume in Ceph and prints its URI. A device would be missing in a
-/// replay.
+/// The provider stores this volume in Ceph and prints its URI, because a block device would not
+/// exist during a replay.
 #[tokio::test]
 async fn the_life_of_a_volume_of_a_provider() {
     let session = Session::start("ext", &["ceph-common"]).await;
