@@ -26,13 +26,13 @@ pub struct BlockdevStorage(Arc<dyn Blocking>);
 fn inspect(path: &Path) -> io::Result<Option<Found>> {
     let mut file = match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Ok(about) if !about.file_type().is_block_device() => {
+        Ok(metadata) if !metadata.file_type().is_block_device() => {
             return Err(io::Error::other("it is not a block device"));
         }
         _ => File::open(path)?,
     };
-    let alone = File::options().read(true).custom_flags(O_EXCL).open(path);
-    let in_use = alone.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
+    let exclusive = File::options().read(true).custom_flags(O_EXCL).open(path);
+    let in_use = exclusive.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
     Ok(Some(Found { size_bytes: file.seek(SeekFrom::End(0))?, in_use }))
 }
 
@@ -42,8 +42,8 @@ pub(crate) async fn find_device(
     path: PathBuf,
 ) -> Result<Option<Found>, StorageError> {
     let attempt = "inspect";
-    let look = move || inspect(&path).map_err(|source| StorageError::Io { attempt, path, source });
-    run_blocking(blocking, look)
+    let task = move || inspect(&path).map_err(|source| StorageError::Io { attempt, path, source });
+    run_blocking(blocking, task)
         .await
         .map_err(|source| StorageError::NoThread { attempt, source })?
 }
@@ -53,8 +53,8 @@ fn path_of(disk: &Volume) -> Result<PathBuf, StorageError> {
         return Err(StorageError::not_of(DiskTemplate::Blockdev, disk));
     };
     let accepted = "a path below /dev/disk/".to_owned();
-    let refused = |_| StorageError::PathNotAllowed { path: path.clone(), accepted };
-    check_device_path(path).map(|()| path.into()).map_err(refused)
+    let not_allowed = |_| StorageError::PathNotAllowed { path: path.clone(), accepted };
+    check_device_path(path).map(|()| path.into()).map_err(not_allowed)
 }
 
 impl BlockdevStorage {

@@ -52,26 +52,26 @@ pub trait Bench: Send {
 /// [`Bench`]. If the tests need a tool or a lab, append `, ignore = "needs LVM"`.
 #[macro_export]
 macro_rules! conformance_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance:
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance:
             a_created_disk_has_its_full_size_and_is_as_reported
-            created_again_it_keeps_its_content
+            creating_a_disk_again_keeps_its_content
             another_size_under_the_same_name_is_refused
             a_removed_disk_is_gone_and_stays_removed
             an_image_is_written_and_what_follows_it_stays
             an_image_that_does_not_fit_writes_nothing
             an_image_may_end_with_a_hole_inside_a_sector
             a_copy_has_the_content_of_its_source
-            what_is_no_image_is_not_written
-            what_is_wiped_reads_as_zeros
-            what_is_not_in_the_disk_is_not_wiped
-            images_and_disks_that_are_not_there_are_named
-            an_attached_disk_is_found_the_same_way_twice
-            what_was_done_is_there_after_a_restart
+            an_invalid_image_is_not_written
+            a_wiped_range_reads_as_zeros
+            wiping_outside_the_disk_is_rejected
+            errors_name_missing_images_and_disks
+            attach_and_detach_are_idempotent
+            changes_survive_a_restart
             a_partly_created_disk_is_not_found
             a_lost_creation_is_resolved
             a_lost_removal_is_resolved
-            free_space_is_part_of_all_space
+            free_space_does_not_exceed_total_space
             an_empty_disk_is_refused
         }
     };
@@ -80,9 +80,9 @@ macro_rules! conformance_tests {
 /// Generates the tests for a backend that knows its free space.
 #[macro_export]
 macro_rules! capacity_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance:
-            without_room_nothing_is_left
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance:
+            a_creation_without_space_leaves_nothing
         }
     };
 }
@@ -91,17 +91,17 @@ macro_rules! capacity_tests {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_cases {
-    ($bench:tt; $($module:ident)::+: $($case:ident)*) => {
-        $crate::conformance_cases! { @each $bench [$($module)::+] $($case)* }
+    ($fixture:tt; $($module:ident)::+: $($case:ident)*) => {
+        $crate::conformance_cases! { @each $fixture [$($module)::+] $($case)* }
     };
-    (@each $bench:tt $module:tt $($case:ident)*) => {
-        $($crate::conformance_cases! { @one $bench $module $case })*
+    (@each $fixture:tt $module:tt $($case:ident)*) => {
+        $($crate::conformance_cases! { @one $fixture $module $case })*
     };
-    (@one [$bench:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
+    (@one [$fixture:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
         #[tokio::test]
         $(#[ignore = $reason])?
         async fn $case() {
-            $crate::$($module)::+::$case(&mut ($bench)()).await;
+            $crate::$($module)::+::$case(&mut ($fixture)()).await;
         }
     };
 }
@@ -129,44 +129,44 @@ pub fn writer() -> Content {
     Content::new(Arc::new(Pool), ImagePaths::anywhere())
 }
 
-async fn write_image(bench: &dyn Bench, disk: &Volume, image: &Path) -> Result<(), StorageError> {
-    writer().write_image(&*bench.storage(), disk, image).await.map(drop)
+async fn write_image(fixture: &dyn Bench, disk: &Volume, image: &Path) -> Result<(), StorageError> {
+    writer().write_image(&*fixture.storage(), disk, image).await.map(drop)
 }
 
 /// Creates a disk that reads as zeros.
-async fn made_of(bench: &mut dyn Bench, size: MiB) -> Volume {
-    let disk = bench.disk(size);
-    let storage = bench.storage();
-    let made = storage.create(&new_disk(&disk)).await.expect("has room");
+async fn made_of(fixture: &mut dyn Bench, size: MiB) -> Volume {
+    let disk = fixture.disk(size);
+    let storage = fixture.storage();
+    let allocated = storage.create(&new_disk(&disk)).await.expect("has room");
     // Only a primary replica may be written to.
     if let Some(mirror) = storage.capabilities().mirror {
         mirror.set_role(&disk, MirrorRole::Primary, false).await.expect("is the only replica");
     }
-    if storage.capabilities().records.is_none() && !made.reads_as_zeros {
+    if storage.capabilities().records.is_none() && !allocated.reads_as_zeros {
         writer().wipe(&*storage, &disk, MiB(0), size).await.expect("wiped");
     }
     disk
 }
 
-async fn made(bench: &mut dyn Bench) -> Volume {
-    made_of(bench, SIZE).await
+async fn made(fixture: &mut dyn Bench) -> Volume {
+    made_of(fixture, SIZE).await
 }
 
 /// Overwrites a whole disk, and returns its new content.
-async fn fill(bench: &mut dyn Bench, disk: &Volume, byte: u8) -> Vec<u8> {
+async fn fill(fixture: &mut dyn Bench, disk: &Volume, byte: u8) -> Vec<u8> {
     let bytes = bootable(byte, usize::try_from(disk.size.bytes()).expect("is small"));
-    let image = bench.image(&bytes);
-    write_image(bench, disk, &image).await.expect("written");
+    let image = fixture.image(&bytes);
+    write_image(fixture, disk, &image).await.expect("written");
     bytes
 }
 
-async fn exists(bench: &dyn Bench, disk: &Volume) -> bool {
-    bench.storage().find(disk).await.expect("asks").is_some()
+async fn exists(fixture: &dyn Bench, disk: &Volume) -> bool {
+    fixture.storage().find(disk).await.expect("asks").is_some()
 }
 
 /// Reads a disk, without any padding that the backend added. `None` if it stores no real data.
-async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
-    let storage = bench.storage();
+async fn content(fixture: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
+    let storage = fixture.storage();
     match storage.attach(disk).await.expect("attaches") {
         Device::Path(path) => {
             let mut bytes = Vec::new();
@@ -196,50 +196,50 @@ fn done() -> Recovery {
 }
 
 /// A new disk has its full size at once, and the backend reports its size and content correctly.
-pub async fn a_created_disk_has_its_full_size_and_is_as_reported(bench: &mut dyn Bench) {
-    let disk = bench.disk(SIZE);
-    let storage = bench.storage();
-    let made = storage.create(&new_disk(&disk)).await.expect("has room");
+pub async fn a_created_disk_has_its_full_size_and_is_as_reported(fixture: &mut dyn Bench) {
+    let disk = fixture.disk(SIZE);
+    let storage = fixture.storage();
+    let allocated = storage.create(&new_disk(&disk)).await.expect("has room");
     let found = storage.find(&disk).await.expect("asks").expect("is there");
-    assert_eq!(found.size_bytes, made.size_bytes);
+    assert_eq!(found.size_bytes, allocated.size_bytes);
     assert!((SIZE.bytes()..LARGER.bytes()).contains(&found.size_bytes), "{found:?}");
-    if made.reads_as_zeros
-        && let Some(bytes) = content(bench, &disk).await
+    if allocated.reads_as_zeros
+        && let Some(bytes) = content(fixture, &disk).await
     {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
 }
 
 /// Creation is idempotent.
-pub async fn created_again_it_keeps_its_content(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn creating_a_disk_again_keeps_its_content(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let precious = bootable(b'p', 1000);
-    let image = bench.image(&precious);
-    let storage = bench.storage();
-    write_image(bench, &disk, &image).await.expect("written");
+    let image = fixture.image(&precious);
+    let storage = fixture.storage();
+    write_image(fixture, &disk, &image).await.expect("written");
     storage.create(&new_disk(&disk)).await.expect("is there");
-    if let Some(bytes) = content(bench, &disk).await {
+    if let Some(bytes) = content(fixture, &disk).await {
         assert!(bytes.starts_with(&precious));
     }
 }
 
 /// An existing disk with the same name but another size is not overwritten.
-pub async fn another_size_under_the_same_name_is_refused(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn another_size_under_the_same_name_is_refused(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let other = Volume { size: LARGER, ..disk.clone() };
-    let error = bench.storage().create(&new_disk(&other)).await.expect_err("taken");
+    let error = fixture.storage().create(&new_disk(&other)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
-    let error = bench.storage().attach(&other).await.expect_err("not this disk");
+    let error = fixture.storage().attach(&other).await.expect_err("not this disk");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
-    assert!(exists(bench, &disk).await);
+    assert!(exists(fixture, &disk).await);
 }
 
 /// Removal is idempotent and frees the name.
-pub async fn a_removed_disk_is_gone_and_stays_removed(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let storage = bench.storage();
+pub async fn a_removed_disk_is_gone_and_stays_removed(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let storage = fixture.storage();
     storage.remove(&disk).await.expect("removed");
-    assert!(!exists(bench, &disk).await);
+    assert!(!exists(fixture, &disk).await);
     storage.remove(&disk).await.expect("is removed");
     let error = storage.attach(&disk).await.expect_err("gone");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
@@ -247,15 +247,15 @@ pub async fn a_removed_disk_is_gone_and_stays_removed(bench: &mut dyn Bench) {
 }
 
 /// Creating a disk without enough free space fails with `NoSpace` and leaks nothing.
-pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
-    let disk = bench.too_large();
+pub async fn a_creation_without_space_leaves_nothing(fixture: &mut dyn Bench) {
+    let disk = fixture.too_large();
     let pool = disk.location.pool().to_owned();
-    let storage = bench.storage();
+    let storage = fixture.storage();
     let before = storage.room(&pool).await.expect("measures").free;
     let error = storage.create(&new_disk(&disk)).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(error.code(), FaultCode::InsufficientResources);
-    assert!(!exists(bench, &disk).await);
+    assert!(!exists(fixture, &disk).await);
     let recovered = storage.recover(DiskIntent::Create(&new_disk(&disk))).await;
     assert_eq!(recovered, Recovery::NotStarted);
     let after = storage.room(&pool).await.expect("measures").free;
@@ -264,15 +264,15 @@ pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
 }
 
 /// An image only overwrites the beginning of the disk.
-pub async fn an_image_is_written_and_what_follows_it_stays(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn an_image_is_written_and_what_follows_it_stays(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let first = bootable(7, 3000);
     let second = bootable(8, 1000);
-    let long = bench.image(&first);
-    let short = bench.image(&second);
-    write_image(bench, &disk, &long).await.expect("written");
-    write_image(bench, &disk, &short).await.expect("written");
-    if let Some(bytes) = content(bench, &disk).await {
+    let long = fixture.image(&first);
+    let short = fixture.image(&second);
+    write_image(fixture, &disk, &long).await.expect("written");
+    write_image(fixture, &disk, &short).await.expect("written");
+    if let Some(bytes) = content(fixture, &disk).await {
         assert_eq!(bytes[..1000], second);
         assert_eq!(bytes[1000..3000], first[1000..]);
         assert!(bytes[3000..].iter().all(|byte| *byte == 0));
@@ -280,43 +280,44 @@ pub async fn an_image_is_written_and_what_follows_it_stays(bench: &mut dyn Bench
 }
 
 /// An oversized image is rejected before the first byte is written.
-pub async fn an_image_that_does_not_fit_writes_nothing(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let image = bench.image(&bootable(1, SIZE.bytes() as usize + 1));
-    let error = write_image(bench, &disk, &image).await.expect_err("too large");
+pub async fn an_image_that_does_not_fit_writes_nothing(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let image = fixture.image(&bootable(1, SIZE.bytes() as usize + 1));
+    let error = write_image(fixture, &disk, &image).await.expect_err("too large");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
-    if let Some(bytes) = content(bench, &disk).await {
+    if let Some(bytes) = content(fixture, &disk).await {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
 }
 
 /// Files that are not disk images, and images with a backing file, are rejected.
-pub async fn what_is_no_image_is_not_written(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn an_invalid_image_is_not_written(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let with_backing_file = [b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\x02\0", &[0; 600][..]].concat();
-    for (bytes, found) in [(b"a text".to_vec(), "61 20 74"), (with_backing_file, "backing file")] {
-        let image = bench.image(&bytes);
-        let error = write_image(bench, &disk, &image).await.expect_err("no image");
+    for (bytes, expected) in [(b"a text".to_vec(), "61 20 74"), (with_backing_file, "backing file")]
+    {
+        let image = fixture.image(&bytes);
+        let error = write_image(fixture, &disk, &image).await.expect_err("no image");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
-        assert!(error.to_string().contains(found), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
-    if let Some(bytes) = content(bench, &disk).await {
+    if let Some(bytes) = content(fixture, &disk).await {
         assert!(bytes.iter().all(|byte| *byte == 0));
     }
 }
 
 /// Wiping zeroes the given range and leaves the rest unchanged.
-pub async fn what_is_wiped_reads_as_zeros(bench: &mut dyn Bench) {
-    let disk = made_of(bench, MiB(3)).await;
-    let storage = bench.storage();
+pub async fn a_wiped_range_reads_as_zeros(fixture: &mut dyn Bench) {
+    let disk = made_of(fixture, MiB(3)).await;
+    let storage = fixture.storage();
     let written = bootable(7, MiB(3).bytes() as usize);
-    let image = bench.image(&written);
-    write_image(bench, &disk, &image).await.expect("written");
+    let image = fixture.image(&written);
+    write_image(fixture, &disk, &image).await.expect("written");
     // A caller that does not know the outcome repeats the call.
     for _ in 0..2 {
         writer().wipe(&*storage, &disk, MiB(1), MiB(1)).await.expect("wiped, however often");
     }
-    if let Some(bytes) = content(bench, &disk).await {
+    if let Some(bytes) = content(fixture, &disk).await {
         let mib = MiB(1).bytes() as usize;
         let expected = [&written[..mib], &vec![0; mib], &written[2 * mib..]].concat();
         assert!(bytes == expected);
@@ -324,36 +325,36 @@ pub async fn what_is_wiped_reads_as_zeros(bench: &mut dyn Bench) {
 }
 
 /// Wiping fails for a range outside the disk and for a missing disk.
-pub async fn what_is_not_in_the_disk_is_not_wiped(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let storage = bench.storage();
+pub async fn wiping_outside_the_disk_is_rejected(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let storage = fixture.storage();
     for (offset, size) in [(0, SIZE.0 + 1), (SIZE.0, 1), (u64::MAX, 1)] {
         let error =
             writer().wipe(&*storage, &disk, MiB(offset), MiB(size)).await.expect_err("too far");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
     }
-    let never_made = bench.disk(SIZE);
-    let error = writer().wipe(&*storage, &never_made, MiB(0), SIZE).await.expect_err("no disk");
+    let never_created = fixture.disk(SIZE);
+    let error = writer().wipe(&*storage, &never_created, MiB(0), SIZE).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState);
 }
 
 /// Errors name the missing image or disk.
-pub async fn images_and_disks_that_are_not_there_are_named(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let image = bench.image(&bootable(1, 512));
+pub async fn errors_name_missing_images_and_disks(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let image = fixture.image(&bootable(1, 512));
     let missing = image.with_file_name("missing.img");
-    let error = write_image(bench, &disk, &missing).await.expect_err("no image");
+    let error = write_image(fixture, &disk, &missing).await.expect_err("no image");
     assert!(error.to_string().contains("missing.img"), "{error}");
-    let never_made = bench.disk(SIZE);
-    let error = write_image(bench, &never_made, &image).await.expect_err("no disk");
-    assert!(error.to_string().contains(&never_made.uuid.to_string()), "{error}");
+    let never_created = fixture.disk(SIZE);
+    let error = write_image(fixture, &never_created, &image).await.expect_err("no disk");
+    assert!(error.to_string().contains(&never_created.uuid.to_string()), "{error}");
     assert_eq!(error.code(), FaultCode::WrongState);
 }
 
 /// Attaching and detaching are idempotent.
-pub async fn an_attached_disk_is_found_the_same_way_twice(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let storage = bench.storage();
+pub async fn attach_and_detach_are_idempotent(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let storage = fixture.storage();
     let first = storage.attach(&disk).await.expect("attaches");
     assert_eq!(storage.attach(&disk).await.expect("attaches"), first);
     storage.detach(&disk).await.expect("detaches");
@@ -361,28 +362,28 @@ pub async fn an_attached_disk_is_found_the_same_way_twice(bench: &mut dyn Bench)
 }
 
 /// Disks and their content survive a restart of the daemon.
-pub async fn what_was_done_is_there_after_a_restart(bench: &mut dyn Bench) {
-    let kept = made(bench).await;
-    let removed = made(bench).await;
+pub async fn changes_survive_a_restart(fixture: &mut dyn Bench) {
+    let kept = made(fixture).await;
+    let removed = made(fixture).await;
     let system = bootable(b's', 1000);
-    let image = bench.image(&system);
-    write_image(bench, &kept, &image).await.expect("written");
-    bench.storage().remove(&removed).await.expect("removed");
-    bench.restart();
-    assert!(exists(bench, &kept).await && !exists(bench, &removed).await);
-    if let Some(bytes) = content(bench, &kept).await {
+    let image = fixture.image(&system);
+    write_image(fixture, &kept, &image).await.expect("written");
+    fixture.storage().remove(&removed).await.expect("removed");
+    fixture.restart();
+    assert!(exists(fixture, &kept).await && !exists(fixture, &removed).await);
+    if let Some(bytes) = content(fixture, &kept).await {
         assert!(bytes.starts_with(&system));
     }
 }
 
 /// The remains of a crashed creation are not reported as a disk and do not block a retry.
-pub async fn a_partly_created_disk_is_not_found(bench: &mut dyn Bench) {
+pub async fn a_partly_created_disk_is_not_found(fixture: &mut dyn Bench) {
     for resolve_first in [true, false] {
-        let disk = bench.disk(SIZE);
-        bench.half_make(&disk).await;
-        bench.restart();
-        assert!(!exists(bench, &disk).await);
-        let storage = bench.storage();
+        let disk = fixture.disk(SIZE);
+        fixture.half_make(&disk).await;
+        fixture.restart();
+        assert!(!exists(fixture, &disk).await);
+        let storage = fixture.storage();
         if resolve_first {
             let create = new_disk(&disk);
             let recovered = storage.recover(DiskIntent::Create(&create)).await;
@@ -394,10 +395,10 @@ pub async fn a_partly_created_disk_is_not_found(bench: &mut dyn Bench) {
 }
 
 /// Recovery tells whether a creation has happened, and notices a different disk.
-pub async fn a_lost_creation_is_resolved(bench: &mut dyn Bench) {
-    let disk = bench.disk(SIZE);
+pub async fn a_lost_creation_is_resolved(fixture: &mut dyn Bench) {
+    let disk = fixture.disk(SIZE);
     let create = new_disk(&disk);
-    let storage = bench.storage();
+    let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Create(&create)).await, Recovery::NotStarted);
     storage.create(&new_disk(&disk)).await.expect("made");
     let recovered = storage.recover(DiskIntent::Create(&create)).await;
@@ -408,21 +409,21 @@ pub async fn a_lost_creation_is_resolved(bench: &mut dyn Bench) {
 }
 
 /// Recovery tells whether a removal has happened.
-pub async fn a_lost_removal_is_resolved(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn a_lost_removal_is_resolved(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let remove = DiskRemove { disk: disk.clone() };
-    let storage = bench.storage();
+    let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Remove(&remove)).await, Recovery::NotStarted);
     storage.remove(&disk).await.expect("removed");
     assert_eq!(storage.recover(DiskIntent::Remove(&remove)).await, done());
 }
 
 /// Each pool's free space is at most its total space.
-pub async fn free_space_is_part_of_all_space(bench: &mut dyn Bench) {
-    let storage = bench.storage();
+pub async fn free_space_does_not_exceed_total_space(fixture: &mut dyn Bench) {
+    let storage = fixture.storage();
     let pools = storage.pools().await.expect("measures");
     if pools.is_empty() {
-        let pool = bench.disk(SIZE).location.pool().to_owned();
+        let pool = fixture.disk(SIZE).location.pool().to_owned();
         assert_eq!(storage.room(&pool).await.expect("answers"), Room::UNLIMITED);
     }
     for (name, room) in pools {
@@ -433,32 +434,32 @@ pub async fn free_space_is_part_of_all_space(bench: &mut dyn Bench) {
 }
 
 /// A size of zero is invalid input.
-pub async fn an_empty_disk_is_refused(bench: &mut dyn Bench) {
-    let disk = bench.disk(MiB(0));
-    let error = bench.storage().create(&new_disk(&disk)).await.expect_err("no size");
+pub async fn an_empty_disk_is_refused(fixture: &mut dyn Bench) {
+    let disk = fixture.disk(MiB(0));
+    let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("no size");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
 }
 
 /// Covers a hole that is not sector-aligned; block devices can only zero whole sectors.
-pub async fn an_image_may_end_with_a_hole_inside_a_sector(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let mut expected = fill(bench, &disk, b'o').await;
-    let image = bench.image(&expected[..4096]);
+pub async fn an_image_may_end_with_a_hole_inside_a_sector(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let mut expected = fill(fixture, &disk, b'o').await;
+    let image = fixture.image(&expected[..4096]);
     let file = std::fs::File::options().write(true).open(&image).expect("opens");
     file.set_len(100_001).expect("extended");
-    write_image(bench, &disk, &image).await.expect("written");
+    write_image(fixture, &disk, &image).await.expect("written");
     expected[4096..100_001].fill(0);
-    assert!(content(bench, &disk).await.is_none_or(|bytes| bytes == expected));
+    assert!(content(fixture, &disk).await.is_none_or(|bytes| bytes == expected));
 }
 
 /// A copy equals its source. Backends without real data fail with `NoData`.
-pub async fn a_copy_has_the_content_of_its_source(bench: &mut dyn Bench) {
-    let source = made(bench).await;
-    let target = made(bench).await;
-    let bytes = fill(bench, &source, b's').await;
-    let storage = bench.storage();
-    let copied = writer().copy((&*storage, &source), (&*storage, &target)).await;
-    match content(bench, &target).await {
+pub async fn a_copy_has_the_content_of_its_source(fixture: &mut dyn Bench) {
+    let source = made(fixture).await;
+    let target = made(fixture).await;
+    let bytes = fill(fixture, &source, b's').await;
+    let storage = fixture.storage();
+    let copied = writer().copy(&*storage, &source, &*storage, &target).await;
+    match content(fixture, &target).await {
         Some(copy) => assert!(copied.is_ok() && copy == bytes, "{copied:?}"),
         None => assert!(matches!(copied, Err(StorageError::NoData(_))), "{copied:?}"),
     }

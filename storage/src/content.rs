@@ -128,9 +128,9 @@ impl Content {
         let wipe = move |device: &Path| {
             let mut file = open(device)?;
             let device_end = file.seek(SeekFrom::End(0)).map_err(failed("measure", device))?;
-            let part =
+            let range =
                 offset.bytes()..if is_last { device_end } else { offset.bytes() + size.bytes() };
-            wipe_device(&file, part, is_thin).map_err(failed("wipe", device))
+            wipe_device(&file, range, is_thin).map_err(failed("wipe", device))
         };
         storage.deallocate(disk, offset, size).await?;
         self.on_device(storage, disk, "wipe a disk", wipe).await
@@ -144,18 +144,20 @@ impl Content {
     /// anything is written. `Io` if reading, writing or verifying fails.
     pub async fn copy(
         &self,
-        (from, source): (&dyn Storage, &Volume),
-        (to, target): (&dyn Storage, &Volume),
+        source_storage: &dyn Storage,
+        source: &Volume,
+        target_storage: &dyn Storage,
+        target: &Volume,
     ) -> Result<(), StorageError> {
         check_part(target, MiB(0), source.size)?;
-        let path = attach(from, source).await?;
-        let is_thin = to.allocates_on_demand();
+        let path = attach(source_storage, source).await?;
+        let is_thin = target_storage.allocates_on_demand();
         let copy = move |device: &Path| {
             let source = File::open(&path).map_err(failed("open", &path))?;
             copy_device(&source, &open(device)?, is_thin).map_err(failed("copy a disk to", device))
         };
-        let copied = self.on_device(to, target, "copy a disk", copy).await;
-        copied.and(from.detach(source).await)
+        let copied = self.on_device(target_storage, target, "copy a disk", copy).await;
+        copied.and(source_storage.detach(source).await)
     }
 
     /// Allocates the holes of a file-based disk. A guest may be using the disk.
@@ -164,9 +166,10 @@ impl Content {
     /// `NotFound` if the disk does not exist, and `Io` if there is not enough free space.
     pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
         let path = attach(storage, disk).await?;
-        let all = 0..disk.size.bytes();
-        let reserve =
-            move || sparse::reserve(&open(&path)?, all).map_err(failed("reserve space for", &path));
+        let whole_disk = 0..disk.size.bytes();
+        let reserve = move || {
+            sparse::reserve(&open(&path)?, whole_disk).map_err(failed("reserve space for", &path))
+        };
         self.work("reserve space", reserve).await
     }
 
@@ -176,7 +179,7 @@ impl Content {
         &self,
         storage: &dyn Storage,
         disk: &Volume,
-        attempt: &'static str,
+        action: &'static str,
         work: impl FnOnce(&Path) -> Result<(), StorageError> + Send + 'static,
     ) -> Result<(), StorageError> {
         let was_in_use = match storage.capabilities().mirror {
@@ -184,24 +187,24 @@ impl Content {
             None => storage.find(disk).await?.is_some_and(|found| found.in_use),
         };
         let device = attach(storage, disk).await?;
-        let done = self.work(attempt, move || {
-            let _mine = Busy::wait_for(&device);
+        let result = self.work(action, move || {
+            let _guard = Busy::wait_for(&device);
             work(&device)
         });
-        let done = done.await;
+        let result = result.await;
         let detached = if was_in_use { Ok(()) } else { storage.detach(disk).await };
-        done.and(detached)
+        result.and(detached)
     }
 
     /// Runs `work` on the blocking thread pool. `action` describes it in error messages.
     pub fn work<'a, T: Send + 'static>(
         &'a self,
-        attempt: &'static str,
+        action: &'static str,
         work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, StorageError>> {
         Box::pin(async move {
-            let done = run_blocking(&*self.blocking, work).await;
-            done.map_err(|source| StorageError::NoThread { attempt, source })?
+            let result = run_blocking(&*self.blocking, work).await;
+            result.map_err(|source| StorageError::NoThread { attempt: action, source })?
         })
     }
 }
@@ -230,13 +233,13 @@ fn copy_device(mut source: &File, mut target: &File, is_thin: bool) -> io::Resul
 
 /// Discarded blocks need not read as zeros, so on thin storage this reads the range and overwrites
 /// whatever is not zero.
-fn wipe_device(file: &File, part: Range<u64>, is_thin: bool) -> io::Result<()> {
+fn wipe_device(file: &File, range: Range<u64>, is_thin: bool) -> io::Result<()> {
     let writer = BulkWriter::new(file);
     if is_thin {
         sparse::drop_cache(file)?;
-        writer.update(part, io::repeat(0))?;
+        writer.update(range, io::repeat(0))?;
     } else {
-        writer.zero(part)?;
+        writer.zero(range)?;
     }
     file.sync_all()
 }

@@ -197,9 +197,9 @@ pub trait Storage: Send + Sync + 'static {
     /// The reason why the pool does not accept new disks.
     fn examine<'a>(
         &'a self,
-        _checkup: &'a Checkup,
+        _check: &'a Checkup,
         pool: &'a str,
-        _found: &'a mut Examination,
+        _report: &'a mut Examination,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { self.room(pool).await.map(drop) })
     }

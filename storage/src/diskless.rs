@@ -13,7 +13,8 @@ use crate::error::StorageError;
 pub struct DisklessStorage;
 
 fn refuse<T: Send + 'static>(disk: &Volume) -> BoxFuture<'static, Result<T, StorageError>> {
-    let (disk, actual) = (disk.uuid, disk.template());
+    let actual = disk.template();
+    let disk = disk.uuid;
     let expected = DiskTemplate::Diskless;
     Box::pin(async move { Err(StorageError::WrongTemplate { disk, expected, actual }) })
 }

@@ -60,16 +60,10 @@ pub enum StorageError {
     },
     /// The volume group does not exist.
     #[error("there is no volume group {name} on this node")]
-    NoGroup {
-        /// Its name.
-        name: String,
-    },
+    NoGroup { name: String },
     /// The volume group to be created already exists.
     #[error("volume group {name} already exists on this node")]
-    GroupExists {
-        /// Its name.
-        name: String,
-    },
+    GroupExists { name: String },
     /// A rename cannot move a volume to another volume group.
     #[error("volume {name} cannot be moved to volume group {group}")]
     OtherGroup {
@@ -148,10 +142,7 @@ pub enum StorageError {
     InUseElsewhere { disk: DiskUuid },
     /// The disk size is zero.
     #[error("a disk of {size} is too small: it must have at least 1 MiB")]
-    BadSize {
-        /// What was given.
-        size: MiB,
-    },
+    BadSize { size: MiB },
     /// There is not enough free space.
     #[error("not enough free space for {size} at {path}")]
     NoSpace {
@@ -165,21 +156,10 @@ pub enum StorageError {
     },
     /// A file or volume of that name exists, but has the wrong size.
     #[error("{path} exists with {actual_bytes} bytes, not {expected_bytes}")]
-    Conflict {
-        /// What is there.
-        path: PathBuf,
-        /// The size of the disk that was asked for.
-        expected_bytes: u64,
-        /// The size of what is there.
-        actual_bytes: u64,
-    },
+    Conflict { path: PathBuf, expected_bytes: u64, actual_bytes: u64 },
     /// The disk does not exist.
     #[error("disk {disk} does not exist at {place}")]
-    NotFound {
-        disk: DiskUuid,
-        /// Where it should be.
-        place: String,
-    },
+    NotFound { disk: DiskUuid, place: String },
     /// This replica is missing writes that its peer has.
     #[error(
         "the replica of disk {disk} on this node is outdated; bring the node with the current \
@@ -255,12 +235,7 @@ pub enum StorageError {
     },
     /// The image cannot be copied onto a disk.
     #[error("image {path} {problem}")]
-    UnfitImage {
-        /// Its path.
-        path: PathBuf,
-        /// Why not.
-        problem: ImageProblem,
-    },
+    UnfitImage { path: PathBuf, problem: ImageProblem },
     /// The image could not be unpacked or converted.
     #[error("could not read {format} image {path}")]
     NotConverted {
@@ -271,24 +246,10 @@ pub enum StorageError {
     },
     /// The image is larger than the disk.
     #[error("image {path} has {image_bytes} bytes, the disk only {disk_bytes}")]
-    ImageTooLarge {
-        /// Its path.
-        path: PathBuf,
-        /// Its size.
-        image_bytes: u64,
-        /// Size of the disk.
-        disk_bytes: u64,
-    },
+    ImageTooLarge { path: PathBuf, image_bytes: u64, disk_bytes: u64 },
     /// The range extends beyond the end of the disk.
     #[error("{size} at offset {offset} do not fit in a disk of {disk_size}")]
-    OutOfDisk {
-        /// Where the part begins.
-        offset: MiB,
-        /// How large it is.
-        size: MiB,
-        /// The size of the disk.
-        disk_size: MiB,
-    },
+    OutOfDisk { offset: MiB, size: MiB, disk_size: MiB },
     /// A file operation failed.
     #[error("could not {attempt} {path}")]
     Io {

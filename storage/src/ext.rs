@@ -93,8 +93,9 @@ fn find_provider(
     search_path: &[PathBuf],
     name: &str,
 ) -> Result<(PathBuf, Vec<String>), ProviderError> {
-    let mut places = search_path.iter().filter(|_| is_program_name(name)).map(|it| it.join(name));
-    let Some(directory) = places.find(|place| place.is_dir()) else {
+    let mut candidates =
+        search_path.iter().filter(|_| is_program_name(name)).map(|parent| parent.join(name));
+    let Some(directory) = candidates.find(|candidate| candidate.is_dir()) else {
         return Err(ProviderError::NotFound {
             name: name.to_owned(),
             search_path: search_path.to_vec(),
@@ -112,7 +113,8 @@ fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, 
             file: directory.join(file),
         });
     }
-    let scripts = REQUIRED.iter().filter(|file| !file.contains('.')).map(|it| directory.join(it));
+    let scripts =
+        REQUIRED.iter().filter(|file| !file.contains('.')).map(|file| directory.join(file));
     if let Some(script) = scripts.into_iter().find(|script| !gantry_host::may_execute(script)) {
         return Err(ProviderError::NotExecutable { name: name.to_owned(), script });
     }
@@ -126,28 +128,28 @@ fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, 
 }
 
 fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, StorageError> {
-    let mut all = Vec::new();
-    for place in search_path.iter().filter(|place| place.is_dir()) {
-        let failed = |source| StorageError::Io { attempt: "list", path: place.clone(), source };
-        for entry in std::fs::read_dir(place).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
+    let mut providers = Vec::new();
+    for parent in search_path.iter().filter(|parent| parent.is_dir()) {
+        let io_error = |source| StorageError::Io { attempt: "list", path: parent.clone(), source };
+        for entry in std::fs::read_dir(parent).map_err(io_error)? {
+            let entry = entry.map_err(io_error)?;
             let directory = entry.path();
             let name = entry.file_name().display().to_string();
             if directory.is_dir() && is_program_name(&name) {
-                let found = parameters_of(&directory, &name);
-                let problem = found.as_ref().err().map(|error| ErrorChain(error).to_string());
+                let parameters = parameters_of(&directory, &name);
+                let problem = parameters.as_ref().err().map(|error| ErrorChain(error).to_string());
                 let path = directory.display().to_string();
-                all.push(ProviderReport {
+                providers.push(ProviderReport {
                     name,
                     path,
                     problem,
-                    parameters: found.unwrap_or_default(),
+                    parameters: parameters.unwrap_or_default(),
                     has_snapshots: gantry_host::may_execute(&directory.join("snapshot")),
                 });
             }
         }
     }
-    Ok(all)
+    Ok(providers)
 }
 
 impl Providers for ExtStorage {
@@ -173,8 +175,8 @@ impl ExtStorage {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, StorageError> {
-        let done = run_blocking(&*self.blocking, work).await;
-        done.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
+        let result = run_blocking(&*self.blocking, work).await;
+        result.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
     }
 
     async fn scripts<'a>(&'a self, disk: &'a Volume) -> Result<Scripts<'a>, StorageError> {
@@ -185,16 +187,17 @@ impl ExtStorage {
             return Err(StorageError::BadSize { size: disk.size });
         }
         let search_path = self.search_path.clone();
-        let wanted = provider.clone();
-        let found = self.work(move || find_provider(&search_path, &wanted)).await?;
+        let provider_name = provider.clone();
+        let found = self.work(move || find_provider(&search_path, &provider_name)).await?;
         let (directory, known) = found
             .map_err(|error| StorageError::NotSetUp { why: ErrorChain(&error).to_string() })?;
-        let own =
-            parameters.iter().map(|(key, it)| (format!("EXTP_{}", key.to_uppercase()), it.clone()));
+        let extp_variables = parameters
+            .iter()
+            .map(|(key, value)| (format!("EXTP_{}", key.to_uppercase()), value.clone()));
         let ids = [("VOL_NAME".into(), name.clone()), ("VOL_UUID".into(), disk.uuid.to_string())];
         let label = label.clone().map(|label| ("VOL_CNAME".into(), label));
         let storage = self;
-        let variables = own.chain(ids).chain(label).collect();
+        let variables = extp_variables.chain(ids).chain(label).collect();
         let _turn =
             self.turns[usize::from(disk.uuid.0.as_bytes()[0]) % self.turns.len()].lock().await;
         Ok(Scripts { storage, disk, provider, directory, known, variables, _turn })
@@ -205,12 +208,16 @@ impl Scripts<'_> {
     async fn run(
         &self,
         script: &'static str,
-        more: &[(&str, String)],
+        extra_variables: &[(&str, String)],
     ) -> Result<String, StorageError> {
-        let all = self.variables.iter().map(|(key, value)| (key.as_str(), value));
-        let command = Command::new(self.directory.join(script)).cwd(&self.directory).timeout(TIME);
-        let all = all.chain(more.iter().map(|(key, value)| (*key, value)));
-        let command = all.fold(command, |command, (key, value)| command.env(key, value));
+        let mut command =
+            Command::new(self.directory.join(script)).cwd(&self.directory).timeout(TIME);
+        for (key, value) in &self.variables {
+            command = command.env(key.as_str(), value);
+        }
+        for (key, value) in extra_variables {
+            command = command.env(*key, value);
+        }
         match self.storage.runner.run(command).await {
             Ok(output) => Ok(output.text()),
             Err(CommandError::NotFound { .. }) if matches!(script, "open" | "close") => {
@@ -228,14 +235,14 @@ impl Scripts<'_> {
 
     /// Returns whether the volume was marked as attached. Updates the marker if `new` is `Some`.
     async fn mark(&self, new: Option<bool>) -> Result<bool, StorageError> {
-        let marks = self.storage.marks.clone();
+        let marker_dir = self.storage.marks.clone();
         let attempt = "update";
-        let path = marks.join(self.disk.uuid.to_string());
+        let path = marker_dir.join(self.disk.uuid.to_string());
         let update = move |path: &PathBuf| -> io::Result<bool> {
             let old = path.try_exists()?;
             match new.filter(|new| *new != old) {
                 Some(true) => {
-                    std::fs::create_dir_all(marks).and_then(|()| std::fs::write(path, ""))?;
+                    std::fs::create_dir_all(marker_dir).and_then(|()| std::fs::write(path, ""))?;
                 }
                 Some(false) => std::fs::remove_file(path)?,
                 None => {}
@@ -249,7 +256,7 @@ impl Scripts<'_> {
 
     /// Runs the `attach` script. Returns `None` if the provider refuses to attach the volume.
     async fn device(&self) -> Result<Option<Attached>, StorageError> {
-        let said = match self.run("attach", &[]).await {
+        let stdout = match self.run("attach", &[]).await {
             Err(StorageError::Tool { source, .. })
                 if matches!(*source, CommandError::Failed { .. }) =>
             {
@@ -258,13 +265,16 @@ impl Scripts<'_> {
                 tracing::info!(%disk, %error, "a volume that cannot be attached counts as missing");
                 return Ok(None);
             }
-            said => said?,
+            stdout => stdout?,
         };
-        let path = PathBuf::from(said.lines().next().unwrap_or_default());
-        let uris = said.lines().skip(1).filter_map(|line| line.trim().split_once(':'));
-        let uri = uris.filter(|it| it.0.eq_ignore_ascii_case("kvm")).map(|it| it.1.into()).next();
-        if let Some(only) = uri.as_deref().filter(|_| path.as_os_str().is_empty()) {
-            let found = Found { size_bytes: self.size_at(only).await?, in_use: false };
+        let path = PathBuf::from(stdout.lines().next().unwrap_or_default());
+        let uris = stdout.lines().skip(1).filter_map(|line| line.trim().split_once(':'));
+        let uri = uris
+            .filter(|(hypervisor, _)| hypervisor.eq_ignore_ascii_case("kvm"))
+            .map(|(_, uri)| uri.into())
+            .next();
+        if let Some(image_uri) = uri.as_deref().filter(|_| path.as_os_str().is_empty()) {
+            let found = Found { size_bytes: self.size_at(image_uri).await?, in_use: false };
             return Ok(Some(Attached { path: None, uri, found }));
         }
         let found = find_device(&*self.storage.blocking, path.clone()).await?;
@@ -363,8 +373,8 @@ impl Scripts<'_> {
     }
 
     fn check_parameters(&self) -> Result<(), StorageError> {
-        let mut given = self.variables.iter().filter_map(|(key, _)| key.strip_prefix("EXTP_"));
-        let Some(key) = given.find(|key| !self.known.contains(&key.to_lowercase())) else {
+        let mut keys = self.variables.iter().filter_map(|(key, _)| key.strip_prefix("EXTP_"));
+        let Some(key) = keys.find(|key| !self.known.contains(&key.to_lowercase())) else {
             return Ok(());
         };
         let provider = self.provider;
@@ -435,7 +445,11 @@ impl Storage for ExtStorage {
                  its volumes",
                 scripts.provider
             );
-            scripts.open(|it| it.path.map(Device::Path).ok_or(StorageError::NotSetUp { why })).await
+            scripts
+                .open(|attached| {
+                    attached.path.map(Device::Path).ok_or(StorageError::NotSetUp { why })
+                })
+                .await
         })
     }
 
@@ -448,7 +462,7 @@ impl Storage for ExtStorage {
         }
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
-            scripts.open(|it| scripts.image(it.uri.as_deref()).map(Device::Rbd)).await
+            scripts.open(|attached| scripts.image(attached.uri.as_deref()).map(Device::Rbd)).await
         })
     }
 
@@ -514,8 +528,8 @@ impl Snapshot for ExtStorage {
             };
             if self.find(&snapshot).await?.is_none() {
                 let size = disk.size.0.to_string();
-                let more = [("VOL_SNAPSHOT_NAME", name.clone()), ("VOL_SNAPSHOT_SIZE", size)];
-                self.scripts(disk).await?.run("snapshot", &more).await?;
+                let variables = [("VOL_SNAPSHOT_NAME", name.clone()), ("VOL_SNAPSHOT_SIZE", size)];
+                self.scripts(disk).await?.run("snapshot", &variables).await?;
             }
             Ok(snapshot)
         })

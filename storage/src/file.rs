@@ -113,9 +113,9 @@ impl FileStorage {
         let directory = self.directory.clone();
         let disk = disk.clone();
         run_blocking(&*self.blocking, move || {
-            let place = directory.place(&disk)?;
-            let _mine = Busy::wait_for(&place.path);
-            work(&place)
+            let file = directory.place(&disk)?;
+            let _guard = Busy::wait_for(&file.path);
+            work(&file)
         })
         .await
         .map_err(|source| StorageError::NoThread { attempt, source })?
@@ -127,27 +127,29 @@ impl FileStorage {
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
-        let done = |there| if there { done() } else { Recovery::NotStarted };
+        let to_recovery = |is_done| if is_done { done() } else { Recovery::NotStarted };
         match intent {
             DiskIntent::Create(create) => {
-                let made = self.on_file("recover", &create.disk, |place| place.recover_create());
-                Ok(made.await?.map_or(Recovery::NotStarted, |made| Recovery::Done(made.outcome())))
+                let created = self.on_file("recover", &create.disk, |file| file.recover_create());
+                Ok(created
+                    .await?
+                    .map_or(Recovery::NotStarted, |created| Recovery::Done(created.outcome())))
             }
             DiskIntent::Rename(rename) => {
-                let before = self.before(rename)?;
-                let is_renamed = move |place: &Place| place.is_renamed(&before);
-                self.on_file("recover", &rename.disk, is_renamed).await.map(done)
+                let source = self.before(rename)?;
+                let is_renamed = move |file: &Place| file.is_renamed(&source);
+                self.on_file("recover", &rename.disk, is_renamed).await.map(to_recovery)
             }
             DiskIntent::Remove(remove) => {
-                let mark = self.mark.clone();
-                let is_removed = |place: &Place| {
-                    Ok(mark.is_none_or(|mark| mark.check(&place.base).is_ok())
-                        && place.is_removed()?)
+                let marker = self.mark.clone();
+                let is_removed = |file: &Place| {
+                    Ok(marker.is_none_or(|marker| marker.check(&file.base).is_ok())
+                        && file.is_removed()?)
                 };
-                self.on_file("recover", &remove.disk, is_removed).await.map(done)
+                self.on_file("recover", &remove.disk, is_removed).await.map(to_recovery)
             }
             DiskIntent::Grow(grow) => {
-                let grown = self.on_file("recover", &grow.disk, |place| place.has_grown()).await?;
+                let grown = self.on_file("recover", &grow.disk, |file| file.has_grown()).await?;
                 let size_bytes = grow.disk.size.bytes();
                 let outcome = Allocated { size_bytes, reads_as_zeros: true }.outcome();
                 Ok(if grown { Recovery::Done(outcome) } else { Recovery::NotStarted })
@@ -178,94 +180,106 @@ impl Storage for FileStorage {
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
         Box::pin(async {
             let directory = self.directory.clone();
-            let mark = self.mark.clone();
-            let look = move || {
+            let marker = self.mark.clone();
+            let measure = move || {
                 let others = directory.others()?.into_iter();
-                let others = others.filter(|other| SharedMark::is_in(other) == mark.is_some());
-                let all = std::iter::once(directory.path).chain(others);
-                let there =
-                    all.filter(|path| mark.as_ref().is_none_or(|it| it.check(path).is_ok()));
-                there.map(|path| Ok((path.display().to_string(), room_at(&path)?))).collect()
+                let others = others.filter(|other| SharedMark::is_in(other) == marker.is_some());
+                let candidates = std::iter::once(directory.path).chain(others);
+                let mounted = candidates
+                    .filter(|path| marker.as_ref().is_none_or(|marker| marker.check(path).is_ok()));
+                mounted.map(|path| Ok((path.display().to_string(), room_at(&path)?))).collect()
             };
-            let rooms = run_blocking(&*self.blocking, look).await;
-            rooms.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
+            let pools = run_blocking(&*self.blocking, measure).await;
+            pools.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
         })
     }
 
     /// `pool_space` also serves existing disks, so it checks less than a new disk needs.
     fn examine<'a>(
         &'a self,
-        _checkup: &'a Checkup,
+        _check: &'a Checkup,
         pool: &'a str,
-        _found: &'a mut Examination,
+        _report: &'a mut Examination,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         let allowed = self.directory.allowed.clone();
         let path = PathBuf::from(pool);
-        let look = move || {
-            allowed.map_or(Ok(()), |allowed| allowed.check(&path.join("disk")))?;
-            // What is missing below it is made with the first disk.
-            let existing =
-                path.ancestors().find(|it| it.symlink_metadata().is_ok()).unwrap_or(&path);
+        let check_pool = move || {
+            if let Some(allowed) = allowed {
+                allowed.check(&path.join("disk"))?;
+            }
+            // Missing directories below this ancestor are created with the first disk.
+            let existing = path
+                .ancestors()
+                .find(|ancestor| ancestor.symlink_metadata().is_ok())
+                .unwrap_or(&path);
             gantry_host::check_writable(existing).map_err(io_error("write to", existing))
         };
         Box::pin(async {
             self.room(pool).await?;
-            let looked = run_blocking(&*self.blocking, look).await;
-            looked.map_err(|source| StorageError::NoThread { attempt: "examine", source })?
+            let result = run_blocking(&*self.blocking, check_pool).await;
+            result.map_err(|source| StorageError::NoThread { attempt: "examine", source })?
         })
     }
 
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
         let directory = self.directory.clone();
-        let mark = self.mark.clone();
+        let marker = self.mark.clone();
         let pool = pool.to_owned();
-        let look = move || {
+        let measure = move || {
             let pool = PathBuf::from(pool);
             let directory = directory.around(&pool)?;
             if pool != directory.path {
                 directory.check(&pool)?;
             }
-            mark.map_or(Ok(()), |mark| mark.check(&directory.path))?;
+            if let Some(marker) = marker {
+                marker.check(&directory.path)?;
+            }
             room_at(&pool)
         };
         Box::pin(async {
-            let room = run_blocking(&*self.blocking, look).await;
-            room.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
+            let space = run_blocking(&*self.blocking, measure).await;
+            space.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
         })
     }
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         let allowed = self.directory.allowed.clone();
-        let mark = self.mark.clone();
-        Box::pin(self.on_file("create a disk", &new.disk, move |place| {
-            mark.map_or(Ok(()), |mark| mark.check(&place.base))?;
-            if let Some(allowed) = allowed {
-                allowed.check(&place.path)?;
+        let marker = self.mark.clone();
+        Box::pin(self.on_file("create a disk", &new.disk, move |file| {
+            if let Some(marker) = marker {
+                marker.check(&file.base)?;
             }
-            place.create()
+            if let Some(allowed) = allowed {
+                allowed.check(&file.path)?;
+            }
+            file.create()
         }))
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        let mark = self.mark.clone();
-        Box::pin(self.on_file("remove a disk", disk, |place| {
-            // Where the directory is not mounted, the disk only seems to be gone.
-            mark.filter(|_| !place.path.exists()).map_or(Ok(()), |mark| mark.check(&place.base))?;
-            place.remove()
+        let marker = self.mark.clone();
+        Box::pin(self.on_file("remove a disk", disk, move |file| {
+            // If the directory is not mounted, the disk only appears to be gone.
+            if let Some(marker) = marker
+                && !file.path.exists()
+            {
+                marker.check(&file.base)?;
+            }
+            file.remove()
         }))
     }
 
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
-            let size = self.on_file("look for a disk", disk, |place| place.size()).await?;
+            let size = self.on_file("look for a disk", disk, |file| file.size()).await?;
             Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
         })
     }
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
-        Box::pin(self.on_file("attach a disk", disk, |place| {
-            place.check_holds()?;
-            Ok(Device::Path(place.path.clone()))
+        Box::pin(self.on_file("attach a disk", disk, |file| {
+            file.check_holds()?;
+            Ok(Device::Path(file.path.clone()))
         }))
     }
 
@@ -286,15 +300,15 @@ impl Storage for FileStorage {
 
 impl Grow for FileStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
-        Box::pin(self.on_file("grow a disk", disk, |place| place.grow()))
+        Box::pin(self.on_file("grow a disk", disk, |file| file.grow()))
     }
 }
 
 impl Rename for FileStorage {
     fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let before = self.before(rename)?;
-            self.on_file("rename a disk", &rename.disk, move |place| place.rename(&before)).await
+            let source = self.before(rename)?;
+            self.on_file("rename a disk", &rename.disk, move |file| file.rename(&source)).await
         })
     }
 }
@@ -402,24 +416,24 @@ impl Place {
     }
 
     /// Whether the disk exists under its new name and not under the old one.
-    fn is_renamed(&self, before: &Self) -> Result<bool, StorageError> {
-        match (self.size()?, before.size()?) {
+    fn is_renamed(&self, source: &Self) -> Result<bool, StorageError> {
+        match (self.size()?, source.size()?) {
             (Some(_), None) => Ok(true),
             (Some(actual_bytes), Some(_)) => Err(self.conflict(actual_bytes)),
             (None, _) => Ok(false),
         }
     }
 
-    fn rename(&self, before: &Self) -> Result<(), StorageError> {
-        if self.is_renamed(before)? {
+    fn rename(&self, source: &Self) -> Result<(), StorageError> {
+        if self.is_renamed(source)? {
             return Ok(());
         }
-        before.actual_bytes()?;
+        source.actual_bytes()?;
         if let Some(parent) = self.path.parent() {
             durable::create_dir(parent).map_err(io_error("create", parent))?;
         }
-        durable::rename(&before.path, &self.path).map_err(io_error("rename", &before.path))?;
-        before.remove_empty_parents();
+        durable::rename(&source.path, &self.path).map_err(io_error("rename", &source.path))?;
+        source.remove_empty_parents();
         Ok(())
     }
 
@@ -428,20 +442,20 @@ impl Place {
         let created = |reads_as_zeros| Allocated { size_bytes: self.size_bytes, reads_as_zeros };
         match self.check_whole() {
             Err(StorageError::NotFound { .. }) => {}
-            there => return there.map(|()| created(false)),
+            result => return result.map(|()| created(false)),
         }
         if let Some(parent) = self.path.parent() {
             durable::create_dir(parent).map_err(self.no_space_or("create", parent))?;
         }
         let temporary = self.temporary()?;
-        let made = self.make(&temporary);
-        if made.is_err()
+        let result = self.make(&temporary);
+        if result.is_err()
             && let Err(error) = durable::remove(&temporary)
         {
             let path = temporary.display();
             tracing::warn!(%path, %error, "could not remove an incomplete disk");
         }
-        made.map(|()| created(true))
+        result.map(|()| created(true))
     }
 
     fn make(&self, temporary: &Path) -> Result<(), StorageError> {
@@ -460,12 +474,12 @@ impl Place {
         attempt: &'static str,
         path: &Path,
     ) -> impl FnOnce(io::Error) -> StorageError {
-        let wanted = self.path.clone();
+        let disk_path = self.path.clone();
         let size = self.disk.size;
         let path = path.to_owned();
         move |source| match source.kind() {
             ErrorKind::StorageFull | ErrorKind::FileTooLarge | ErrorKind::QuotaExceeded => {
-                StorageError::NoSpace { path: wanted, size, source: Some(source) }
+                StorageError::NoSpace { path: disk_path, size, source: Some(source) }
             }
             _ => StorageError::Io { attempt, path, source },
         }

@@ -38,9 +38,11 @@ pub struct GlusterStorage {
 }
 
 /// Finds the volume (`host:volume`) at `mount_point` in the text of `/proc/self/mounts`.
-fn mounted<'a>(mounts: &'a str, place: &Path) -> Option<&'a str> {
+fn mounted<'a>(mounts: &'a str, mount_point: &Path) -> Option<&'a str> {
     mounts.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
-        [source, at, "fuse.glusterfs", ..] if Path::new(&at.replace("\\040", " ")) == place => {
+        [source, target, "fuse.glusterfs", ..]
+            if Path::new(&target.replace("\\040", " ")) == mount_point =>
+        {
             Some(source)
         }
         _ => None,
@@ -60,12 +62,12 @@ impl GlusterStorage {
 
     /// Returns the volume at a mount point, and creates the mount point if it is missing. Does not
     /// access the mount itself, which would block while the volume's bricks are down.
-    async fn source_at(&self, point: &Path) -> Result<Option<String>, StorageError> {
-        let path = point.to_owned();
+    async fn source_at(&self, mount_point: &Path) -> Result<Option<String>, StorageError> {
+        let path = mount_point.to_owned();
         let allowed = self.allowed.clone();
         let attempt = "mount a volume at";
         let runner = Arc::clone(&self.runner);
-        let look = move || {
+        let inspect = move || {
             if path.parent() != Some(Path::new(GLUSTER_DIRECTORY)) {
                 allowed.check(&path)?;
             }
@@ -82,7 +84,7 @@ impl GlusterStorage {
             let found = found.unwrap_or_else(|| Err(std::io::ErrorKind::InvalidInput.into()));
             found.map_err(|source| StorageError::Io { attempt, path, source })
         };
-        let found = run_blocking(&*self.blocking, look).await;
+        let found = run_blocking(&*self.blocking, inspect).await;
         found.map_err(|source| StorageError::NoThread { attempt, source })?
     }
 
@@ -91,17 +93,18 @@ impl GlusterStorage {
         let DiskLocation::Gluster { host, port, volume, path } = &disk.location else {
             return Err(StorageError::not_of(DiskTemplate::Gluster, disk));
         };
-        let point: PathBuf = Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
-        let files = FileStorage::shared(&point, Arc::clone(&self.blocking))?;
-        let _alone = self.mounting.lock().await;
-        if self.source_at(&point).await?.is_none() {
+        let mount_point: PathBuf =
+            Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
+        let files = FileStorage::shared(&mount_point, Arc::clone(&self.blocking))?;
+        let _guard = self.mounting.lock().await;
+        if self.source_at(&mount_point).await?.is_none() {
             let values = [
                 ("server", host.clone()),
                 ("server-port", port.to_string()),
                 ("id", volume.clone()),
             ];
             let options = values.map(|(key, value)| format!("--volfile-{key}={value}"));
-            let mount = Command::new(GLUSTERFS).args(options).arg(&point).timeout(TIME);
+            let mount = Command::new(GLUSTERFS).args(options).arg(&mount_point).timeout(TIME);
             self.runner.run(mount).await.map_err(|source| StorageError::Tool {
                 program: "glusterfs".to_owned(),
                 attempt: "mount",
@@ -112,13 +115,13 @@ impl GlusterStorage {
             })?;
         }
         // `glusterfs` may report success without mounting. Files would then go to the local disk.
-        let found = self.source_at(&point).await?;
-        let wanted = format!("{host}:{volume}");
-        if found.as_deref().map(|source| source.replace(":/", ":")) != Some(wanted.clone()) {
+        let found = self.source_at(&mount_point).await?;
+        let expected = format!("{host}:{volume}");
+        if found.as_deref().map(|source| source.replace(":/", ":")) != Some(expected.clone()) {
             let found = found.unwrap_or("nothing".into());
-            let point = point.display();
+            let mount_point = mount_point.display();
             let why = format!(
-                "{found} is mounted at {point} instead of {wanted}; see /var/log/glusterfs"
+                "{found} is mounted at {mount_point} instead of {expected}; see /var/log/glusterfs"
             );
             return Err(StorageError::NotSetUp { why });
         }
@@ -216,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_gluster_volume_at_that_very_place_counts_as_mounted() {
+    fn only_a_gluster_volume_at_the_exact_path_counts_as_mounted() {
         let mounts = "tmp /run/g/gv1 tmpfs rw 0 0\nh:gv0 /run/g/my\\040gv fuse.glusterfs rw 0 0\n";
         assert_eq!(mounted(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
         assert_eq!(mounted(mounts, Path::new("/run/g/gv1")), None);

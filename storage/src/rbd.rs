@@ -152,17 +152,17 @@ impl<'a> Image<'a> {
         self.read(self.on_it(&[subcommand])).await.map_err(self.failed(attempt))
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
         let conf = (!self.conf.is_empty()).then(|| format!("--conf={}", self.conf));
-        Command::new(RBD).args(user).args(conf).args(PATIENCE).args(words).timeout(TIME)
+        Command::new(RBD).args(user).args(conf).args(PATIENCE).args(args).timeout(TIME)
     }
 
     /// Passes each value as `--key=value`, so that it cannot be mistaken for an option.
-    fn on_it(&self, words: &[&str]) -> Command {
+    fn on_it(&self, args: &[&str]) -> Command {
         let values = [("pool", self.pool), ("namespace", self.namespace), ("image", self.name)];
-        let given = values.into_iter().filter(|(_, value)| !value.is_empty());
-        self.command(words).args(given.map(|(key, value)| format!("--{key}={value}")))
+        let present = values.into_iter().filter(|(_, value)| !value.is_empty());
+        self.command(args).args(present.map(|(key, value)| format!("--{key}={value}")))
     }
 
     fn failed(&self, attempt: &'static str) -> impl Fn(CommandError) -> StorageError + '_ {
@@ -215,57 +215,60 @@ impl<'a> Image<'a> {
             Err(error) => error,
         };
         // A missing pool or configuration has the same status, and says nothing about the image.
-        let is_about_it = matches!(&error, CommandError::Failed { stderr_tail, .. }
+        let is_image_error = matches!(&error, CommandError::Failed { stderr_tail, .. }
             if stderr_tail.contains("error opening image"));
         match status(&error) {
-            Some(NOT_FOUND) if is_about_it => Ok(None),
+            Some(NOT_FOUND) if is_image_error => Ok(None),
             _ => Err(self.failed("look for")(error)),
         }
     }
 
     /// Lists the mappings of the image (whose `snap` is `-`) and of its snapshots.
     async fn mappings(&self) -> Result<Vec<Mapping>, StorageError> {
-        let all = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
-        let mut all = all.map_err(self.failed("find the device of"))?;
-        all.retain(|it| {
-            (&*it.pool, &*it.namespace, &*it.name) == (self.pool, self.namespace, self.name)
+        let mappings = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
+        let mut mappings = mappings.map_err(self.failed("find the device of"))?;
+        mappings.retain(|mapping| {
+            (&*mapping.pool, &*mapping.namespace, &*mapping.name)
+                == (self.pool, self.namespace, self.name)
         });
-        Ok(all)
+        Ok(mappings)
     }
 
     /// Reuses an existing mapping, because mapping an image again would create a second device.
     async fn map(&self, snapshot: Option<&str>, flags: &[&str]) -> Result<PathBuf, StorageError> {
-        let is_it = |it: &Mapping| it.snap == snapshot.unwrap_or("-");
-        if let Some(found) = self.mappings().await?.into_iter().find(is_it) {
+        let is_match = |mapping: &Mapping| mapping.snap == snapshot.unwrap_or("-");
+        if let Some(found) = self.mappings().await?.into_iter().find(is_match) {
             return Ok(found.device);
         }
         // `noshare` gives the mapping its own client, so blocklisting it spares other images.
         let map = self
             .on_it(&["device", "map", "--options=noshare"])
             .args(flags)
-            .args(snapshot.map(|it| format!("--snap={it}")));
+            .args(snapshot.map(|name| format!("--snap={name}")));
         Ok(self.runner.run(map).await.map_err(self.failed("map"))?.text().trim().into())
     }
 
-    fn on_snapshot(&self, verb: &str, id: impl std::fmt::Display) -> Command {
-        self.on_it(&["snap", verb]).arg(format!("--snap={id}"))
+    fn on_snapshot(&self, subcommand: &str, id: impl std::fmt::Display) -> Command {
+        self.on_it(&["snap", subcommand]).arg(format!("--snap={id}"))
     }
 
     async fn has_snapshot(&self, id: SnapshotUuid) -> Result<bool, StorageError> {
-        let all = match self.read::<Vec<Snap>>(self.on_it(&["snap", "ls"])).await {
+        let snapshots = match self.read::<Vec<Snap>>(self.on_it(&["snap", "ls"])).await {
             Err(_) if self.size().await?.is_none() => Vec::new(),
-            all => all.map_err(self.failed("list the snapshots of"))?,
+            snapshots => snapshots.map_err(self.failed("list the snapshots of"))?,
         };
-        Ok(all.iter().any(|snapshot| snapshot.name == id.to_string()))
+        Ok(snapshots.iter().any(|snapshot| snapshot.name == id.to_string()))
     }
 
     async fn unmap(&self) -> Result<(), StorageError> {
         self.unmap_if(|snapshot| snapshot == "-").await
     }
 
-    async fn unmap_if(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
-        for it in self.mappings().await?.into_iter().filter(|it| is_meant(&it.snap)) {
-            let unmap = self.command(&["device", "unmap"]).arg(it.device);
+    async fn unmap_if(&self, is_selected: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+        for mapping in
+            self.mappings().await?.into_iter().filter(|mapping| is_selected(&mapping.snap))
+        {
+            let unmap = self.command(&["device", "unmap"]).arg(mapping.device);
             self.change_within(UNMAP_TRIES, "unmap", unmap).await?;
         }
         Ok(())
@@ -473,7 +476,7 @@ impl KeptSnapshots for RbdStorage {
                 std::pin::pin!(image.change("revert", command.timeout(ROLLBACK_TIME)));
             loop {
                 match tokio::time::timeout(ROLLBACK_SIGN, &mut rollback).await {
-                    Ok(done) => break done?,
+                    Ok(result) => break result?,
                     Err(_) => gantry_host::stall::made(),
                 }
             }
@@ -494,19 +497,19 @@ impl KeptSnapshots for RbdStorage {
     }
 }
 
-fn snapshot_of(mark: &str) -> String {
-    format!("{MARK_PREFIX}{mark}")
+fn snapshot_of(checkpoint: &str) -> String {
+    format!("{MARK_PREFIX}{checkpoint}")
 }
 
 impl Marks for RbdStorage {
     fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            let all = image.read::<Vec<Snap>>(image.on_it(&["snap", "ls"])).await;
-            let all = all.map_err(image.failed("list the snapshots of"))?;
-            Ok(all
+            let snapshots = image.read::<Vec<Snap>>(image.on_it(&["snap", "ls"])).await;
+            let snapshots = snapshots.map_err(image.failed("list the snapshots of"))?;
+            Ok(snapshots
                 .iter()
-                .filter_map(|it| Some(it.name.strip_prefix(MARK_PREFIX)?.into()))
+                .filter_map(|snapshot| Some(snapshot.name.strip_prefix(MARK_PREFIX)?.into()))
                 .collect())
         })
     }
@@ -523,23 +526,28 @@ impl Marks for RbdStorage {
     }
 
     fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
-        Box::pin(async { self.image(disk)?.unmap_if(|it| it == snapshot_of(name)).await })
+        Box::pin(async {
+            self.image(disk)?.unmap_if(|snapshot| snapshot == snapshot_of(name)).await
+        })
     }
 
     /// `--whole-object` would be faster, but reports 4 MiB for each small write.
     fn changes<'a>(
         &'a self,
         disk: &'a Volume,
-        marks: [&'a str; 2],
+        names: [&'a str; 2],
     ) -> Done<'a, Vec<std::ops::Range<u64>>> {
         Box::pin(async move {
             let image = self.image(disk)?;
-            let [old, new] = marks.map(snapshot_of);
+            let [old, new] = names.map(snapshot_of);
             let diff = image.on_it(&["diff", &format!("--from-snap={old}")]);
-            let all = image.read::<Vec<Change>>(diff.arg(format!("--snap={new}"))).await;
-            let mut all = all.map_err(image.failed("compare two snapshots of"))?;
-            all.sort_by_key(|it| it.offset);
-            Ok(all.iter().map(|it| it.offset..it.offset.saturating_add(it.length)).collect())
+            let extents = image.read::<Vec<Change>>(diff.arg(format!("--snap={new}"))).await;
+            let mut extents = extents.map_err(image.failed("compare two snapshots of"))?;
+            extents.sort_by_key(|extent| extent.offset);
+            Ok(extents
+                .iter()
+                .map(|extent| extent.offset..extent.offset.saturating_add(extent.length))
+                .collect())
         })
     }
 

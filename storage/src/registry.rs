@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_named() {
+    fn the_error_for_a_missing_backend_names_its_template() {
         let error = StorageRegistry::new().get(DiskTemplate::File).err().expect("empty");
         assert_eq!(error.to_string(), "storage file is not set up on this node");
     }

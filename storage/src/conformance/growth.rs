@@ -11,12 +11,12 @@ use crate::error::StorageError;
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! growth_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::growth:
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance::growth:
             a_grown_disk_keeps_its_content_and_the_rest_is_as_reported
             a_disk_never_shrinks
             a_disk_that_does_not_exist_does_not_grow
-            a_grown_disk_can_be_used_by_a_guest_that_was_described_before
+            a_grown_disk_attaches_with_its_old_size
             a_lost_growth_is_resolved
         }
     };
@@ -25,34 +25,34 @@ macro_rules! growth_tests {
 /// Generates the test for a backend that grows disks and knows its free space.
 #[macro_export]
 macro_rules! growth_capacity_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::growth:
-            a_growth_without_room_leaves_the_disk_as_it_was
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance::growth:
+            growing_without_space_leaves_the_disk_unchanged
         }
     };
 }
 
-async fn grow(bench: &dyn Bench, disk: &Volume) -> Result<Allocated, StorageError> {
-    let storage = bench.storage();
+async fn grow(fixture: &dyn Bench, disk: &Volume) -> Result<Allocated, StorageError> {
+    let storage = fixture.storage();
     let grow = storage.capabilities().grow.expect("its disks can grow");
     grow.grow(disk).await
 }
 
-async fn size(bench: &dyn Bench, disk: &Volume) -> u64 {
-    bench.storage().find(disk).await.expect("asks").expect("exists").size_bytes
+async fn size(fixture: &dyn Bench, disk: &Volume) -> u64 {
+    fixture.storage().find(disk).await.expect("asks").expect("exists").size_bytes
 }
 
 /// Growing changes only the size.
-pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let system = bootable(b's', SIZE.bytes() as usize);
-    let image = bench.image(&system);
-    write_image(bench, &disk, &image).await.expect("written");
+    let image = fixture.image(&system);
+    write_image(fixture, &disk, &image).await.expect("written");
     let grown = Volume { size: LARGER, ..disk };
-    let added = grow(bench, &grown).await.expect("has room");
-    assert!(size(bench, &grown).await >= LARGER.bytes());
-    assert_eq!(size(bench, &grown).await, added.size_bytes);
-    if let Some(bytes) = content(bench, &grown).await {
+    let added = grow(fixture, &grown).await.expect("has room");
+    assert!(size(fixture, &grown).await >= LARGER.bytes());
+    assert_eq!(size(fixture, &grown).await, added.size_bytes);
+    if let Some(bytes) = content(fixture, &grown).await {
         let (kept, rest) = bytes.split_at(system.len());
         assert!(kept == system);
         assert!(!added.reads_as_zeros || rest.iter().all(|byte| *byte == 0));
@@ -60,50 +60,50 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &
 }
 
 /// A repeated or outdated request to grow does not shrink the disk.
-pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
+pub async fn a_disk_never_shrinks(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
     let grown = Volume { size: LARGER, ..disk.clone() };
-    for wanted in [&grown, &grown, &disk] {
-        grow(bench, wanted).await.expect("is large enough");
-        assert!(size(bench, &grown).await >= LARGER.bytes());
+    for requested in [&grown, &grown, &disk] {
+        grow(fixture, requested).await.expect("is large enough");
+        assert!(size(fixture, &grown).await >= LARGER.bytes());
     }
 }
 
 /// Growing is all or nothing.
-pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let before = size(bench, &disk).await;
-    let too_large = Volume { size: bench.too_large().size, ..disk.clone() };
-    let error = grow(bench, &too_large).await.expect_err("no room");
+pub async fn growing_without_space_leaves_the_disk_unchanged(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let before = size(fixture, &disk).await;
+    let too_large = Volume { size: fixture.too_large().size, ..disk.clone() };
+    let error = grow(fixture, &too_large).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
-    assert_eq!(size(bench, &disk).await, before);
+    assert_eq!(size(fixture, &disk).await, before);
 }
 
 /// Growing does not create a missing disk.
-pub async fn a_disk_that_does_not_exist_does_not_grow(bench: &mut dyn Bench) {
-    let never_made = bench.disk(SIZE);
-    let error = grow(bench, &never_made).await.expect_err("no disk");
+pub async fn a_disk_that_does_not_exist_does_not_grow(fixture: &mut dyn Bench) {
+    let never_created = fixture.disk(SIZE);
+    let error = grow(fixture, &never_created).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
-    assert!(bench.storage().find(&never_made).await.expect("asks").is_none());
+    assert!(fixture.storage().find(&never_created).await.expect("asks").is_none());
 }
 
 /// A node may restart a guest with its last description, from before the disk grew.
-pub async fn a_grown_disk_can_be_used_by_a_guest_that_was_described_before(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    grow(bench, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
-    let storage = bench.storage();
+pub async fn a_grown_disk_attaches_with_its_old_size(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    grow(fixture, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
+    let storage = fixture.storage();
     storage.attach(&disk).await.expect("is larger");
     storage.detach(&disk).await.expect("detaches");
 }
 
 /// Recovery tells whether a disk has been grown.
-pub async fn a_lost_growth_is_resolved(bench: &mut dyn Bench) {
-    let disk = Volume { size: LARGER, ..made(bench).await };
+pub async fn a_lost_growth_is_resolved(fixture: &mut dyn Bench) {
+    let disk = Volume { size: LARGER, ..made(fixture).await };
     let intent = DiskGrow { disk: disk.clone() };
-    let storage = bench.storage();
+    let storage = fixture.storage();
     assert_eq!(storage.recover(DiskIntent::Grow(&intent)).await, Recovery::NotStarted);
-    grow(bench, &disk).await.expect("has room");
-    bench.restart();
-    let recovered = bench.storage().recover(DiskIntent::Grow(&intent)).await;
+    grow(fixture, &disk).await.expect("has room");
+    fixture.restart();
+    let recovered = fixture.storage().recover(DiskIntent::Grow(&intent)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
 }

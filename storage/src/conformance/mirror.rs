@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::config::MirrorRole::{Primary, Secondary, Shared};
-use gantry_model::config::Replica::{Primary as One, Secondary as Other};
+use gantry_model::config::Replica::{Primary as First, Secondary as Second};
 use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaTrouble, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::ReplicaChange;
@@ -30,14 +30,14 @@ macro_rules! mirror_tests {
             a_replica_is_primary_while_it_is_attached
             two_replicas_are_in_use_only_while_both_are_shared
             an_outdated_replica_is_not_used_until_it_has_caught_up
-            a_split_brain_stays_until_one_side_is_discarded
+            a_split_brain_persists_until_one_replica_is_discarded
         }
     };
 }
 
 /// An operation that a test runs on one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "they are the methods of the same names")]
+#[expect(missing_docs, reason = "each variant calls the method of the same name")]
 pub enum Request {
     Create,
     Remove,
@@ -68,7 +68,7 @@ pub trait Pair: Send + Sync {
 pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Reply {
     let mirror = storage.capabilities().mirror.expect("has replicas");
     let fault = |error: StorageError| Fault::from_error(error.code(), "serve a test", &error);
-    let done = match &request {
+    let result = match &request {
         Request::Create => storage.create(&new_disk(disk)).await.map(drop),
         Request::Remove => storage.remove(disk).await,
         Request::Attach => storage.attach(disk).await.map(drop),
@@ -78,7 +78,7 @@ pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Re
         Request::Change(change) => mirror.change(disk, change).await,
         Request::State => return mirror.state(disk).await.map(Some).map_err(fault),
     };
-    done.map(|()| None).map_err(fault)
+    result.map(|()| None).map_err(fault)
 }
 
 async fn does(pair: &dyn Pair, replica: Replica, requests: &[Request]) {
@@ -94,8 +94,9 @@ async fn refuses(pair: &dyn Pair, replica: Replica, request: Request) {
 }
 
 async fn states(pair: &dyn Pair) -> [MirrorState; 2] {
-    let ask = async |it| pair.ask(it, Request::State).await.expect("exists").expect("a state");
-    [ask(One).await, ask(Other).await]
+    let state_of =
+        async |replica| pair.ask(replica, Request::State).await.expect("exists").expect("a state");
+    [state_of(First).await, state_of(Second).await]
 }
 
 async fn roles(pair: &dyn Pair) -> [MirrorRole; 2] {
@@ -103,9 +104,9 @@ async fn roles(pair: &dyn Pair) -> [MirrorRole; 2] {
 }
 
 async fn until(pair: &dyn Pair, is_reached: fn([MirrorState; 2]) -> bool) {
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     while !is_reached(states(pair).await) {
-        assert!(begun.elapsed() < SETTLE_TIME_MAX, "still {:?}", states(pair).await);
+        assert!(started.elapsed() < SETTLE_TIME_MAX, "still {:?}", states(pair).await);
         tokio::time::sleep(LOOK_PAUSE).await;
     }
 }
@@ -115,13 +116,13 @@ fn are_equal(states: [MirrorState; 2]) -> bool {
 }
 
 async fn create(pair: &dyn Pair) {
-    does(pair, One, &[Request::Create]).await;
-    does(pair, Other, &[Request::Create]).await;
+    does(pair, First, &[Request::Create]).await;
+    does(pair, Second, &[Request::Create]).await;
     until(pair, are_equal).await;
 }
 
 async fn remove(pair: &dyn Pair) {
-    for replica in [One, Other] {
+    for replica in [First, Second] {
         does(pair, replica, &[Request::Detach, Request::Remove]).await;
     }
 }
@@ -134,9 +135,9 @@ async fn cut(pair: &dyn Pair) {
 /// Attaching promotes a replica and detaching demotes it. Both are idempotent.
 pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, One, &[Request::Attach, Request::Attach]).await;
+    does(pair, First, &[Request::Attach, Request::Attach]).await;
     assert_eq!(roles(pair).await, [Primary, Secondary]);
-    does(pair, One, &[Request::Detach, Request::Detach]).await;
+    does(pair, First, &[Request::Detach, Request::Detach]).await;
     assert_eq!(roles(pair).await, [Secondary, Secondary]);
     remove(pair).await;
 }
@@ -144,12 +145,12 @@ pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
 /// A migration needs two primaries. Until one is demoted, a guest may write on either node.
 pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, One, &[Request::SetRole(Shared)]).await;
-    does(pair, Other, &[Request::SetRole(Shared), Request::Attach]).await;
+    does(pair, First, &[Request::SetRole(Shared)]).await;
+    does(pair, Second, &[Request::SetRole(Shared), Request::Attach]).await;
     assert_eq!(roles(pair).await, [Shared, Shared]);
-    refuses(pair, Other, Request::SetRole(Primary)).await;
-    does(pair, One, &[Request::SetRole(Secondary)]).await;
-    does(pair, Other, &[Request::SetRole(Primary)]).await;
+    refuses(pair, Second, Request::SetRole(Primary)).await;
+    does(pair, First, &[Request::SetRole(Secondary)]).await;
+    does(pair, Second, &[Request::SetRole(Primary)]).await;
     assert_eq!(roles(pair).await, [Secondary, Primary]);
     remove(pair).await;
 }
@@ -157,30 +158,33 @@ pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn P
 /// The primary continues alone. The secondary cannot take over before it has resynchronized.
 pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
     create(pair).await;
-    does(pair, One, &[Request::Attach]).await;
+    does(pair, First, &[Request::Attach]).await;
     cut(pair).await;
-    refuses(pair, Other, Request::SetRole(Shared)).await;
-    does(pair, One, &[Request::Wipe, Request::Detach]).await;
-    does(pair, Other, &[Request::Change(ReplicaChange::Outdate)]).await;
-    refuses(pair, Other, Request::Attach).await;
+    refuses(pair, Second, Request::SetRole(Shared)).await;
+    does(pair, First, &[Request::Wipe, Request::Detach]).await;
+    does(pair, Second, &[Request::Change(ReplicaChange::Outdate)]).await;
+    refuses(pair, Second, Request::Attach).await;
     pair.set_link(true).await;
     until(pair, are_equal).await;
-    does(pair, Other, &[Request::Attach]).await;
+    does(pair, Second, &[Request::Attach]).await;
     remove(pair).await;
 }
 
 /// Neither replica overwrites the other until the operator chooses one.
-pub async fn a_split_brain_stays_until_one_side_is_discarded(pair: &mut dyn Pair) {
+pub async fn a_split_brain_persists_until_one_replica_is_discarded(pair: &mut dyn Pair) {
     create(pair).await;
     cut(pair).await;
-    for replica in [One, Other] {
+    for replica in [First, Second] {
         does(pair, replica, &[Request::Attach, Request::Wipe, Request::Detach]).await;
     }
     pair.set_link(true).await;
-    until(pair, |all| all.iter().any(|it| it.trouble == Some(ReplicaTrouble::StandAlone))).await;
+    until(pair, |states| {
+        states.iter().any(|state| state.trouble == Some(ReplicaTrouble::StandAlone))
+    })
+    .await;
     assert!(states(pair).await.iter().all(|state| state.in_sync && state.trouble.is_some()));
-    does(pair, Other, &[Request::Change(ReplicaChange::Discard)]).await;
-    does(pair, One, &[Request::Change(ReplicaChange::Connect)]).await;
+    does(pair, Second, &[Request::Change(ReplicaChange::Discard)]).await;
+    does(pair, First, &[Request::Change(ReplicaChange::Connect)]).await;
     until(pair, are_equal).await;
     remove(pair).await;
 }

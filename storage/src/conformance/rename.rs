@@ -11,18 +11,18 @@ use crate::error::StorageError;
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
 macro_rules! rename_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::rename:
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance::rename:
             a_renamed_disk_keeps_its_content
-            a_name_that_is_taken_is_refused
-            a_lost_renaming_is_resolved
+            renaming_to_an_existing_name_is_refused
+            an_interrupted_rename_is_recovered
         }
     };
 }
 
-async fn rename(bench: &dyn Bench, rename: &DiskRename) -> Result<(), StorageError> {
-    let storage = bench.storage();
-    storage.capabilities().rename.expect("can do it").rename(rename).await
+async fn rename(fixture: &dyn Bench, rename: &DiskRename) -> Result<(), StorageError> {
+    let storage = fixture.storage();
+    storage.capabilities().rename.expect("supports renaming").rename(rename).await
 }
 
 /// A request to move the disk at `old`'s location to `new`'s location.
@@ -31,45 +31,45 @@ fn renaming(old: &Volume, new: &Volume) -> DiskRename {
 }
 
 /// Renaming is idempotent, and the reverse rename restores the original state.
-pub async fn a_renamed_disk_keeps_its_content(bench: &mut dyn Bench) {
-    let old = made(bench).await;
-    let new = bench.disk(SIZE);
+pub async fn a_renamed_disk_keeps_its_content(fixture: &mut dyn Bench) {
+    let old = made(fixture).await;
+    let new = fixture.disk(SIZE);
     let system = bootable(b's', 1000);
-    let image = bench.image(&system);
-    write_image(bench, &old, &image).await.expect("written");
+    let image = fixture.image(&system);
+    write_image(fixture, &old, &image).await.expect("written");
     for _ in 0..2 {
-        rename(bench, &renaming(&old, &new)).await.expect("renamed, however often");
-        assert!(exists(bench, &new).await && !exists(bench, &old).await);
+        rename(fixture, &renaming(&old, &new)).await.expect("renaming is idempotent");
+        assert!(exists(fixture, &new).await && !exists(fixture, &old).await);
     }
-    if let Some(bytes) = content(bench, &new).await {
+    if let Some(bytes) = content(fixture, &new).await {
         assert!(bytes.starts_with(&system));
     }
     let back = DiskRename { owner: None, ..renaming(&new, &old) };
-    rename(bench, &back).await.expect("renamed back");
-    assert!(exists(bench, &old).await && !exists(bench, &new).await);
+    rename(fixture, &back).await.expect("renamed back");
+    assert!(exists(fixture, &old).await && !exists(fixture, &new).await);
 }
 
 /// A rename never overwrites a disk, and fails if the source does not exist.
-pub async fn a_name_that_is_taken_is_refused(bench: &mut dyn Bench) {
-    let one = made(bench).await;
-    let other = made(bench).await;
-    let error = rename(bench, &renaming(&one, &other)).await.expect_err("taken");
+pub async fn renaming_to_an_existing_name_is_refused(fixture: &mut dyn Bench) {
+    let source = made(fixture).await;
+    let existing = made(fixture).await;
+    let error = rename(fixture, &renaming(&source, &existing)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
-    assert!(exists(bench, &one).await && exists(bench, &other).await);
-    let missing = bench.disk(SIZE);
-    let free = bench.disk(SIZE);
-    let error = rename(bench, &renaming(&missing, &free)).await.expect_err("no disk");
+    assert!(exists(fixture, &source).await && exists(fixture, &existing).await);
+    let missing = fixture.disk(SIZE);
+    let free = fixture.disk(SIZE);
+    let error = rename(fixture, &renaming(&missing, &free)).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
 }
 
 /// Recovery reports `NotStarted` before the rename and `Done` after it.
-pub async fn a_lost_renaming_is_resolved(bench: &mut dyn Bench) {
-    let old = made(bench).await;
-    let new = bench.disk(SIZE);
+pub async fn an_interrupted_rename_is_recovered(fixture: &mut dyn Bench) {
+    let old = made(fixture).await;
+    let new = fixture.disk(SIZE);
     let intent = renaming(&old, &new);
-    let recovered = bench.storage().recover(DiskIntent::Rename(&intent)).await;
+    let recovered = fixture.storage().recover(DiskIntent::Rename(&intent)).await;
     assert_eq!(recovered, Recovery::NotStarted);
-    rename(bench, &intent).await.expect("renamed");
-    bench.restart();
-    assert_eq!(bench.storage().recover(DiskIntent::Rename(&intent)).await, done());
+    rename(fixture, &intent).await.expect("renamed");
+    fixture.restart();
+    assert_eq!(fixture.storage().recover(DiskIntent::Rename(&intent)).await, done());
 }

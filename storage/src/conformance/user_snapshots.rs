@@ -10,9 +10,9 @@ use crate::contract::user_snapshots::KeptSnapshots;
 
 /// Generates one test per case, like [`conformance_tests!`](crate::conformance_tests).
 #[macro_export]
-macro_rules! kept_snapshot_tests {
-    ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::user_snapshots:
+macro_rules! user_snapshot_tests {
+    ($fixture:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$fixture $(, ignore = $reason)?]; conformance::user_snapshots:
             a_disk_goes_back_and_forth_between_its_snapshots
             a_reverted_disk_keeps_its_size
             a_discarded_snapshot_is_missing_and_its_disk_stays
@@ -22,67 +22,74 @@ macro_rules! kept_snapshot_tests {
 }
 
 fn kept(storage: &dyn Storage) -> &dyn KeptSnapshots {
-    storage.capabilities().kept.expect("has lasting snapshots")
+    storage.capabilities().kept.expect("supports user snapshots")
 }
 
-async fn take(bench: &mut dyn Bench, disk: &Volume) -> SnapshotUuid {
-    let id = SnapshotUuid(bench.disk(SIZE).uuid.0);
-    let storage = bench.storage();
-    kept(&*storage).prepare(disk, id).await.expect("has room");
+async fn take(fixture: &mut dyn Bench, disk: &Volume) -> SnapshotUuid {
+    let id = SnapshotUuid(fixture.disk(SIZE).uuid.0);
+    let storage = fixture.storage();
+    kept(&*storage).prepare(disk, id).await.expect("there is enough space");
     kept(&*storage).take(disk, id).await.expect("taken");
     id
 }
 
-async fn revert(bench: &dyn Bench, disk: &Volume, id: SnapshotUuid) {
-    kept(&*bench.storage()).revert(&new_disk(disk), id).await.expect("reverted");
+async fn revert(fixture: &dyn Bench, disk: &Volume, id: SnapshotUuid) {
+    kept(&*fixture.storage()).revert(&new_disk(disk), id).await.expect("reverted");
 }
 
 /// A revert keeps the snapshot that it restores, and all later snapshots.
-pub async fn a_disk_goes_back_and_forth_between_its_snapshots(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let first = (fill(bench, &disk, b'1').await, take(bench, &disk).await);
-    let second = (fill(bench, &disk, b'2').await, take(bench, &disk).await);
+pub async fn a_disk_goes_back_and_forth_between_its_snapshots(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let first = (fill(fixture, &disk, b'1').await, take(fixture, &disk).await);
+    let second = (fill(fixture, &disk, b'2').await, take(fixture, &disk).await);
     for (bytes, id) in [&first, &second, &first] {
-        revert(bench, &disk, *id).await;
-        assert!(content(bench, &disk).await.as_ref() == Some(bytes));
-        fill(bench, &disk, b'x').await;
+        revert(fixture, &disk, *id).await;
+        assert!(content(fixture, &disk).await.as_ref() == Some(bytes));
+        fill(fixture, &disk, b'x').await;
     }
 }
 
 /// The configuration records only the current size, so a revert must not shrink the disk.
-pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let mut old = fill(bench, &disk, b'o').await;
-    let id = take(bench, &disk).await;
+pub async fn a_reverted_disk_keeps_its_size(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let mut old = fill(fixture, &disk, b'o').await;
+    let id = take(fixture, &disk).await;
     let grown = Volume { size: LARGER, ..disk };
-    bench.storage().capabilities().grow.expect("can grow").grow(&grown).await.expect("has room");
-    fill(bench, &grown, b'n').await;
-    revert(bench, &grown, id).await;
+    fixture
+        .storage()
+        .capabilities()
+        .grow
+        .expect("can grow")
+        .grow(&grown)
+        .await
+        .expect("there is enough space");
+    fill(fixture, &grown, b'n').await;
+    revert(fixture, &grown, id).await;
     old.resize(usize::try_from(LARGER.bytes()).expect("is small"), 0);
-    assert!(content(bench, &grown).await == Some(old));
+    assert!(content(fixture, &grown).await == Some(old));
 }
 
 /// Discarding a snapshot is idempotent.
-pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let storage = bench.storage();
-    let id = take(bench, &disk).await;
-    let new = fill(bench, &disk, b'n').await;
+pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let storage = fixture.storage();
+    let id = take(fixture, &disk).await;
+    let new = fill(fixture, &disk, b'n').await;
     kept(&*storage).check(&disk, id).await.expect("exists");
     for _ in 0..2 {
         kept(&*storage).discard(&disk, id).await.expect("removed");
     }
     let error = kept(&*storage).check(&disk, id).await.expect_err("is gone");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
-    assert!(content(bench, &disk).await == Some(new));
+    assert!(content(fixture, &disk).await == Some(new));
 }
 
 /// Removing a disk leaves no orphaned snapshots.
-pub async fn snapshots_are_removed_with_their_disk(bench: &mut dyn Bench) {
-    let disk = made(bench).await;
-    let storage = bench.storage();
-    let id = take(bench, &disk).await;
+pub async fn snapshots_are_removed_with_their_disk(fixture: &mut dyn Bench) {
+    let disk = made(fixture).await;
+    let storage = fixture.storage();
+    let id = take(fixture, &disk).await;
     storage.remove(&disk).await.expect("removed");
-    assert!(!exists(bench, &disk).await);
+    assert!(!exists(fixture, &disk).await);
     kept(&*storage).check(&disk, id).await.expect_err("is gone");
 }

@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn a_write_changes_only_the_checksum_of_its_block() {
         let disk = tempfile::NamedTempFile::new().expect("created");
-        disk.as_file().set_len(4 * BLOCK).expect("has room");
+        disk.as_file().set_len(4 * BLOCK).expect("there is enough space");
         let before = block_checksums(disk.path(), BLOCK..4 * BLOCK).expect("read");
         disk.as_file().write_all_at(&[1], 3 * BLOCK - 1).expect("written");
         let after = block_checksums(disk.path(), BLOCK..4 * BLOCK).expect("read");
@@ -61,7 +61,7 @@ mod tests {
         let [short, padded] = [BLOCK - 100, BLOCK].map(|length| {
             let disk = tempfile::NamedTempFile::new().expect("created");
             disk.as_file().write_all_at(b"data", 0).expect("written");
-            disk.as_file().set_len(length).expect("has room");
+            disk.as_file().set_len(length).expect("there is enough space");
             block_checksums(disk.path(), 0..BLOCK).expect("read")
         });
         assert_eq!(short, padded);

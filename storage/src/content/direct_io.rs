@@ -42,14 +42,14 @@ impl DirectFile {
     /// Runs `io` on the direct descriptor if `range` is aligned, and on the buffered one otherwise.
     pub(crate) fn at(
         &self,
-        part: &Range<u64>,
+        range: &Range<u64>,
         mut io: impl FnMut(&File) -> io::Result<()>,
     ) -> io::Result<()> {
-        let is_aligned = (part.start | part.end).is_multiple_of(ALIGNMENT as u64);
+        let is_aligned = (range.start | range.end).is_multiple_of(ALIGNMENT as u64);
         match self.direct.as_ref().filter(|_| is_aligned).map(&mut io) {
             // The device has larger blocks than `ALIGNMENT`.
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.cached),
-            Some(done) => done,
+            Some(result) => result,
             None => io(&self.cached),
         }
     }

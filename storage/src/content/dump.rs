@@ -29,18 +29,18 @@ const UNFLUSHED_BYTES_MAX: usize = 64 << 20;
 
 static ZEROS: [u8; 4096] = [0; 4096];
 
-fn header(length: usize, second: u32) -> Vec<u8> {
-    [length as u32, second].map(u32::to_be_bytes).concat()
+fn header(length: usize, payload_length_or_checksum: u32) -> Vec<u8> {
+    [length as u32, payload_length_or_checksum].map(u32::to_be_bytes).concat()
 }
 
 /// Adds a chunk to the checksum. `data` is empty for a chunk of zeros.
-fn add(sum: &mut Hasher, length: usize, data: &[u8]) {
-    sum.update(&header(length, data.len() as u32));
-    sum.update(data);
+fn add(checksum: &mut Hasher, length: usize, data: &[u8]) {
+    checksum.update(&header(length, data.len() as u32));
+    checksum.update(data);
 }
 
-fn damaged(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn damaged(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Encodes a file, a device or a pipe as frames.
@@ -77,16 +77,16 @@ impl DumpReader {
         if length == 0 {
             return Ok(Some(header(0, sum.finalize()).into()));
         }
-        if frame[HEADER_BYTES..].chunks(ZEROS.len()).all(|it| it == &ZEROS[..it.len()]) {
+        if frame[HEADER_BYTES..].chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
             frame = vec![0; HEADER_BYTES];
         }
         let data = &frame[HEADER_BYTES..];
         add(&mut sum, length, data);
         self.sum = Some(sum);
-        let packed = (self.compression > 0).then(|| compress_to_vec(data, self.compression));
-        if let Some(packed) = packed.filter(|packed| packed.len() < data.len()) {
+        let compressed = (self.compression > 0).then(|| compress_to_vec(data, self.compression));
+        if let Some(compressed) = compressed.filter(|compressed| compressed.len() < data.len()) {
             frame.truncate(HEADER_BYTES);
-            frame.extend_from_slice(&packed);
+            frame.extend_from_slice(&compressed);
         }
         let head = header(length, (frame.len() - HEADER_BYTES) as u32);
         frame[..HEADER_BYTES].copy_from_slice(&head);
@@ -165,52 +165,53 @@ impl DumpWriter {
     /// Stores the first frame in `bytes` and returns its length, or `None` if it is incomplete.
     fn take_frame(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
         let [length, second, ..] = bytes.as_chunks::<4>().0 else { return Ok(None) };
-        let [length, sent] = [*length, *second].map(|it| u32::from_be_bytes(it) as usize);
+        let [length, payload_length] =
+            [*length, *second].map(|word| u32::from_be_bytes(word) as usize);
         let sum = self.sum.as_mut().ok_or_else(|| damaged("data follow the end of the dump"))?;
-        if length == 0 && sum.clone().finalize() as usize == sent {
+        if length == 0 && sum.clone().finalize() as usize == payload_length {
             self.sum = None;
             return Ok(Some(HEADER_BYTES));
-        } else if length == 0 || length > PIECE_BYTES || sent > length {
+        } else if length == 0 || length > PIECE_BYTES || payload_length > length {
             return Err(damaged("the dump was damaged on its way"));
         }
-        let Some(mut data) = bytes[HEADER_BYTES..].get(..sent) else { return Ok(None) };
+        let Some(mut data) = bytes[HEADER_BYTES..].get(..payload_length) else { return Ok(None) };
         let inflated;
-        if (1..length).contains(&sent) {
+        if (1..length).contains(&payload_length) {
             inflated = decompress_to_vec_with_limit(data, length).ok();
-            let whole = inflated.as_deref().filter(|it| it.len() == length);
+            let whole = inflated.as_deref().filter(|chunk| chunk.len() == length);
             data = whole.ok_or_else(|| damaged("the dump was damaged on its way"))?;
         }
         add(sum, length, data);
         self.store(length, data)?;
         stall::made();
-        Ok(Some(HEADER_BYTES + sent))
+        Ok(Some(HEADER_BYTES + payload_length))
     }
 
     fn store(&mut self, length: usize, data: &[u8]) -> io::Result<()> {
-        let part = self.n_bytes..self.n_bytes + length as u64;
-        self.n_bytes = part.end;
+        let range = self.n_bytes..self.n_bytes + length as u64;
+        self.n_bytes = range.end;
         match (self.target, data.is_empty()) {
             (DumpTarget::Pipe, true) => self.file.write_all(&vec![0; length]),
             (DumpTarget::Pipe, false) => self.file.write_all(data),
-            (DumpTarget::Disk { bytes, .. }, _) if part.end > bytes => {
+            (DumpTarget::Disk { bytes, .. }, _) if range.end > bytes => {
                 Err(damaged("the dump is larger than the disk"))
             }
             (DumpTarget::Disk { is_blank: false, .. }, true) => {
-                BulkWriter::new(&self.file).zero(part)
+                BulkWriter::new(&self.file).zero(range)
             }
             (_, true) => Ok(()),
             (_, false) => {
                 self.stored_sum.update(data);
                 match self.stored.last_mut() {
-                    Some(last) if last.end == part.start => last.end = part.end,
-                    _ => self.stored.push(part.clone()),
+                    Some(last) if last.end == range.start => last.end = range.end,
+                    _ => self.stored.push(range.clone()),
                 }
                 self.n_unflushed += length;
                 if self.n_unflushed > UNFLUSHED_BYTES_MAX {
                     self.n_unflushed = 0;
                     self.file.sync_data()?;
                 }
-                BulkWriter::new(&self.file).write(part.start, data)
+                BulkWriter::new(&self.file).write(range.start, data)
             }
         }
     }
@@ -222,11 +223,11 @@ impl DumpWriter {
         gantry_host::fs::sparse::drop_cache(&file)?;
         let mut sum = Hasher::new();
         let mut buffer = vec![0; PIECE_BYTES];
-        for part in &self.stored {
-            for start in part.clone().step_by(PIECE_BYTES) {
-                let piece = &mut buffer[..(part.end - start).min(PIECE_BYTES as u64) as usize];
-                file.read_exact_at(piece, start)?;
-                sum.update(piece);
+        for range in &self.stored {
+            for start in range.clone().step_by(PIECE_BYTES) {
+                let chunk = &mut buffer[..(range.end - start).min(PIECE_BYTES as u64) as usize];
+                file.read_exact_at(chunk, start)?;
+                sum.update(chunk);
                 stall::made();
             }
         }
@@ -277,11 +278,11 @@ mod tests {
 
     fn written(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
         let mut file = file_with(old);
-        let mut all = Vec::new();
+        let mut contents = Vec::new();
         let mut writer = DumpWriter::new(file.try_clone()?, target);
         stream.chunks(4_099).try_for_each(|bytes| writer.write(bytes))?;
         writer.finish()?;
-        file.rewind().and_then(|()| file.read_to_end(&mut all)).map(|_| all)
+        file.rewind().and_then(|()| file.read_to_end(&mut contents)).map(|_| contents)
     }
 
     // covers: X205
@@ -291,14 +292,14 @@ mod tests {
         let disk = DumpTarget::Disk { bytes: used.len() as u64, is_blank: false };
         for (old, target) in [(&[][..], DumpTarget::File), (&[], DumpTarget::Pipe), (&used, disk)] {
             for compression in [0, 1] {
-                let got = written(&stream(compression), old, target).expect("written");
-                assert!(got == content(), "{target:?}, level {compression}");
+                let actual = written(&stream(compression), old, target).expect("written");
+                assert!(actual == content(), "{target:?}, level {compression}");
             }
         }
     }
 
     #[test]
-    fn a_stream_that_is_cut_changed_or_too_long_is_refused() {
+    fn a_truncated_corrupted_or_oversized_stream_is_refused() {
         let whole = stream(0);
         let mut changed = whole.clone();
         changed[100] ^= 1;
@@ -318,9 +319,9 @@ mod fuzz {
         let file = std::panic::AssertUnwindSafe(tempfile::tempfile().expect("made"));
         bolero::check!().for_each(|bytes: &[u8]| {
             // Without small lengths, no frame would get past its header.
-            let bytes: Vec<u8> = bytes.iter().map(|it| it.saturating_sub(160)).collect();
+            let bytes: Vec<u8> = bytes.iter().map(|byte| byte.saturating_sub(160)).collect();
             let target = DumpTarget::Disk { bytes: 64, is_blank: true };
-            let _either = DumpWriter::new(file.try_clone().expect("cloned"), target).write(&bytes);
+            let _result = DumpWriter::new(file.try_clone().expect("cloned"), target).write(&bytes);
             assert!(file.metadata().expect("there").len() <= 64);
         });
     }

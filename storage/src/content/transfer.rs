@@ -27,17 +27,17 @@ use crate::content::direct_io::{AlignedBuffer, DirectFile};
 const PIECE_BYTES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 24;
 
-fn header(first: u64, length: u64, sent: u64) -> Vec<u8> {
-    [first, length, sent].map(u64::to_be_bytes).concat()
+fn header(offset_or_checksum: u64, length: u64, payload_length: u64) -> Vec<u8> {
+    [offset_or_checksum, length, payload_length].map(u64::to_be_bytes).concat()
 }
 
-fn add(sum: &mut Hasher, offset: u64, data: &[u8]) {
-    sum.update(&offset.to_be_bytes());
-    sum.update(data);
+fn add(checksum: &mut Hasher, offset: u64, data: &[u8]) {
+    checksum.update(&offset.to_be_bytes());
+    checksum.update(data);
 }
 
-fn damaged(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn damaged(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Encodes a range of a disk as frames.
@@ -55,10 +55,10 @@ pub struct PartReader {
 impl PartReader {
     /// Opens a byte range of a file or block device. `compression` is the deflate level, or 0 for
     /// no compression.
-    pub fn open(device: &Path, part: Range<u64>, compression: u8) -> io::Result<Self> {
+    pub fn open(device: &Path, range: Range<u64>, compression: u8) -> io::Result<Self> {
         let sum = Some(Hasher::new());
         let sent = VecDeque::new();
-        Ok(Self { file: File::open(device)?, rest: part, sum, compression, sent })
+        Ok(Self { file: File::open(device)?, rest: range, sum, compression, sent })
     }
 
     /// Returns the next frame, or `None` after the last one.
@@ -75,17 +75,19 @@ impl PartReader {
             let length = (end - start).min(PIECE_BYTES);
             self.rest.start = start + length;
             frame.resize(HEADER_BYTES + length as usize, 0);
-            let piece = &mut frame[HEADER_BYTES..];
-            self.file.read_exact_at(piece, start)?;
-            if piece.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
+            let chunk = &mut frame[HEADER_BYTES..];
+            self.file.read_exact_at(chunk, start)?;
+            if chunk.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
                 continue;
             }
-            add(&mut sum, start, piece);
+            add(&mut sum, start, chunk);
             self.sum = Some(sum);
-            let packed = (self.compression > 0).then(|| compress_to_vec(piece, self.compression));
-            if let Some(packed) = packed.filter(|packed| packed.len() < piece.len()) {
+            let compressed =
+                (self.compression > 0).then(|| compress_to_vec(chunk, self.compression));
+            if let Some(compressed) = compressed.filter(|compressed| compressed.len() < chunk.len())
+            {
                 frame.truncate(HEADER_BYTES);
-                frame.extend_from_slice(&packed);
+                frame.extend_from_slice(&compressed);
             }
             let head = header(start, length, (frame.len() - HEADER_BYTES) as u64);
             frame[..HEADER_BYTES].copy_from_slice(&head);
@@ -114,10 +116,10 @@ pub struct PartWriter {
 
 impl PartWriter {
     /// Opens a byte range of the target. `is_blank` means that the range already reads as zeros.
-    pub fn open(device: &Path, part: Range<u64>, is_blank: bool) -> io::Result<Self> {
+    pub fn open(device: &Path, range: Range<u64>, is_blank: bool) -> io::Result<Self> {
         Ok(Self {
             target: DirectFile::open(device, File::options().read(true).write(true))?,
-            rest: part,
+            rest: range,
             is_blank,
             head: Vec::new(),
             piece: AlignedBuffer::new(PIECE_BYTES),
@@ -132,17 +134,17 @@ impl PartWriter {
         while !bytes.is_empty() {
             let (head, rest) = bytes.split_at(bytes.len().min(HEADER_BYTES - self.head.len()));
             self.head.extend_from_slice(head);
-            let Some([first, length, sent]) = self.header()? else { break };
-            let room = &mut self.piece.first(sent)[self.n_filled..];
-            let (data, later) = rest.split_at(rest.len().min(room.len()));
-            room[..data.len()].copy_from_slice(data);
+            let Some([offset_or_checksum, length, payload_length]) = self.header()? else { break };
+            let unfilled = &mut self.piece.first(payload_length)[self.n_filled..];
+            let (data, remaining) = rest.split_at(rest.len().min(unfilled.len()));
+            unfilled[..data.len()].copy_from_slice(data);
             self.n_filled = self.n_filled + data.len();
-            bytes = later;
-            if self.n_filled as u64 == sent {
-                if sent < length {
-                    self.inflate(sent, length)?;
+            bytes = remaining;
+            if self.n_filled as u64 == payload_length {
+                if payload_length < length {
+                    self.inflate(payload_length, length)?;
                 }
-                self.store(first, length)?;
+                self.store(offset_or_checksum, length)?;
                 self.head.clear();
                 self.n_filled = 0;
             }
@@ -151,37 +153,42 @@ impl PartWriter {
     }
 
     fn header(&self) -> io::Result<Option<[u64; 3]>> {
-        let [first, length, sent] = self.head.as_chunks::<8>().0 else { return Ok(None) };
-        let [first, length, sent] = [*first, *length, *sent].map(u64::from_be_bytes);
-        let is_inside = first >= self.rest.start && length <= self.rest.end.saturating_sub(first);
-        let fits = sent <= length && length <= PIECE_BYTES;
+        let [offset_or_checksum, length, payload_length] = self.head.as_chunks::<8>().0 else {
+            return Ok(None);
+        };
+        let [offset_or_checksum, length, payload_length] =
+            [*offset_or_checksum, *length, *payload_length].map(u64::from_be_bytes);
+        let is_inside = offset_or_checksum >= self.rest.start
+            && length <= self.rest.end.saturating_sub(offset_or_checksum);
+        let fits = payload_length <= length && length <= PIECE_BYTES;
         if self.sum.is_some() || !fits || (length > 0 && !is_inside) {
             return Err(damaged("the other node has sent data that were not asked for"));
         }
-        Ok(Some([first, length, sent]))
+        Ok(Some([offset_or_checksum, length, payload_length]))
     }
 
-    fn inflate(&mut self, sent: u64, length: u64) -> io::Result<()> {
-        let data = decompress_to_vec_with_limit(self.piece.first(sent), length as usize).ok();
+    fn inflate(&mut self, payload_length: u64, length: u64) -> io::Result<()> {
+        let data =
+            decompress_to_vec_with_limit(self.piece.first(payload_length), length as usize).ok();
         let data = data.filter(|data| data.len() as u64 == length);
         let data = data.ok_or_else(|| damaged("the other node has sent damaged data"))?;
         self.piece.first(length).copy_from_slice(&data);
         Ok(())
     }
 
-    fn store(&mut self, first: u64, length: u64) -> io::Result<()> {
-        let start = if length == 0 { self.rest.end } else { first };
+    fn store(&mut self, offset_or_checksum: u64, length: u64) -> io::Result<()> {
+        let start = if length == 0 { self.rest.end } else { offset_or_checksum };
         if !self.is_blank {
             BulkWriter::new(&self.target.cached).zero(self.rest.start..start)?;
         }
         self.rest.start = start + length;
         if length == 0 {
-            self.sum = Some(first);
+            self.sum = Some(offset_or_checksum);
             return Ok(());
         }
         self.written.push(start..start + length);
-        let piece = self.piece.first(length);
-        self.target.at(&(start..start + length), |file| BulkWriter::new(file).write(start, piece))
+        let chunk = self.piece.first(length);
+        self.target.at(&(start..start + length), |file| BulkWriter::new(file).write(start, chunk))
     }
 
     /// Flushes and verifies the range. Returns the number of data bytes received, uncompressed.
@@ -191,9 +198,9 @@ impl PartWriter {
         sparse::drop_cache(&self.target.cached)?;
         let mut sum = Hasher::new();
         for range in &self.written {
-            let piece = self.piece.first(range.end - range.start);
-            self.target.at(range, |file| file.read_exact_at(piece, range.start))?;
-            add(&mut sum, range.start, piece);
+            let chunk = self.piece.first(range.end - range.start);
+            self.target.at(range, |file| file.read_exact_at(chunk, range.start))?;
+            add(&mut sum, range.start, chunk);
             stall::made();
         }
         if u64::from(sum.finalize()) == expected {
@@ -223,15 +230,15 @@ mod tests {
         std::iter::from_fn(|| reader.frame().expect("reads")).flatten().collect()
     }
 
-    fn copy(dir: &Path, stream: &[u8], part: Range<u64>) -> io::Result<u64> {
-        let mut writer = PartWriter::open(&dir.join("target"), part, false)?;
+    fn copy(dir: &Path, stream: &[u8], range: Range<u64>) -> io::Result<u64> {
+        let mut writer = PartWriter::open(&dir.join("target"), range, false)?;
         stream.chunks(1201).try_for_each(|bytes| writer.write(bytes))?;
         writer.finish()
     }
 
     // covers: D121
     #[test]
-    fn zeros_are_not_sent_and_the_copy_is_equal_all_the_same() {
+    fn zeros_are_not_sent_but_the_copy_is_identical() {
         for (compression, bytes_max) in [(0, 2 * PIECE_BYTES), (6, 1000)] {
             let dir = tempfile::tempdir().expect("tempdir");
             let stream = stream_and_target(dir.path(), compression);
@@ -244,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_is_cut_changed_or_outside_its_part_is_refused() {
+    fn a_truncated_corrupted_or_out_of_range_stream_is_refused() {
         for compression in [0, 6] {
             let dir = tempfile::tempdir().expect("tempdir");
             let mut stream = stream_and_target(dir.path(), compression);

@@ -35,7 +35,7 @@ pub trait Marks: Send + Sync {
 
     /// Returns the byte ranges that may differ between two checkpoints, in ascending order. The
     /// older checkpoint comes first in `names`.
-    fn changes<'a>(&'a self, disk: &'a Volume, marks: [&'a str; 2]) -> Done<'a, Vec<Range<u64>>>;
+    fn changes<'a>(&'a self, disk: &'a Volume, names: [&'a str; 2]) -> Done<'a, Vec<Range<u64>>>;
 
     /// Removes an existing checkpoint.
     fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a>;

@@ -106,8 +106,8 @@ pub(super) async fn observe(
     let running = resource::all(runner).await?;
     let mut fenced = BTreeSet::new();
     if is_installed && !running.is_empty() {
-        let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
-        fenced = fenced_disks(&shown.map_err(|error| unusable(error.to_string()))?.text());
+        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
+        fenced = fenced_disks(&output.map_err(|error| unusable(error.to_string()))?.text());
     }
     if !fenced.is_empty() {
         // Someone may have installed a different helper in the meantime.
@@ -119,7 +119,7 @@ pub(super) async fn observe(
         let is_connected = status.connection == Connection::Connected;
         let is_alone = status.is_primary && !is_connected;
         let suspensions: Vec<_> =
-            waiting.extract_if(.., |one| is_alone && one.disk == disk).collect();
+            waiting.extract_if(.., |suspension| is_alone && suspension.disk == disk).collect();
         let status = ReplicaStatus {
             disk,
             data: status.disk.into(),
@@ -137,16 +137,16 @@ pub(super) async fn observe(
 }
 
 fn suspensions() -> Result<Vec<Suspension>, StorageError> {
-    let failed = |source| StorageError::Io { attempt: "list", path: PIPES.into(), source };
+    let io_error = |source| StorageError::Io { attempt: "list", path: PIPES.into(), source };
     let parse = |name: &str| {
         let (disk, pid) = name.split_once('.')?;
         Some(Suspension { disk: disk.parse().ok()?, id: pid.parse().ok()? })
     };
-    let mut all = Vec::new();
-    for entry in fs::read_dir(PIPES).map_err(failed)? {
-        all.extend(entry.map_err(failed)?.file_name().to_str().and_then(parse));
+    let mut suspensions = Vec::new();
+    for entry in fs::read_dir(PIPES).map_err(io_error)? {
+        suspensions.extend(entry.map_err(io_error)?.file_name().to_str().and_then(parse));
     }
-    Ok(all)
+    Ok(suspensions)
 }
 
 pub(super) fn answer(suspension: Suspension, answer: Answer) -> Result<(), StorageError> {
@@ -163,10 +163,10 @@ pub(super) fn answer(suspension: Suspension, answer: Answer) -> Result<(), Stora
 }
 
 /// Finds the disks that have fencing enabled in the output of `drbdsetup show`.
-fn fenced_disks(shown: &str) -> BTreeSet<DiskUuid> {
+fn fenced_disks(output: &str) -> BTreeSet<DiskUuid> {
     let mut fenced = BTreeSet::new();
     let mut disk: Option<DiskUuid> = None;
-    for line in shown.lines() {
+    for line in output.lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["resource", name, ..] => disk = name.trim_matches('"').parse().ok(),
             ["fencing", "resource-and-stonith;", ..] => fenced.extend(disk),

@@ -138,19 +138,19 @@ impl Storage for DrbdStorage {
 
     fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
         Box::pin(async {
-            let all = resource::all(&*self.runner).await?.into_iter();
-            Ok(all.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
+            let running = resource::all(&*self.runner).await?.into_iter();
+            Ok(running.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
         })
     }
 
     fn examine<'a>(
         &'a self,
-        checkup: &'a Checkup,
+        check: &'a Checkup,
         pool: &'a str,
-        found: &'a mut Examination,
+        report: &'a mut Examination,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            resource::examine(&*self.runner, checkup, found).await;
+            resource::examine(&*self.runner, check, report).await;
             self.room(pool).await.map(drop)
         })
     }
@@ -288,7 +288,7 @@ impl Mirror for DrbdStorage {
                     Ok(())
                 }
                 ReplicaChange::Renew { mark, owner, keeps_old } => {
-                    self.renew(resource, (*mark, owner), *keeps_old).await
+                    self.renew(resource, *mark, owner, *keeps_old).await
                 }
                 ReplicaChange::Confirm => Ok(()),
                 ReplicaChange::Discard => self.discard(resource).await,

@@ -69,9 +69,9 @@ mod tests {
 
     use super::*;
 
-    fn link(set: &[(&str, &str)]) -> DrbdLink {
+    fn link(overrides: &[(&str, &str)]) -> DrbdLink {
         let mut link = DrbdLink::default();
-        for (name, text) in set {
+        for (name, text) in overrides {
             link.parameters.set(name, text).expect("valid");
         }
         link
@@ -79,10 +79,10 @@ mod tests {
 
     // covers: D20 D23 D24 D26 D29 D30 D33
     #[test]
-    fn the_rate_is_fixed_unless_the_controller_is_wanted() {
+    fn the_resync_rate_is_fixed_unless_dynamic_resync_is_enabled() {
         let fixed = "--on-io-error=detach --resync-rate=61440 --c-plan-ahead=0";
         assert_eq!(of_disk(&link(&[]), true).join(" "), fixed);
-        let set = [
+        let overrides = [
             ("dynamic-resync", "True"),
             ("c-max-rate", "9000"),
             ("disk-barriers", "fb"),
@@ -92,14 +92,16 @@ mod tests {
         let expected = "--on-io-error=detach --disk-barrier=no --disk-flushes=no --md-flushes=no \
             --c-plan-ahead=20 --c-fill-target=0 --c-delay-target=1 --c-max-rate=9000 \
             --c-min-rate=4096 --al-extents 3389";
-        assert_eq!(of_disk(&link(&set), true).join(" "), expected);
+        assert_eq!(of_disk(&link(&overrides), true).join(" "), expected);
     }
 
     // covers: D27 D28
     #[test]
-    fn a_migration_uses_protocol_c_whatever_is_set() {
+    fn dual_primary_mode_always_uses_protocol_c() {
         let link = link(&[("protocol", "A"), ("net-custom", "--protocol=B")]);
-        let last = |two| of_network(&link, two).into_iter().rfind(|it| it.contains("protocol"));
+        let last = |two_primaries| {
+            of_network(&link, two_primaries).into_iter().rfind(|option| option.contains("protocol"))
+        };
         assert_eq!(last(false).as_deref(), Some("--protocol=A"));
         assert_eq!(last(true).as_deref(), Some("--protocol=C"));
     }

@@ -114,13 +114,13 @@ impl DrbdStorage {
         if running(resource).await?.connection == Connection::Connected {
             return Ok(());
         }
-        let ends = resource.ends().await?;
-        let disconnected = resource.disconnect(&ends).await;
+        let endpoints = resource.ends().await?;
+        let disconnected = resource.disconnect(&endpoints).await;
         // DRBD may have disconnected already.
         if running(resource).await?.connection != Connection::StandAlone {
             disconnected?;
         }
-        resource.connect_discarding(&ends).await
+        resource.connect_discarding(&endpoints).await
     }
 
     pub(super) async fn state_of(
@@ -128,11 +128,15 @@ impl DrbdStorage {
         resource: &Resource<'_>,
     ) -> Result<MirrorState, StorageError> {
         let size = resource.disk.size;
-        let Some(status) = resource.status().await?.filter(|it| it.minor.is_some()) else {
-            // It may have missed any amount of writes while it was not running.
-            let is_whole = self.volumes(resource).await?.is_some_and(|it| it.is_healthy());
-            let trouble =
-                if is_whole { ReplicaTrouble::Disconnected } else { ReplicaTrouble::StorageFailed };
+        let Some(status) = resource.status().await?.filter(|status| status.minor.is_some()) else {
+            // The replica may have missed any number of writes while it was not running.
+            let is_healthy =
+                self.volumes(resource).await?.is_some_and(|volumes| volumes.is_healthy());
+            let trouble = if is_healthy {
+                ReplicaTrouble::Disconnected
+            } else {
+                ReplicaTrouble::StorageFailed
+            };
             return Ok(MirrorState {
                 role: None,
                 in_sync: false,
@@ -141,10 +145,12 @@ impl DrbdStorage {
                 trouble: Some(trouble),
             });
         };
-        let role = match status.is_primary {
-            false => MirrorRole::Secondary,
-            true if resource.network().await?.allows_two_primaries => MirrorRole::Shared,
-            true => MirrorRole::Primary,
+        let role = if !status.is_primary {
+            MirrorRole::Secondary
+        } else if resource.network().await?.allows_two_primaries {
+            MirrorRole::Shared
+        } else {
+            MirrorRole::Primary
         };
         let in_sync = status.disk == DiskState::UpToDate;
         let missing = match (in_sync, status.trouble()) {
@@ -217,20 +223,20 @@ async fn connect_once(
     status: &Status,
     shared: Option<bool>,
 ) -> Result<(), StorageError> {
-    let ends = resource.ends().await?;
+    let endpoints = resource.ends().await?;
     if status.connection == Connection::StandAlone {
-        return resource.connect(&ends, shared.unwrap_or(false)).await;
+        return resource.connect(&endpoints, shared.unwrap_or(false)).await;
     }
     let network = resource.network().await?;
     let shared = shared.unwrap_or(status.is_primary && network.allows_two_primaries);
-    if network.ends == ends {
+    if network.ends == endpoints {
         return set_network(resource, &network, shared).await;
     }
 
-    if network.ends.iter().all(|end| !end.is_empty()) {
+    if network.ends.iter().all(|endpoint| !endpoint.is_empty()) {
         resource.disconnect(&network.ends).await?;
     }
-    resource.connect(&ends, shared).await
+    resource.connect(&endpoints, shared).await
 }
 
 /// The kernel does not protect a handshake from option changes. So a replica that is waiting for

@@ -67,8 +67,8 @@ fn path_of(volume: Name<'_>) -> String {
     format!("/dev/{volume}")
 }
 
-pub(super) fn unusable(why: impl Into<String>) -> StorageError {
-    StorageError::DrbdUnusable { why: why.into() }
+pub(super) fn unusable(reason: impl Into<String>) -> StorageError {
+    StorageError::DrbdUnusable { why: reason.into() }
 }
 
 pub(super) fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String> {
@@ -98,36 +98,32 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
         )));
     }
     let actual = operators_helper(runner);
-    let wanted = helper;
+    let expected = helper;
     // If `drbdadm status` loads the module after a boot, it has the default helper and no guest
     // could start. So replace that helper as long as there are no resources.
     let is_unused = async || {
-        let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
+        let output = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
         // Without resources, 8.4 prints nothing and 9 prints a comment.
-        shown.is_ok_and(|shown| !shown.text().lines().any(|line| line.starts_with("resource")))
+        output.is_ok_and(|output| !output.text().lines().any(|line| line.starts_with("resource")))
     };
-    if actual != wanted && actual == DEFAULT_HELPER && is_unused().await {
-        let set = std::fs::write(Path::new(MODULE).join("parameters/usermode_helper"), wanted);
+    if actual != expected && actual == DEFAULT_HELPER && is_unused().await {
+        let set = std::fs::write(Path::new(MODULE).join("parameters/usermode_helper"), expected);
         return set.map_err(|error| unusable(format!("its helper cannot be set: {error}")));
     }
-    if actual != wanted {
+    if actual != expected {
         return Err(unusable(format!(
-            "its usermode helper is {actual} instead of {wanted}; write that into \
-             {MODULE}/parameters/usermode_helper, and `options drbd usermode_helper={wanted}` into \
-             /etc/modprobe.d/drbd.conf"
+            "its usermode helper is {actual} instead of {expected}; write that into \
+             {MODULE}/parameters/usermode_helper, and `options drbd usermode_helper={expected}` \
+             into /etc/modprobe.d/drbd.conf"
         )));
     }
     Ok(())
 }
 
 /// Reports anything that would make [`load`] fail, and unknown replicas. Does not load the module.
-pub(super) async fn examine(
-    runner: &dyn CommandRunner,
-    checkup: &Checkup,
-    found: &mut Examination,
-) {
+pub(super) async fn examine(runner: &dyn CommandRunner, check: &Checkup, health: &mut Examination) {
     let mut report =
-        |code, text, fix: &str| found.problems.push(Problem::new(code, text, fix.into()));
+        |code, text, fix: &str| health.problems.push(Problem::new(code, text, fix.into()));
     if !runner.has_program(Path::new(DRBDSETUP)) {
         return report(
             Code::NodeDrbd,
@@ -136,8 +132,8 @@ pub(super) async fn examine(
         );
     }
     let Some(version) = of_module(runner, "version") else {
-        let trial = Command::new("/sbin/modprobe").args(["--dry-run", "drbd"]);
-        if let Err(error) = runner.run(trial.timeout(LIST_TIME)).await {
+        let probe = Command::new("/sbin/modprobe").args(["--dry-run", "drbd"]);
+        if let Err(error) = runner.run(probe.timeout(LIST_TIME)).await {
             let text = format!("DRBD's module cannot be loaded: {error}");
             report(Code::NodeDrbd, text, "install it, and try `modprobe drbd`");
         }
@@ -147,22 +143,22 @@ pub(super) async fn examine(
         let text = format!("DRBD {version} is not supported");
         report(Code::NodeDrbd, text, "install version 8.4 or 9, and reboot the node");
     }
-    found.drbd_version = Some(version);
+    health.drbd_version = Some(version);
     let running = match all(runner).await {
         Ok(running) => running,
         Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
     };
     let actual = operators_helper(runner);
-    let wanted = checkup.drbd_helper.as_deref().unwrap_or(HELPER);
-    if actual != wanted && (actual != DEFAULT_HELPER || !running.is_empty()) {
+    let expected = check.drbd_helper.as_deref().unwrap_or(HELPER);
+    if actual != expected && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
-            "run `printf {wanted} >{MODULE}/parameters/usermode_helper` there, and put `options \
-             drbd usermode_helper={wanted}` into /etc/modprobe.d/drbd.conf"
+            "run `printf {expected} >{MODULE}/parameters/usermode_helper` there, and put `options \
+             drbd usermode_helper={expected}` into /etc/modprobe.d/drbd.conf"
         );
         report(Code::NodeDrbdHelper, format!("DRBD's usermode helper is {actual}"), &fix);
     }
-    let is_unknown = |disk: &DiskUuid| checkup.disks.iter().all(|known| known.uuid != *disk);
-    found.unknown_replicas.extend(running.into_iter().map(|(disk, _)| disk).filter(is_unknown));
+    let is_unknown = |disk: &DiskUuid| check.disks.iter().all(|known| known.uuid != *disk);
+    health.unknown_replicas.extend(running.into_iter().map(|(disk, _)| disk).filter(is_unknown));
 }
 
 /// Lists all replicas that are running on this node.
@@ -187,7 +183,10 @@ pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>
             Err(error) => failure = Some(unusable(error.to_string())),
         }
     }
-    failure.map_or(Ok(stopped), Err)
+    match failure {
+        Some(error) => Err(error),
+        None => Ok(stopped),
+    }
 }
 
 impl<'a> Resource<'a> {
@@ -237,10 +236,10 @@ impl<'a> Resource<'a> {
     async fn setup(
         &self,
         attempt: &'static str,
-        words: &[&str],
+        args: &[&str],
         options: Vec<String>,
     ) -> Result<(), StorageError> {
-        let command = || Command::new(DRBDSETUP).args(words).args(options.clone());
+        let command = || Command::new(DRBDSETUP).args(args).args(options.clone());
         for _ in 0..TRANSIENT_RETRIES {
             match self.run(attempt, command()).await {
                 Err(StorageError::Drbd { said, .. }) if said.contains(TRANSIENT) => {
@@ -252,35 +251,44 @@ impl<'a> Resource<'a> {
         self.run(attempt, command()).await.map(drop)
     }
 
-    async fn on_metadata(&self, attempt: &'static str, verb: &str) -> Result<(), StorageError> {
+    async fn on_metadata(
+        &self,
+        attempt: &'static str,
+        subcommand: &str,
+    ) -> Result<(), StorageError> {
         let format = if is_9(self.runner) { "v09" } else { "v08" };
-        let words = ["--force", &self.minor, format, &path_of(self.meta), "flex-external", verb];
-        let n_peers = Some("1").filter(|_| is_9(self.runner) && verb == "create-md");
-        self.run(attempt, Command::new(DRBDMETA).args(words).args(n_peers)).await.map(drop)
+        let args =
+            ["--force", &self.minor, format, &path_of(self.meta), "flex-external", subcommand];
+        let n_peers = Some("1").filter(|_| is_9(self.runner) && subcommand == "create-md");
+        self.run(attempt, Command::new(DRBDMETA).args(args).args(n_peers)).await.map(drop)
     }
 
     /// Runs a DRBD 9 command on the connection to the peer.
-    async fn on_peer(&self, verb: &str, rest: Vec<String>) -> Result<(), StorageError> {
-        self.setup("set up the connection of", &[verb, &self.name, self.ids[1]], rest).await
+    async fn on_peer(&self, subcommand: &str, args: Vec<String>) -> Result<(), StorageError> {
+        self.setup("set up the connection of", &[subcommand, &self.name, self.ids[1]], args).await
     }
 
     async fn set_resync(&self) -> Result<(), StorageError> {
-        let rest = [vec!["0".to_owned()], options::of_resync(self.link)].concat();
-        self.on_peer("peer-device-options", rest).await
+        let args = [vec!["0".to_owned()], options::of_resync(self.link)].concat();
+        self.on_peer("peer-device-options", args).await
     }
 
     /// The peer and the path outlive a connection, so they are only created if they are missing.
-    async fn connect_9(&self, ends: &[String; 2], two_primaries: bool) -> Result<(), StorageError> {
-        let known = self.network().await?;
-        if !known.has_peer {
+    async fn connect_9(
+        &self,
+        endpoints: &[String; 2],
+        two_primaries: bool,
+    ) -> Result<(), StorageError> {
+        let current = self.network().await?;
+        if !current.has_peer {
             self.on_peer("new-peer", vec![PEER_NAME.to_owned()]).await?;
         }
-        self.set_network(ends, two_primaries).await?;
-        if known.ends != *ends {
-            if known.ends.iter().all(|end| !end.is_empty()) {
-                self.on_peer("del-path", known.ends.to_vec()).await?;
+        self.set_network(endpoints, two_primaries).await?;
+        if current.ends != *endpoints {
+            if current.ends.iter().all(|endpoint| !endpoint.is_empty()) {
+                self.on_peer("del-path", current.ends.to_vec()).await?;
             }
-            self.on_peer("new-path", ends.to_vec()).await?;
+            self.on_peer("new-path", endpoints.to_vec()).await?;
         }
         self.on_peer("connect", Vec::new()).await
     }
@@ -310,18 +318,19 @@ impl<'a> Resource<'a> {
     /// Creates the resource and its minor device if they are missing.
     pub(super) async fn define(&self) -> Result<Status, StorageError> {
         self.load_module().await?;
-        let found = self.status().await?;
-        if found.is_none() {
-            // Otherwise DRBD 9 makes a replica primary for whatever opens it.
-            let of_9 = [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9(self.runner));
-            self.setup("define", &["new-resource", &self.name], of_9.map(Into::into).collect())
+        let existing = self.status().await?;
+        if existing.is_none() {
+            // Otherwise DRBD 9 promotes a replica whenever a process opens its device.
+            let v9_args =
+                [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9(self.runner));
+            self.setup("define", &["new-resource", &self.name], v9_args.map(Into::into).collect())
                 .await?;
         }
-        let status = found.unwrap_or_default();
+        let status = existing.unwrap_or_default();
         match status.minor {
             None => {
-                let words = ["new-minor", &self.name, &self.minor, "0"];
-                self.setup("make the device of", &words, Vec::new()).await?;
+                let args = ["new-minor", &self.name, &self.minor, "0"];
+                self.setup("make the device of", &args, Vec::new()).await?;
             }
             Some(minor) if minor == self.link.minor => {}
             Some(other) => {
@@ -342,13 +351,13 @@ impl<'a> Resource<'a> {
         self.on_metadata("apply the activity log of", "apply-al").await?;
         let data = path_of(self.data);
         let meta = path_of(self.meta);
-        let words = ["attach", &self.minor, &data, &meta, "flexible"];
-        let mut sized = self.disk_options();
-        sized.push(format!("--size={}m", self.disk.size.0));
-        match self.setup("attach", &words, sized).await {
+        let args = ["attach", &self.minor, &data, &meta, "flexible"];
+        let mut options = self.disk_options();
+        options.push(format!("--size={}m", self.disk.size.0));
+        match self.setup("attach", &args, options).await {
             // The disk has grown beyond `self.disk.size`, and DRBD refuses to truncate it.
             Err(StorageError::Drbd { said, .. }) if said.contains("too small") => {
-                self.setup("attach", &words, self.disk_options()).await
+                self.setup("attach", &args, self.disk_options()).await
             }
             attached => attached,
         }
@@ -358,13 +367,16 @@ impl<'a> Resource<'a> {
     pub(super) async fn ends(&self) -> Result<[String; 2], StorageError> {
         let [primary, secondary] = &self.link.addresses;
         let is_primary = self.disk.replica == Some(Replica::Primary);
-        let (own, other) = if is_primary { (primary, secondary) } else { (secondary, primary) };
-        Ok([self.end(own).await?, self.end(other).await?])
+        let (local, remote) = if is_primary { (primary, secondary) } else { (secondary, primary) };
+        Ok([self.end(local).await?, self.end(remote).await?])
     }
 
     async fn end(&self, host: &str) -> Result<String, StorageError> {
-        let found = tokio::net::lookup_host((host, self.link.port)).await;
-        match found.ok().and_then(|all| all.min_by_key(|it| (it.is_ipv6(), *it))) {
+        let resolved = tokio::net::lookup_host((host, self.link.port)).await;
+        match resolved
+            .ok()
+            .and_then(|addresses| addresses.min_by_key(|address| (address.is_ipv6(), *address)))
+        {
             Some(SocketAddr::V4(address)) => Ok(format!("ipv4:{address}")),
             Some(SocketAddr::V6(address)) => Ok(format!("ipv6:{address}")),
             None => Err(self.failure("connect", format!("the name {host:?} does not resolve"))),
@@ -373,44 +385,47 @@ impl<'a> Resource<'a> {
 
     pub(super) async fn connect(
         &self,
-        ends @ [own, other]: &[String; 2],
+        endpoints @ [local, remote]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
         if is_9(self.runner) {
-            return self.connect_9(ends, two_primaries).await;
+            return self.connect_9(endpoints, two_primaries).await;
         }
         let options = options::of_network(self.link, two_primaries);
-        self.setup("connect", &["connect", &self.name, own, other], options).await
+        self.setup("connect", &["connect", &self.name, local, remote], options).await
     }
 
-    pub(super) async fn disconnect(&self, [own, other]: &[String; 2]) -> Result<(), StorageError> {
-        let of_9 = [&self.name, self.ids[1]];
-        let [one, two] = if is_9(self.runner) { of_9 } else { [own.as_str(), other] };
-        self.setup("disconnect", &["disconnect", one, two, "--force"], Vec::new()).await
+    pub(super) async fn disconnect(
+        &self,
+        [local, remote]: &[String; 2],
+    ) -> Result<(), StorageError> {
+        let v9_args = [&self.name, self.ids[1]];
+        let [first, second] = if is_9(self.runner) { v9_args } else { [local.as_str(), remote] };
+        self.setup("disconnect", &["disconnect", first, second, "--force"], Vec::new()).await
     }
 
     /// In DRBD 8.4, a connected peer adopts the protocol and the dual-primary setting.
     pub(super) async fn set_network(
         &self,
-        [own, other]: &[String; 2],
+        [local, remote]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
         let options = options::of_network(self.link, two_primaries);
         if is_9(self.runner) {
-            let mut own = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
+            let mut base_options = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
             if self.network().await?.has(FENCING_ON) {
-                own.push(FENCING_ON.to_owned());
+                base_options.push(FENCING_ON.to_owned());
             }
-            self.on_peer("net-options", [own, options].concat()).await?;
+            self.on_peer("net-options", [base_options, options].concat()).await?;
             return self.set_resync().await;
         }
-        let words = ["net-options", own, other, "--set-defaults"];
-        self.setup("set the network options of", &words, options).await
+        let args = ["net-options", local, remote, "--set-defaults"];
+        self.setup("set the network options of", &args, options).await
     }
 
     pub(super) async fn set_disk_options(&self) -> Result<(), StorageError> {
-        let words = ["disk-options", &self.minor];
-        self.setup("set the options of", &words, self.disk_options()).await
+        let args = ["disk-options", &self.minor];
+        self.setup("set the options of", &args, self.disk_options()).await
     }
 
     /// The object that `primary` and `secondary` act on: the resource in DRBD 9, the minor in 8.4.
@@ -444,14 +459,14 @@ impl<'a> Resource<'a> {
     /// Connects a `StandAlone` replica as the loser of a split brain.
     pub(super) async fn connect_discarding(
         &self,
-        [own, other]: &[String; 2],
+        [local, remote]: &[String; 2],
     ) -> Result<(), StorageError> {
         let mut options = vec!["--discard-my-data".to_owned()];
         if is_9(self.runner) {
             return self.on_peer("connect", options).await;
         }
         options.extend(options::of_network(self.link, false));
-        self.setup("connect", &["connect", &self.name, own, other], options).await
+        self.setup("connect", &["connect", &self.name, local, remote], options).await
     }
 
     pub(super) async fn lift_fencing(&self, status: &Status) -> Result<(), StorageError> {

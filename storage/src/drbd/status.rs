@@ -82,7 +82,9 @@ impl Status {
             let object = words.next().unwrap_or_default();
             exists |= object == "resource";
             are_compared |= object == "peer-device"
-                && !words.clone().any(|it| ["replication:Off", "peer-disk:DUnknown"].contains(&it));
+                && !words
+                    .clone()
+                    .any(|word| ["replication:Off", "peer-disk:DUnknown"].contains(&word));
             for (key, value) in words.filter_map(|word| word.split_once(':')) {
                 status.note(object, key, value);
             }
@@ -104,7 +106,7 @@ impl Status {
                 lines.entry(disk).or_default().extend([line, "\n"]);
             }
         }
-        lines.into_iter().filter_map(|(disk, own)| Some((disk, Self::read(&own)?))).collect()
+        lines.into_iter().filter_map(|(disk, text)| Some((disk, Self::read(&text)?))).collect()
     }
 
     /// The problem with either replica, as seen from this node.
@@ -167,17 +169,17 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn read(shown: &str) -> Self {
+    pub(super) fn read(output: &str) -> Self {
         let mut network = Self::default();
         let mut side = 0;
-        for line in shown.lines() {
+        for line in output.lines() {
             let words: Vec<&str> =
                 line.split(';').next().unwrap_or(line).split_whitespace().collect();
             match words[..] {
                 ["_peer_node_id", _] => network.has_peer = true,
-                [host @ ("_this_host" | "_remote_host"), family, address] => {
-                    network.ends[usize::from(host == "_remote_host")] =
-                        format!("{family}:{address}");
+                ["_this_host", family, address] => network.ends[0] = format!("{family}:{address}"),
+                ["_remote_host", family, address] => {
+                    network.ends[1] = format!("{family}:{address}");
                 }
                 ["_this_host", ..] => side = 0,
                 ["_remote_host", ..] => side = 1,
@@ -196,7 +198,7 @@ impl Network {
     pub(super) fn has(&self, option: &str) -> bool {
         match option {
             "--allow-two-primaries=no" => !self.allows_two_primaries,
-            "--protocol=C" => !self.options.iter().any(|it| it.starts_with("--protocol=")),
+            "--protocol=C" => !self.options.iter().any(|shown| shown.starts_with("--protocol=")),
             _ => self.options.contains(option),
         }
     }
@@ -208,7 +210,7 @@ mod tests {
 
     // covers: D84 D85
     #[test]
-    fn a_replica_that_is_being_synchronized_is_connected_but_behind() {
+    fn a_sync_target_is_connected_but_inconsistent() {
         let events = "exists resource name:r role:Secondary suspended:no write-ordering:flush\n\
             exists connection name:r conn-name:peer connection:Connected role:Primary\n\
             exists device name:r volume:0 minor:7 disk:Inconsistent size:16384 read:0\n\
@@ -242,17 +244,17 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_are_read_in_the_form_in_which_they_are_given() {
+    fn endpoints_are_parsed_into_the_syntax_of_drbdsetup() {
         let shown = "resource r {\n net {\n allow-two-primaries\tyes;\n }\n _remote_host {\n \
             address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
         let ends = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
         let options = ["--allow-two-primaries=yes".to_owned()].into();
         let expected = Network { ends, allows_two_primaries: true, has_peer: false, options };
         assert_eq!(Network::read(shown), expected);
-        let of_9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
+        let v9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
             _this_host ipv6 [fd00::1]:11000;\n _remote_host ipv6 [fd00::2]:11000;\n }\n net {\n \
             allow-two-primaries\tyes;\n";
-        assert_eq!(Network::read(of_9), Network { has_peer: true, ..expected });
+        assert_eq!(Network::read(v9), Network { has_peer: true, ..expected });
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Volumes {
 }
 
 fn has_tag(volume: &LogicalVolume, tag: &str) -> bool {
-    volume.lv_tags.iter().any(|own| own == tag)
+    volume.lv_tags.iter().any(|existing| existing == tag)
 }
 
 /// Tags metadata that was created for the current link. Other metadata is left from an earlier use
@@ -80,12 +80,17 @@ impl DrbdStorage {
         self.volumes(resource).await?.ok_or_else(|| missing(resource))
     }
 
-    pub(super) async fn activate_volumes(&self, at: &Resource<'_>) -> Result<(), StorageError> {
-        let Volumes { data, meta } = self.existing(at).await?;
-        check_size(at, &data)?;
-        check_describes(at, &meta)?;
-        for (name, _) in [(at.data, data), (at.meta, meta)].iter().filter(|it| !it.1.lv_active) {
-            self.lvm.tools.activate(*name).await?;
+    pub(super) async fn activate_volumes(
+        &self,
+        resource: &Resource<'_>,
+    ) -> Result<(), StorageError> {
+        let Volumes { data, meta } = self.existing(resource).await?;
+        check_size(resource, &data)?;
+        check_describes(resource, &meta)?;
+        for (name, volume) in [(resource.data, data), (resource.meta, meta)] {
+            if !volume.lv_active {
+                self.lvm.tools.activate(name).await?;
+            }
         }
         Ok(())
     }
@@ -160,7 +165,7 @@ impl DrbdStorage {
     ) -> Result<(), StorageError> {
         resource.load_module().await?;
         let found = self.volumes(resource).await?;
-        if let Some(volumes) = found.filter(|it| has_tag(&it.meta, &link_tag(resource))) {
+        if let Some(volumes) = found.filter(|volumes| has_tag(&volumes.meta, &link_tag(resource))) {
             check_size(resource, &volumes.data)?;
             return self.start(resource).await;
         }
@@ -198,13 +203,15 @@ impl DrbdStorage {
     pub(super) async fn renew(
         &self,
         resource: &Resource<'_>,
-        (mark, owner): (Uuid, &InstanceName),
+        renewal_id: Uuid,
+        owner: &InstanceName,
         keeps_old: bool,
     ) -> Result<(), StorageError> {
         resource.load_module().await?;
         let tools = &self.lvm.tools;
-        let mark = format!("{RENEWAL_TAG}{mark}");
-        if self.volumes(resource).await?.is_some_and(|volumes| has_tag(&volumes.meta, &mark)) {
+        let renewal_tag = format!("{RENEWAL_TAG}{renewal_id}");
+        if self.volumes(resource).await?.is_some_and(|volumes| has_tag(&volumes.meta, &renewal_tag))
+        {
             let status = resource.define().await?;
             if status.disk == DiskState::Diskless {
                 self.activate_volumes(resource).await?;
@@ -221,7 +228,7 @@ impl DrbdStorage {
         }
         // Metadata first: old metadata would claim that a new, empty data volume is up to date.
         for name in [resource.meta, resource.data] {
-            if tools.find(name).await?.is_none_or(|found| has_tag(&found, &mark)) {
+            if tools.find(name).await?.is_none_or(|found| has_tag(&found, &renewal_tag)) {
                 continue;
             }
             if is_unfinished && keeps_old {
@@ -229,11 +236,15 @@ impl DrbdStorage {
                 tools.remove(name).await?;
                 continue;
             }
-            let aside = replaced(name);
-            tools.remove(Name { volume: &aside, ..name }).await?;
-            if keeps_old { tools.rename(name, &aside).await? } else { tools.remove(name).await? }
+            let replaced_name = replaced(name);
+            tools.remove(Name { volume: &replaced_name, ..name }).await?;
+            if keeps_old {
+                tools.rename(name, &replaced_name).await?;
+            } else {
+                tools.remove(name).await?;
+            }
         }
-        self.build(resource, vec![format!("{OWNER_TAG}{owner}"), mark], false).await
+        self.build(resource, vec![format!("{OWNER_TAG}{owner}"), renewal_tag], false).await
     }
 
     /// The secondary replica grows first. The primary then tells DRBD the new size.

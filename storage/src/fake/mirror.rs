@@ -82,23 +82,23 @@ fn may_both(here: MirrorRole, there: MirrorRole) -> bool {
 impl View<'_, '_> {
     /// The replicas of a disk on other nodes.
     fn other_replicas(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
-        let all = self.disks_of(disk)?.into_iter().filter(|other| other.node != node);
-        Ok(all.filter_map(|other| Some((other.node.clone(), replica(&other)?))).collect())
+        let replicas = self.disks_of(disk)?.into_iter().filter(|other| other.node != node);
+        Ok(replicas.filter_map(|other| Some((other.node.clone(), replica(&other)?))).collect())
     }
 
     /// The replicas on other nodes whose link is up.
     fn reached(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
-        let mut all = self.other_replicas(node, disk)?;
-        all.retain(|(_, replica)| replica.trouble.is_none());
-        Ok(all)
+        let mut replicas = self.other_replicas(node, disk)?;
+        replicas.retain(|(_, replica)| replica.trouble.is_none());
+        Ok(replicas)
     }
 
     /// When the link is restored, each replica receives the writes that it missed. If both were
     /// written to, they refuse to connect (split brain).
     pub(super) fn set_link(&mut self, disk: DiskUuid, link: FakeLink) -> io::Result<()> {
-        let all = self.other_replicas("", disk)?;
-        let n_ahead = all.iter().filter(|(_, replica)| replica.is_ahead).count();
-        for (node, _) in all {
+        let replicas = self.other_replicas("", disk)?;
+        let n_ahead = replicas.iter().filter(|(_, replica)| replica.is_ahead).count();
+        for (node, _) in replicas {
             self.change_replica(&node, disk, |replica| {
                 replica.is_unaware = link == FakeLink::Failing && replica.known_trouble().is_none();
                 if link == FakeLink::Up {
@@ -124,22 +124,24 @@ impl View<'_, '_> {
     pub(super) fn observe(&mut self, node: &str) -> io::Result<Vec<ObservedReplica>> {
         let mut observed = Vec::new();
         for record in self.disks_on(node)? {
-            let Some(own) = replica(&record).filter(|own| own.role.is_some()) else { continue };
+            let Some(local) = replica(&record).filter(|local| local.role.is_some()) else {
+                continue;
+            };
             let disk = record.disk;
             let peers = self.other_replicas(node, disk)?.into_iter().map(|(_, peer)| peer);
-            let peers = peers.filter(|peer| peer.role.is_some() && own.known_trouble().is_none());
+            let peers = peers.filter(|peer| peer.role.is_some() && local.known_trouble().is_none());
             // While a secondary node is replaced there are three replicas.
-            let peer = peers.min_by_key(|peer| peer.in_sync == own.in_sync);
-            let is_request = own.is_suspended && !own.is_unaware;
+            let peer = peers.min_by_key(|peer| peer.in_sync == local.in_sync);
+            let is_request = local.is_suspended && !local.is_unaware;
             let status = ReplicaStatus {
                 disk,
-                data: own.data(),
+                data: local.data(),
                 peer_data: peer.map(FakeReplica::data),
-                is_primary: own.is_used(),
-                is_fenced: own.is_fenced,
+                is_primary: local.is_used(),
+                is_fenced: local.is_fenced,
                 is_request,
             };
-            let suspension = is_request.then_some(Suspension { disk, id: own.n_disconnects });
+            let suspension = is_request.then_some(Suspension { disk, id: local.n_disconnects });
             observed.push(ObservedReplica { status, suspensions: Vec::from_iter(suspension) });
         }
         Ok(observed)
@@ -147,22 +149,24 @@ impl View<'_, '_> {
 
     /// Discards this replica's unreplicated writes, which ends a split brain.
     pub(super) fn discard(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        self.change_replica(node, disk, |own| {
-            own.role = Some(MirrorRole::Secondary);
-            own.is_ahead = false;
+        self.change_replica(node, disk, |local| {
+            local.role = Some(MirrorRole::Secondary);
+            local.is_ahead = false;
         })?;
         self.set_link(disk, FakeLink::Up)
     }
 
     pub(super) fn guest_writes(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        let own = self.disk(node, disk)?.as_ref().and_then(replica);
-        if own.is_some_and(|own| own.is_suspended) {
-            return self.change_replica(node, disk, |own| own.is_unaware = false);
+        let local = self.disk(node, disk)?.as_ref().and_then(replica);
+        if local.is_some_and(|local| local.is_suspended) {
+            return self.change_replica(node, disk, |local| local.is_unaware = false);
         }
-        if !own.is_some_and(|own| own.trouble.is_some() && own.is_used() && !own.is_ahead) {
+        if !local.is_some_and(|local| local.trouble.is_some() && local.is_used() && !local.is_ahead)
+        {
             return Ok(());
         }
-        for (other, _) in self.other_replicas(node, disk)?.iter().filter(|(_, it)| it.is_ahead) {
+        for (other, _) in self.other_replicas(node, disk)?.iter().filter(|(_, peer)| peer.is_ahead)
+        {
             self.violate(&format!(
                 "a guest uses disk {disk} on {node} without what was written on {other}"
             ))?;
@@ -216,17 +220,20 @@ impl View<'_, '_> {
     /// Resynchronizes every connected, outdated replica from an up-to-date one, if there is one.
     pub(super) fn sync_replicas(&mut self, disk: DiskUuid) -> io::Result<()> {
         let replicas = self.disks_of(disk)?;
-        let is = |record: &&FakeDisk, in_sync: bool| {
-            let reached = replica(record).filter(|it| it.role.is_some() && it.trouble.is_none());
-            reached.is_some_and(|replica| replica.in_sync == in_sync)
+        let has_sync_state = |record: &&FakeDisk, in_sync: bool| {
+            let connected = replica(record)
+                .filter(|replica| replica.role.is_some() && replica.trouble.is_none());
+            connected.is_some_and(|replica| replica.in_sync == in_sync)
         };
-        let Some(source) = replicas.iter().find(|record| is(record, true)) else { return Ok(()) };
+        let Some(source) = replicas.iter().find(|record| has_sync_state(record, true)) else {
+            return Ok(());
+        };
         if self.syncs_are_held() {
             return Ok(());
         }
-        for lacking in replicas.iter().filter(|record| is(record, false)) {
-            self.copy_content(source, &lacking.node)?;
-            self.change_replica(&lacking.node, disk, |replica| replica.in_sync = true)?;
+        for outdated in replicas.iter().filter(|record| has_sync_state(record, false)) {
+            self.copy_content(source, &outdated.node)?;
+            self.change_replica(&outdated.node, disk, |replica| replica.in_sync = true)?;
         }
         Ok(())
     }
@@ -251,19 +258,19 @@ impl View<'_, '_> {
         if role == MirrorRole::Secondary {
             return Ok(());
         }
-        let own = self.disk(node, disk)?.as_ref().and_then(replica);
-        let forced = force && own.is_some_and(|replica| !replica.in_sync);
-        for (other, there) in self.other_replicas(node, disk)? {
-            let theirs = there.role.filter(|_| there.is_used());
-            if let Some(theirs) = theirs.filter(|theirs| !may_both(role, *theirs)) {
-                let here = role.as_str();
-                let there = theirs.as_str();
+        let local = self.disk(node, disk)?.as_ref().and_then(replica);
+        let forced = force && local.is_some_and(|replica| !replica.in_sync);
+        for (other, peer) in self.other_replicas(node, disk)? {
+            let peer_role = peer.role.filter(|_| peer.is_used());
+            if let Some(peer_role) = peer_role.filter(|peer_role| !may_both(role, *peer_role)) {
+                let role = role.as_str();
+                let peer_role = peer_role.as_str();
                 self.violate(&format!(
-                    "disk {disk} became {here} on {node} while it is {there} on {other}"
+                    "disk {disk} became {role} on {node} while it is {peer_role} on {other}"
                 ))?;
             }
             // From now on, the peer misses the writes to this replica.
-            if (there.role.is_none() || forced) && there.trouble.is_none() {
+            if (peer.role.is_none() || forced) && peer.trouble.is_none() {
                 self.change_replica(&other, disk, |replica| replica.in_sync = false)?;
             }
         }
@@ -275,8 +282,8 @@ impl View<'_, '_> {
 
     /// Whether a replica is up to date, or can read from a peer that is.
     pub(super) fn is_usable(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
-        let own = self.disk(node, disk)?.as_ref().and_then(replica);
-        if own.is_none_or(|replica| replica.in_sync) {
+        let local = self.disk(node, disk)?.as_ref().and_then(replica);
+        if local.is_none_or(|replica| replica.in_sync) {
             return Ok(true);
         }
         let others = self.reached(node, disk)?;
@@ -285,9 +292,9 @@ impl View<'_, '_> {
 
     /// Whether this replica is shared and its peer is in use.
     pub(super) fn is_still_shared(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
-        let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        let local = self.disk(node, disk)?.as_ref().and_then(replica);
         let is_used = self.other_replicas(node, disk)?.iter().any(|(_, other)| other.is_used());
-        Ok(is_used && own.is_some_and(|replica| replica.role == Some(MirrorRole::Shared)))
+        Ok(is_used && local.is_some_and(|replica| replica.role == Some(MirrorRole::Shared)))
     }
 
     /// Records a write to a replica. A write to a secondary is a violation.
@@ -297,7 +304,10 @@ impl View<'_, '_> {
                 self.violate(&format!("disk {disk} was written on {node}, where it is not primary"))
             }
             Some(FakeReplica { trouble: Some(_), .. }) => {
-                self.change_replica(node, disk, |it| (it.is_ahead, it.is_unaware) = (true, false))
+                self.change_replica(node, disk, |replica| {
+                    replica.is_ahead = true;
+                    replica.is_unaware = false;
+                })
             }
             _ => Ok(()),
         }
@@ -308,8 +318,8 @@ impl View<'_, '_> {
         let Some(written) = self.disk(node, disk)?.filter(|record| record.replica.is_some()) else {
             return Ok(());
         };
-        for (other, there) in self.reached(node, disk)? {
-            if there.role.is_some() && there.in_sync {
+        for (other, peer) in self.reached(node, disk)? {
+            if peer.role.is_some() && peer.in_sync {
                 self.copy_content(&written, &other)?;
             }
         }
@@ -327,26 +337,27 @@ impl View<'_, '_> {
     /// Empties a replica, unless a guest depends on it. If no other replica has the data, it is
     /// emptied anyway, and that is recorded as a violation.
     pub(super) fn renew(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        let own = self.disk(node, disk)?.as_ref().and_then(replica).unwrap_or_default();
-        if own.is_used() && own.trouble.is_some() {
+        let local = self.disk(node, disk)?.as_ref().and_then(replica).unwrap_or_default();
+        if local.is_used() && local.trouble.is_some() {
             return Err(io::Error::other(
                 "the replica is in use, and does not reach the other one",
             ));
         }
-        if own.is_ahead || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync)
+        if local.is_ahead
+            || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync)
         {
             self.violate(&format!(
                 "the last current replica of disk {disk} was emptied on {node}"
             ))?;
         }
         self.change(node, disk, |record| record.image = None)?;
-        self.change_replica(node, disk, |own| {
-            own.in_sync = false;
-            own.is_ahead = false;
-            own.is_inconsistent = true;
+        self.change_replica(node, disk, |local| {
+            local.in_sync = false;
+            local.is_ahead = false;
+            local.is_inconsistent = true;
         })?;
         let is_refused =
-            |(_, it): &(_, FakeReplica)| it.trouble == Some(ReplicaTrouble::StandAlone);
+            |(_, peer): &(_, FakeReplica)| peer.trouble == Some(ReplicaTrouble::StandAlone);
         if self.other_replicas(node, disk)?.iter().any(is_refused) {
             self.set_link(disk, FakeLink::Up)?;
         }

@@ -31,11 +31,11 @@ pub struct FakeStorage {
 impl FakeStorage {
     /// Creates a backend for plain disks. `node` can be any name that is unique in the store.
     #[must_use]
-    pub fn new(world: &FakeStore, node: &str) -> Self {
-        let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
+    pub fn new(store: &FakeStore, node: &str) -> Self {
+        let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
         Self {
-            world: world.clone(),
-            node: node.chars().map(plain).collect(),
+            world: store.clone(),
+            node: node.chars().map(sanitize).collect(),
             mirrored: false,
             arbiter: ArbiterSlot::default(),
         }
@@ -43,13 +43,13 @@ impl FakeStorage {
 
     /// Creates a backend for disks with a replica on each of two nodes.
     #[must_use]
-    pub fn mirrored(world: &FakeStore, node: &str) -> Self {
-        Self { mirrored: true, ..Self::new(world, node) }
+    pub fn mirrored(store: &FakeStore, node: &str) -> Self {
+        Self { mirrored: true, ..Self::new(store, node) }
     }
 
     fn check(&self, disk: &Volume) -> Result<(), StorageError> {
-        let own = if self.mirrored { DiskLocation::FakeMirrored } else { DiskLocation::Fake };
-        if disk.location != own {
+        let expected = if self.mirrored { DiskLocation::FakeMirrored } else { DiskLocation::Fake };
+        if disk.location != expected {
             return Err(StorageError::WrongTemplate {
                 disk: disk.uuid,
                 expected: self.template(),
@@ -106,13 +106,13 @@ impl FakeStorage {
         &self,
         effect: FakeStoreEffect,
         disk: DiskUuid,
-        act: impl FnOnce(&mut View<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
+        action: impl FnOnce(&mut View<'_, '_>, &str) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), StorageError> {
         if self.world.injector().before(effect).await {
             return Err(StorageError::Injected { attempt: attempt(effect), disk });
         }
         let node = self.node.clone();
-        self.world.work(move |view| act(view, &node)).await?;
+        self.world.work(move |view| action(view, &node)).await?;
         self.world.injector().after(effect).await;
         Ok(())
     }
@@ -121,7 +121,7 @@ impl FakeStorage {
         let created = allocated(disk);
         match self.created(disk).await {
             Err(StorageError::NotFound { .. }) => {}
-            there => return there.map(|()| created),
+            result => return result.map(|()| created),
         }
         let uuid = disk.uuid;
         let size = disk.size;
@@ -286,25 +286,26 @@ impl FakeStorage {
         force: bool,
         effect: FakeStoreEffect,
     ) -> Result<(), StorageError> {
-        let own = self.existing(disk).await?.replica;
+        let local = self.existing(disk).await?.replica;
         let node = self.node.clone();
         let uuid = disk.uuid;
-        if let Some(trouble) = own.filter(|it| !it.is_used()).and_then(FakeReplica::known_trouble)
+        if let Some(trouble) =
+            local.filter(|replica| !replica.is_used()).and_then(FakeReplica::known_trouble)
             && role == MirrorRole::Shared
         {
             return Err(StorageError::ReplicaInTrouble { disk: uuid, trouble });
         }
-        let look = move |view: &mut View<'_, '_>| {
+        let inspect = move |view: &mut View<'_, '_>| {
             Ok((view.is_usable(&node, uuid)?, view.is_still_shared(&node, uuid)?))
         };
-        let (usable, shared) = self.world.work(look).await?;
+        let (usable, shared) = self.world.work(inspect).await?;
         if role == MirrorRole::Primary && shared {
             return Err(StorageError::StillShared { disk: uuid });
         }
         if role != MirrorRole::Secondary && !usable && !force {
             return Err(StorageError::Outdated { disk: uuid });
         }
-        if force && !usable && own.is_some_and(|own| own.is_inconsistent) {
+        if force && !usable && local.is_some_and(|local| local.is_inconsistent) {
             return Err(StorageError::Inconsistent { disk: uuid });
         }
         let needs_permission = role != MirrorRole::Secondary && !force;
@@ -392,10 +393,10 @@ impl Mirror for FakeStorage {
     fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
         Box::pin(self.world.work(move |view| {
-            view.change_replica(&node, disk, |own| {
-                own.is_fenced = is_on;
+            view.change_replica(&node, disk, |replica| {
+                replica.is_fenced = is_on;
                 // The replica will notice the failed link under the new policy.
-                own.is_suspended |= is_on && own.is_unaware;
+                replica.is_suspended |= is_on && replica.is_unaware;
             })
         }))
     }
@@ -403,8 +404,8 @@ impl Mirror for FakeStorage {
     fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
         let node = self.node.clone();
         Box::pin(self.world.work(move |view| {
-            view.change_replica(&node, suspension.disk, |own| {
-                own.is_suspended &= own.n_disconnects != suspension.id;
+            view.change_replica(&node, suspension.disk, |replica| {
+                replica.is_suspended &= replica.n_disconnects != suspension.id;
             })
         }))
     }
@@ -413,11 +414,11 @@ impl Mirror for FakeStorage {
         Box::pin(async {
             let mut stopped = Vec::new();
             for record in self.world.disks().await? {
-                let runs = record.replica.is_some_and(|replica| replica.role.is_some());
-                if record.node == self.node && runs {
+                let is_running = record.replica.is_some_and(|replica| replica.role.is_some());
+                if record.node == self.node && is_running {
                     let disk = record.disk;
                     let stop = FakeStoreEffect::Detach;
-                    self.effect(stop, disk, move |view, at| view.lose_power(at, disk)).await?;
+                    self.effect(stop, disk, move |view, node| view.lose_power(node, disk)).await?;
                     stopped.push(disk);
                 }
             }
@@ -445,7 +446,9 @@ impl Mirror for FakeStorage {
     fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         let uuid = disk.uuid;
         Box::pin(
-            self.effect(FakeStoreEffect::Detach, uuid, move |view, at| view.lose_power(at, uuid)),
+            self.effect(FakeStoreEffect::Detach, uuid, move |view, node| {
+                view.lose_power(node, uuid)
+            }),
         )
     }
 

@@ -115,8 +115,8 @@ impl FakeStore {
     }
 
     /// Pauses or resumes all resyncs. Affects only this process.
-    pub fn hold_syncs(&self, held: bool) {
-        self.inner.syncs_held.store(held, Ordering::Release);
+    pub fn hold_syncs(&self, paused: bool) {
+        self.inner.syncs_held.store(paused, Ordering::Release);
     }
 
     /// Sets the state of the link between the replicas of a disk.
@@ -185,10 +185,10 @@ impl FakeStore {
         &self,
         work: impl FnOnce(&mut View<'_, '_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let world = self.clone();
+        let this = self.clone();
         run_blocking(&*self.inner.blocking, move || {
-            let syncs_held = world.inner.syncs_held.load(Ordering::Acquire);
-            world.inner.store.exclusive(|records| work(&mut View { records, syncs_held }))
+            let syncs_held = this.inner.syncs_held.load(Ordering::Acquire);
+            this.inner.store.exclusive(|records| work(&mut View { records, syncs_held }))
         })
         .await
         .map_err(|source| StorageError::NoThread { attempt: "change the fake world", source })?
@@ -226,8 +226,8 @@ impl View<'_, '_> {
     pub(super) fn disks_on(&self, node: &str) -> io::Result<Vec<FakeDisk>> {
         let suffix = format!(".{node}");
         let names = self.records.names("disk.")?;
-        let own = names.iter().filter(|name| name.ends_with(&suffix));
-        own.filter_map(|name| self.get(name).transpose()).collect()
+        let on_node = names.iter().filter(|name| name.ends_with(&suffix));
+        on_node.filter_map(|name| self.get(name).transpose()).collect()
     }
 
     /// Returns a disk's records on all nodes.
@@ -264,16 +264,17 @@ impl View<'_, '_> {
         size: MiB,
         replica: Option<Replica>,
     ) -> io::Result<()> {
-        let there = self.disks_of(disk)?;
-        let others: Vec<&FakeDisk> = there.iter().filter(|other| other.node != node).collect();
-        // A new secondary replica is made before the old one is removed.
-        let n_others_max = replica.map_or(0, |it| if it == Replica::Primary { 1 } else { 2 });
+        let existing = self.disks_of(disk)?;
+        let others: Vec<&FakeDisk> = existing.iter().filter(|other| other.node != node).collect();
+        // A new secondary replica is created before the old one is removed.
+        let n_others_max =
+            replica.map_or(0, |replica| if replica == Replica::Primary { 1 } else { 2 });
         if others.len() > n_others_max {
-            let at: Vec<&str> = others.iter().map(|other| other.node.as_str()).collect();
-            let at = at.join(" and ");
-            self.violate(&format!("disk {disk} made on {node} while it exists on {at}"))?;
+            let nodes: Vec<&str> = others.iter().map(|other| other.node.as_str()).collect();
+            let nodes = nodes.join(" and ");
+            self.violate(&format!("disk {disk} made on {node} while it exists on {nodes}"))?;
         }
-        if there.iter().any(|other| other.node == node && other.whole) {
+        if existing.iter().any(|other| other.node == node && other.whole) {
             self.violate(&format!("disk {disk} made a second time on {node}"))?;
         }
         let record = FakeDisk {

@@ -21,14 +21,14 @@ impl AllowedPaths {
 
     /// Returns the new content of the list file: `existing` plus any missing `directories`.
     #[must_use]
-    pub fn text<'a>(written: &'a str, directories: impl IntoIterator<Item = &'a str>) -> String {
-        let head = "# Directories below which image files of disks may be made on this node.";
-        let written = if written.is_empty() { head } else { written };
+    pub fn text<'a>(existing: &'a str, directories: impl IntoIterator<Item = &'a str>) -> String {
+        let header = "# Directories below which image files of disks may be made on this node.";
+        let existing = if existing.is_empty() { header } else { existing };
         let is_new = |directory: &&str| {
-            !directory.is_empty() && !written.lines().any(|line| line.trim() == *directory)
+            !directory.is_empty() && !existing.lines().any(|line| line.trim() == *directory)
         };
         let new = directories.into_iter().filter(is_new);
-        written.lines().chain(new).flat_map(|line| [line, "\n"]).collect()
+        existing.lines().chain(new).flat_map(|line| [line, "\n"]).collect()
     }
 
     pub(crate) fn file(&self) -> &Path {
@@ -88,7 +88,7 @@ mod tests {
 
     // covers: S33
     #[test]
-    fn below_a_named_directory_it_is_allowed() {
+    fn paths_below_a_listed_directory_are_allowed() {
         let list = AllowedPaths::text("", ["/srv/disks", "", "/srv/shared"]);
         assert_eq!(allows(Some(&list), "/srv/disks/a/b"), Ok(()));
         assert_eq!(allows(Some(&list), "/srv/shared/a"), Ok(()));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_added_to_what_the_administrator_has_written() {
+    fn adding_directories_preserves_existing_entries() {
         let written = "# Ours\n/srv/ours\n/srv/disks";
         let list = AllowedPaths::text(written, ["/srv/disks", "/srv/shared"]);
         assert_eq!(list, "# Ours\n/srv/ours\n/srv/disks\n/srv/shared\n");

@@ -53,40 +53,39 @@ impl Directory {
                 });
             }
         };
-        let place = PathBuf::from(path);
-        let directory = self.around(&place)?;
-        directory.check(&place)?;
+        let path = PathBuf::from(path);
+        let directory = self.around(&path)?;
+        directory.check(&path)?;
         let size_bytes = disk.size.bytes();
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        let path = place;
         let base = directory.path;
         let disk = disk.clone();
         Ok(Place { path, base, disk, size_bytes })
     }
 
     /// Checks that `candidate` is a valid path inside this directory.
-    pub(super) fn check(&self, place: &Path) -> Result<(), StorageError> {
-        if place.as_os_str().len() > PATH_BYTES_MAX
-            || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
+    pub(super) fn check(&self, candidate: &Path) -> Result<(), StorageError> {
+        if candidate.as_os_str().len() > PATH_BYTES_MAX
+            || candidate.iter().any(|name| name.len() > NAME_BYTES_MAX)
         {
             let accepted = format!(
                 "at most {PATH_BYTES_MAX} bytes long, and {NAME_BYTES_MAX} between two slashes"
             );
             return Err(StorageError::PathNotAllowed {
-                path: place.display().to_string(),
+                path: candidate.display().to_string(),
                 accepted,
             });
         }
-        let inside = place != self.path && place.starts_with(&self.path);
-        if is_plain(place) && inside && self.holds(place)? {
+        let inside = candidate != self.path && candidate.starts_with(&self.path);
+        if is_plain(candidate) && inside && self.holds(candidate)? {
             return Ok(());
         }
         let list = self.allowed.as_ref().map(|list| list.file().display());
         let list = list.map(|list| format!(" or under a directory in {list}")).unwrap_or_default();
         Err(StorageError::PathNotAllowed {
-            path: place.display().to_string(),
+            path: candidate.display().to_string(),
             accepted: format!(
                 "an absolute path without . and .. under {}{list}",
                 self.path.display()
@@ -95,19 +94,19 @@ impl Directory {
     }
 
     /// Whether a path is still inside this directory after resolving symbolic links.
-    fn holds(&self, place: &Path) -> Result<bool, StorageError> {
-        let real = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
+    fn holds(&self, candidate: &Path) -> Result<bool, StorageError> {
+        let resolve = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
         if !self.path.exists() {
             // The directory does not exist yet, so it contains no links.
             return Ok(true);
         }
-        if place.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
+        if candidate.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
             return Ok(false);
         }
-        let parents = place.ancestors().skip(1);
+        let parents = candidate.ancestors().skip(1);
         let Some(existing) = parents.into_iter().find(|path| path.exists()) else {
             return Ok(false);
         };
-        Ok(real(existing)?.starts_with(real(&self.path)?))
+        Ok(resolve(existing)?.starts_with(resolve(&self.path)?))
     }
 }

@@ -19,20 +19,20 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 impl Fence for FileStorage {
     fn fence<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Vec<String>, StorageError>> {
         Box::pin(async move {
-            let begun = Instant::now();
+            let started = Instant::now();
             let is_unlocked = || {
-                self.on_file("look for locks", disk, |place| {
-                    file_locks::is_unlocked(place.open_disk(true)?)
-                        .map_err(io_error("lock", &place.path))
+                self.on_file("look for locks", disk, |file| {
+                    file_locks::is_unlocked(file.open_disk(true)?)
+                        .map_err(io_error("lock", &file.path))
                 })
             };
             while !is_unlocked().await? {
-                if begun.elapsed() >= LEASE_TIMEOUT {
+                if started.elapsed() >= LEASE_TIMEOUT {
                     return Err(StorageError::StillLocked { waited_s: LEASE_TIMEOUT.as_secs() });
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            let waited = Some(begun.elapsed()).filter(|waited| *waited >= RETRY_PAUSE);
+            let waited = Some(started.elapsed()).filter(|waited| *waited >= RETRY_PAUSE);
             Ok(Vec::from_iter(waited.map(|waited| {
                 format!("The lock on disk {} ended after {} s", disk.index, waited.as_secs())
             })))

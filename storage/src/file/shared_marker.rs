@@ -37,19 +37,19 @@ impl SharedMark {
     /// [`StorageError::OfAnotherCluster`], or [`StorageError::Io`] if writing fails.
     pub fn put(&self, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(MARK);
-        let failed = |attempt, path: &Path| {
+        let io_error = |attempt, path: &Path| {
             let path = path.to_owned();
             move |source| StorageError::Io { attempt, path, source }
         };
-        std::fs::create_dir_all(directory).map_err(failed("create", directory))?;
+        std::fs::create_dir_all(directory).map_err(io_error("create", directory))?;
         let created = std::fs::File::options().write(true).create_new(true).open(&path);
         match created {
             Ok(mut file) => {
-                writeln!(file, "{}", self.0).map_err(failed("write", &path))?;
-                file.sync_all().map_err(failed("flush", &path))
+                writeln!(file, "{}", self.0).map_err(io_error("write", &path))?;
+                file.sync_all().map_err(io_error("flush", &path))
             }
             Err(error) if error.kind() == ErrorKind::AlreadyExists => self.check(directory),
-            Err(error) => Err(failed("create", &path)(error)),
+            Err(error) => Err(io_error("create", &path)(error)),
         }
     }
 
@@ -93,19 +93,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_the_one_that_was_marked_or_refused() {
+    fn only_a_directory_with_our_marker_is_accepted() {
         let dir = tempfile::tempdir().expect("tempdir");
         let shared = dir.path().join("shared");
         let ours = SharedMark::new("a");
-        let others = SharedMark::new("b");
+        let theirs = SharedMark::new("b");
         let missing = ours.check(&shared).expect_err("nobody has marked it");
         assert!(matches!(missing, StorageError::NotMounted { .. }), "{missing}");
         ours.put(&shared).expect("marked");
         ours.put(&shared).expect("marked already");
         ours.check(&shared).expect("the same");
-        let refused = others.put(&shared).expect_err("it is of another cluster");
+        let refused = theirs.put(&shared).expect_err("it is of another cluster");
         assert!(matches!(refused, StorageError::OfAnotherCluster { .. }), "{refused}");
         ours.remove(&shared).expect("removed");
-        others.put(&shared).expect("it is free now");
+        theirs.put(&shared).expect("it is free now");
     }
 }

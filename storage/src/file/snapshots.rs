@@ -31,7 +31,7 @@ fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>
     let mut from = Some(0);
     std::iter::from_fn(move || {
         let next = sparse::next_data(file, from.take()?).transpose()?;
-        from = next.as_ref().ok().map(|part| part.end);
+        from = next.as_ref().ok().map(|range| range.end);
         Some(next)
     })
 }
@@ -61,18 +61,18 @@ impl Place {
         let bytes = self.actual_bytes()?;
         let disk = self.open_disk(false)?;
         let path = self.snapshot(id);
-        let failed = || self.no_space_or("create", &path);
+        let to_error = || self.no_space_or("create", &path);
         let file = durable::create_dir(&self.snapshots()).and_then(|()| create(&path));
-        let file = file.map_err(failed())?;
-        durable::sync_parent(&path).map_err(failed())?;
-        if sparse::clone(&disk, &file).map_err(failed())? {
-            return file.sync_all().map(|()| None).map_err(failed());
+        let file = file.map_err(to_error())?;
+        durable::sync_parent(&path).map_err(to_error())?;
+        if sparse::clone(&disk, &file).map_err(to_error())? {
+            return file.sync_all().map(|()| None).map_err(to_error());
         }
-        let sizes = data_of(&disk).map(|part| part.map(|part| part.end - part.start));
+        let sizes = data_of(&disk).map(|range| range.map(|range| range.end - range.start));
         check_room(&path, sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?)?;
-        file.set_len(bytes).map_err(failed())?;
+        file.set_len(bytes).map_err(to_error())?;
         // Reserve the space now, so that the check for the next disk sees what is left.
-        data_of(&disk).try_for_each(|part| sparse::reserve(&file, part?)).map_err(failed())?;
+        data_of(&disk).try_for_each(|range| sparse::reserve(&file, range?)).map_err(to_error())?;
         Ok(Some((disk, file)))
     }
 
@@ -94,33 +94,35 @@ impl Place {
 
     /// Writes the snapshot to a new file next to the disk, and atomically replaces the disk with
     /// it. Without `should_replace`, only checks that this is possible.
-    fn restore(&self, id: SnapshotUuid, replaces: bool) -> Result<(), StorageError> {
+    fn restore(&self, id: SnapshotUuid, should_replace: bool) -> Result<(), StorageError> {
         let snapshot = self.open_snapshot(id)?;
         let temporary = self.temporary()?;
-        let failed = || self.no_space_or("write", &temporary);
+        let to_error = || self.no_space_or("write", &temporary);
         let write = || {
             let directory = self.path.parent().unwrap_or(&self.base);
             let file = durable::create_dir(directory).and_then(|()| create(&temporary));
-            let mut file = file.map_err(failed())?;
-            let is_clone = sparse::clone(&snapshot, &file).map_err(failed())?;
-            let cloned_bytes = file.metadata().map_err(failed())?.len();
+            let mut file = file.map_err(to_error())?;
+            let is_clone = sparse::clone(&snapshot, &file).map_err(to_error())?;
+            let cloned_bytes = file.metadata().map_err(to_error())?.len();
             // The snapshot or the disk may be larger than configured, and a disk never shrinks.
             let present_bytes = self.path.metadata().map_or(0, |disk| disk.len());
             let size_bytes = snapshot
                 .metadata()
-                .map_err(failed())?
+                .map_err(to_error())?
                 .len()
                 .max(present_bytes)
                 .max(self.size_bytes);
             check_room(&self.path, size_bytes.saturating_sub(cloned_bytes))?;
-            if !replaces {
+            if !should_replace {
                 return Ok(());
             }
-            durable::extend(&mut file, size_bytes).map_err(failed())?;
+            durable::extend(&mut file, size_bytes).map_err(to_error())?;
             if !is_clone {
-                copy_data(&snapshot, &file).map_err(failed())?;
+                copy_data(&snapshot, &file).map_err(to_error())?;
             }
-            file.sync_all().and_then(|()| durable::rename(&temporary, &self.path)).map_err(failed())
+            file.sync_all()
+                .and_then(|()| durable::rename(&temporary, &self.path))
+                .map_err(to_error())
         };
         let written = write();
         written.and(durable::remove(&temporary).map_err(io_error("remove", &temporary)))
@@ -150,35 +152,37 @@ impl Place {
 /// Copies only the data ranges, so `target` must already read as zeros.
 fn copy_data(source: &File, target: &File) -> io::Result<()> {
     let writer = BulkWriter::new(target);
-    data_of(source).try_for_each(|part| writer.copy_part(source, part?))?;
+    data_of(source).try_for_each(|range| writer.copy_part(source, range?))?;
     target.sync_all()
 }
 
 impl KeptSnapshots for FileStorage {
     fn prepare<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a, Option<PathBuf>> {
-        Box::pin(self.on_file("prepare a snapshot", disk, move |place| {
-            Ok(place.begin_snapshot(id)?.map(|_| place.snapshot(id)))
+        Box::pin(self.on_file("prepare a snapshot", disk, move |file| {
+            Ok(file.begin_snapshot(id)?.map(|_| file.snapshot(id)))
         }))
     }
 
     fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("take a snapshot", disk, move |place| place.take_snapshot(id)))
+        Box::pin(self.on_file("take a snapshot", disk, move |file| file.take_snapshot(id)))
     }
 
     fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("check a snapshot", disk, move |place| place.restore(id, false)))
+        Box::pin(self.on_file("check a snapshot", disk, move |file| file.restore(id, false)))
     }
 
     fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
-        Box::pin(self.on_file("revert a disk", &disk.disk, move |place| place.restore(id, true)))
+        Box::pin(self.on_file("revert a disk", &disk.disk, move |file| file.restore(id, true)))
     }
 
     fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
-        let mark = self.mark.clone();
-        Box::pin(self.on_file("remove a snapshot", disk, move |place| {
-            // Where the directory is not mounted, the snapshot only seems to be gone.
-            mark.map_or(Ok(()), |mark| mark.check(&place.base))?;
-            place.remove_snapshot(id)
+        let marker = self.mark.clone();
+        Box::pin(self.on_file("remove a snapshot", disk, move |file| {
+            // If the directory is not mounted, the snapshot only appears to be gone.
+            if let Some(marker) = marker {
+                marker.check(&file.base)?;
+            }
+            file.remove_snapshot(id)
         }))
     }
 }

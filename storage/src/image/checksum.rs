@@ -12,16 +12,16 @@ use sha2::{Digest, Sha256, Sha512};
 const PIECE_BYTES: usize = 256 * 1024;
 
 fn digest<D: Digest>(file: &File) -> io::Result<String> {
-    let mut sum = D::new();
-    let mut piece = vec![0; PIECE_BYTES];
-    let mut done = 0;
+    let mut hasher = D::new();
+    let mut chunk = vec![0; PIECE_BYTES];
+    let mut offset = 0;
     loop {
-        let n_bytes = file.read_at(&mut piece, done)?;
+        let n_bytes = file.read_at(&mut chunk, offset)?;
         if n_bytes == 0 {
-            return Ok(sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
+            return Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
         }
-        sum.update(&piece[..n_bytes]);
-        done += n_bytes as u64;
+        hasher.update(&chunk[..n_bytes]);
+        offset += n_bytes as u64;
         stall::made();
     }
 }
@@ -39,11 +39,11 @@ pub fn sha256_of(file: &File) -> io::Result<String> {
 /// # Errors
 /// An I/O error if the checksum differs or the file cannot be read.
 pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
-    let found = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
-    if found.eq_ignore_ascii_case(expected) {
+    let actual = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
+    if actual.eq_ignore_ascii_case(expected) {
         Ok(())
     } else {
-        Err(io::Error::other(format!("its checksum is {found} instead of {expected}")))
+        Err(io::Error::other(format!("its checksum is {actual} instead of {expected}")))
     }
 }
 
@@ -57,11 +57,11 @@ pub fn listed_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
             _ => Some((rest.strip_prefix([' ', '*']).unwrap_or(rest), first)),
         }
     };
-    let is_it = |file: &str| file.strip_prefix("./").unwrap_or(file) == name;
+    let has_name = |file: &str| file.strip_prefix("./").unwrap_or(file) == name;
     list.lines()
         .filter_map(entry)
-        .find(|(file, sum)| is_it(file) && is_checksum(sum))
-        .map(|it| it.1)
+        .find(|(file, sum)| has_name(file) && is_checksum(sum))
+        .map(|(_, sum)| sum)
 }
 
 #[cfg(test)]

@@ -59,8 +59,12 @@ impl ImageFile {
         self.check_fits(RAW_BYTES_MAX)?;
         file.set_len(self.disk_size().bytes()).map_err(raw.failed())?;
         self.copy_to(&raw)?;
-        let whole = file.metadata().map(|it| it.len().next_multiple_of(MiB(1).bytes()));
-        whole.and_then(|it| file.set_len(it)).and_then(|()| file.sync_all()).map_err(raw.failed())
+        let length =
+            file.metadata().map(|metadata| metadata.len().next_multiple_of(MiB(1).bytes()));
+        length
+            .and_then(|length| file.set_len(length))
+            .and_then(|()| file.sync_all())
+            .map_err(raw.failed())
     }
 
     /// Decompresses an image such as a `.qcow2.xz` into the new `file` at `path`. Returns false and
@@ -69,13 +73,13 @@ impl ImageFile {
     /// # Errors
     /// `UnfitImage` or `NotConverted` if the image is damaged, and `Io` if writing fails.
     pub fn unwrap_to(
-        packed: &Path,
+        compressed: &Path,
         file: &std::fs::File,
         path: &Path,
     ) -> Result<bool, StorageError> {
-        let Some(packed) = Self::open_wrapped(packed)? else { return Ok(false) };
+        let Some(compressed) = Self::open_wrapped(compressed)? else { return Ok(false) };
         let target = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
-        file.set_len(packed.unpack_to(&target)?).map_err(target.failed()).map(|()| true)
+        file.set_len(compressed.unpack_to(&target)?).map_err(target.failed()).map(|()| true)
     }
 
     /// Copies the image to the start of a disk, which must be large enough, and flushes the disk.
@@ -106,38 +110,38 @@ impl ImageFile {
     fn unpack_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
         let (program, mut content) = self.unpack()?;
         let progress = program.progress();
-        let mut done = 0_u64;
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut offset = 0_u64;
+        let mut chunk = vec![0; PIECE_BYTES];
         loop {
-            let n_bytes = read_full(&mut content, &mut piece).map_err(self.unreadable())?;
+            let n_bytes = read_full(&mut content, &mut chunk).map_err(self.unreadable())?;
             if n_bytes == 0 {
                 break;
             }
             progress.made();
-            let end = done + n_bytes as u64;
+            let end = offset + n_bytes as u64;
             if end > disk.size_bytes {
                 let disk_size = MiB::whole(disk.size_bytes);
                 return Err(self.unfit(ImageProblem::LargerUnpacked { disk_size }));
             }
-            let bytes = &piece[..n_bytes];
+            let bytes = &chunk[..n_bytes];
             let written = if bytes == &ZEROS[..n_bytes] {
-                disk.writer.zero(done..end)
+                disk.writer.zero(offset..end)
             } else {
-                disk.writer.write(done, bytes)
+                disk.writer.write(offset, bytes)
             };
             written.map_err(disk.failed())?;
-            done = end;
+            offset = end;
         }
-        program.end().map(|()| done).map_err(|source| self.not_converted(source))
+        program.end().map(|()| offset).map_err(|source| self.not_converted(source))
     }
 
     /// Starts the decompressor, and returns it with the pipe that carries its output.
     pub(super) fn unpack(&self) -> Result<(Confined, io::PipeReader), StorageError> {
-        let (content, packed) = io::pipe().map_err(self.unreadable())?;
+        let (content, stdout) = io::pipe().map_err(self.unreadable())?;
         // The program shares this file offset and starts reading there.
         (&mut self.file()).rewind().map_err(self.unreadable())?;
         let image = self.file().try_clone().map_err(self.unreadable())?;
-        let program = self.start(&["-d", "-c"], image.into(), packed.into())?;
+        let program = self.start(&["-d", "-c"], image.into(), stdout.into())?;
         Ok((program, content))
     }
 
@@ -168,24 +172,25 @@ impl ImageFile {
         let progress = program.progress();
         let writer = &disk.writer;
         let length = self.disk_bytes();
-        let written = Written { writer, length, error: Mutex::default() };
-        let read = Source { image: self, is_cut_off: AtomicBool::new(false) };
-        let (of_image, of_disk) = std::thread::scope(|scope| {
-            let of_image = scope.spawn(|| serve(&image, &read, &progress));
-            let of_disk = serve(&target, &written, &progress);
-            (of_image.join(), of_disk)
+        let disk_export = Written { writer, length, error: Mutex::default() };
+        let image_export = Source { image: self, is_cut_off: AtomicBool::new(false) };
+        let (image_result, disk_result) = std::thread::scope(|scope| {
+            let image_result = scope.spawn(|| serve(&image, &image_export, &progress));
+            let disk_result = serve(&target, &disk_export, &progress);
+            (image_result.join(), disk_result)
         });
-        if let Some(error) = written.error.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(error) = disk_export.error.into_inner().unwrap_or_else(PoisonError::into_inner)
+        {
             return Err(disk.failed()(error));
         }
-        if read.is_cut_off.into_inner() {
+        if image_export.is_cut_off.into_inner() {
             let what = "its end is missing, as after an interrupted download";
             return Err(self.unfit(ImageProblem::Damaged { format: self.format(), what }));
         }
         program.end().map_err(|source| self.not_converted(source))?;
-        of_disk.map_err(disk.failed())?;
+        disk_result.map_err(disk.failed())?;
         let lost = || io::Error::other("the thread that reads it has ended");
-        of_image.map_err(|_| lost()).flatten().map_err(self.unreadable())
+        image_result.map_err(|_| lost()).flatten().map_err(self.unreadable())
     }
 }
 
@@ -212,17 +217,17 @@ fn source_options(format: ImageFormat) -> String {
 }
 
 /// Reads until the buffer is full or the input ends.
-pub(super) fn read_full(from: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
-    let mut done = 0;
-    while done < bytes.len() {
-        match from.read(&mut bytes[done..]) {
+pub(super) fn read_full(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
+    let mut n_filled = 0;
+    while n_filled < bytes.len() {
+        match reader.read(&mut bytes[n_filled..]) {
             Ok(0) => break,
-            Ok(n_bytes) => done += n_bytes,
+            Ok(n_bytes) => n_filled += n_bytes,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(done)
+    Ok(n_filled)
 }
 
 /// Extra bytes that are reported to QEMU beyond the end of an image. QEMU reads zeros past the end
@@ -249,16 +254,16 @@ impl Export for Source<'_> {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let left = Content::length(self.image).saturating_sub(offset);
-        let n_bytes = bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+        let remaining = Content::length(self.image).saturating_sub(offset);
+        let n_bytes = bytes.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         if n_bytes == 0 && !bytes.is_empty() {
             self.is_cut_off.store(true, Ordering::Relaxed);
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // The last cluster may be partial.
-        let (there, beyond) = bytes.split_at_mut(n_bytes);
+        let (present, beyond) = bytes.split_at_mut(n_bytes);
         beyond.fill(0);
-        self.image.read_exact(offset, there)
+        self.image.read_exact(offset, present)
     }
 
     fn write(&self, _: u64, _: &[u8]) -> io::Result<()> {

@@ -39,38 +39,41 @@ impl ImageFile {
     /// Returns `None` unless the file is compressed and contains an image in a QEMU format.
     pub(super) fn open_wrapped(path: &Path) -> Result<Option<Self>, StorageError> {
         let image = Self::unmeasured(path, &ImagePaths::anywhere())?;
-        let can_unpack = image.format.program().is_some_and(|it| Path::new(it.0).exists());
+        let can_unpack =
+            image.format.program().is_some_and(|(program, _)| Path::new(program).exists());
         if !image.format.is_compressed() || !can_unpack {
             return Ok(None);
         }
         let inner = recognise(&image.unpacked_head()?);
-        Ok(inner.is_ok_and(|it| it != ImageFormat::Raw && !it.is_compressed()).then_some(image))
+        Ok(inner
+            .is_ok_and(|format| format != ImageFormat::Raw && !format.is_compressed())
+            .then_some(image))
     }
 
     fn unmeasured(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
-        let bad = |source| StorageError::BadImage { path: path.to_owned(), source };
+        let bad_image = |source| StorageError::BadImage { path: path.to_owned(), source };
         if !path.is_absolute() {
-            return Err(bad(None));
+            return Err(bad_image(None));
         }
         // Check before opening, because opening a named pipe would block.
-        if !path.metadata().map_err(|source| bad(Some(source)))?.is_file() {
-            return Err(bad(None));
+        if !path.metadata().map_err(|source| bad_image(Some(source)))?.is_file() {
+            return Err(bad_image(None));
         }
-        let unfit = |problem| StorageError::UnfitImage { path: path.to_owned(), problem };
-        let check = |place: &Path| {
-            images.check(place).map_err(|error| {
+        let unsupported = |problem| StorageError::UnfitImage { path: path.to_owned(), problem };
+        let check = |candidate: &Path| {
+            images.check(candidate).map_err(|error| {
                 let accepted = ErrorChain(&error).to_string();
-                unfit(ImageProblem::NotAllowed { accepted })
+                unsupported(ImageProblem::NotAllowed { accepted })
             })
         };
         check(path)?;
-        let file = File::open(path).map_err(|source| bad(Some(source)))?;
+        let file = File::open(path).map_err(|source| bad_image(Some(source)))?;
         // The path may have been replaced between the check and the open.
         check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))?;
-        let length = file.metadata().map_err(|source| bad(Some(source)))?.len();
+        let length = file.metadata().map_err(|source| bad_image(Some(source)))?.len();
         let mut head = vec![0; HEAD_BYTES.min(usize::try_from(length).unwrap_or(HEAD_BYTES))];
-        file.read_exact_at(&mut head, 0).map_err(|source| bad(Some(source)))?;
-        let format = recognise(&head).map_err(unfit)?;
+        file.read_exact_at(&mut head, 0).map_err(|source| bad_image(Some(source)))?;
+        let format = recognise(&head).map_err(unsupported)?;
         Ok(Self { path: path.to_owned(), file, head, length, format, disk_bytes: 0 })
     }
 
@@ -167,11 +170,11 @@ impl ImageFile {
     /// Fills the buffer. The header always comes from the copy that was validated.
     pub(super) fn read_exact(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
-        let known = self.head.get(start..).unwrap_or_default();
-        let n_known = known.len().min(bytes.len());
-        let (first, rest) = bytes.split_at_mut(n_known);
-        first.copy_from_slice(&known[..n_known]);
-        self.file.read_exact_at(rest, offset + n_known as u64)
+        let cached = self.head.get(start..).unwrap_or_default();
+        let n_cached = cached.len().min(bytes.len());
+        let (first, rest) = bytes.split_at_mut(n_cached);
+        first.copy_from_slice(&cached[..n_cached]);
+        self.file.read_exact_at(rest, offset + n_cached as u64)
     }
 }
 
@@ -181,8 +184,8 @@ impl Content for ImageFile {
     }
 
     fn read(&self, offset: u64, n_bytes: usize) -> io::Result<Vec<u8>> {
-        let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; n_bytes.min(left)];
+        let remaining = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; n_bytes.min(remaining)];
         self.read_exact(offset, &mut bytes)?;
         Ok(bytes)
     }

@@ -205,7 +205,9 @@ pub(super) fn describe(head: &[u8]) -> String {
         (0, b"<", "a text file, such as a web page"),
         (0, b"QFI\xfb", "a qcow2 image"),
     ];
-    if let Some((_, _, found)) = known.into_iter().find(|(at, what, _)| has(head, *at, what)) {
+    if let Some((_, _, found)) =
+        known.into_iter().find(|(offset, signature, _)| has(head, *offset, signature))
+    {
         return found.to_owned();
     }
     if head.iter().all(|byte| *byte == 0) {
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_known_by_what_is_on_them() {
+    fn raw_disks_are_recognized_by_their_signatures() {
         for (offset, signature) in [
             (510, b"\x55\xaa".as_slice()),
             (0x8001, b"CD001"),
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_disk_is_refused_with_what_it_is_and_what_is_accepted() {
+    fn the_error_for_an_unsupported_file_names_its_type_and_the_accepted_formats() {
         for (head, found) in [
             (head(257, b"ustar"), "tar archive"),
             (head(0, b"conectix"), "VHD"),
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_of_other_files_is_refused() {
+    fn a_bare_vmdk_descriptor_is_refused() {
         let problem = recognise(&head(0, b"# Disk DescriptorFile\n")).expect_err("refers");
         assert!(matches!(problem, ImageProblem::RefersToFiles { .. }), "{problem}");
     }

@@ -108,21 +108,21 @@ fn qcow2(header: &[u8]) -> Result<u64, ImageProblem> {
     /// Feature bit of an image whose data is in another file.
     const EXTERNAL_DATA: u64 = 1 << 2;
     let format = ImageFormat::Qcow2;
-    let short = || damaged(format, "its header is incomplete");
-    let version = be32(header, 4).ok_or_else(short)?;
+    let incomplete = || damaged(format, "its header is incomplete");
+    let version = be32(header, 4).ok_or_else(incomplete)?;
     if !(2..=3).contains(&version) {
         return Err(damaged(format, "its version is neither 2 nor 3"));
     }
-    if be64(header, 8).ok_or_else(short)? != 0 {
+    if be64(header, 8).ok_or_else(incomplete)? != 0 {
         return Err(refers(format, "it has a backing file"));
     }
-    if version == 3 && be64(header, 72).ok_or_else(short)? & EXTERNAL_DATA != 0 {
+    if version == 3 && be64(header, 72).ok_or_else(incomplete)? & EXTERNAL_DATA != 0 {
         return Err(refers(format, "its data is in another file"));
     }
-    if be32(header, 32).ok_or_else(short)? != 0 {
+    if be32(header, 32).ok_or_else(incomplete)? != 0 {
         return Err(ImageProblem::Encrypted(format));
     }
-    be64(header, 24).ok_or_else(short)
+    be64(header, 24).ok_or_else(incomplete)
 }
 
 fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
@@ -140,28 +140,28 @@ fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
 
 fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
     /// The maximum descriptor length that QEMU reads.
-    const DESCRIPTION_BYTES: usize = 20 * SECTOR_BYTES as usize;
+    const DESCRIPTOR_BYTES: usize = 20 * SECTOR_BYTES as usize;
     let format = ImageFormat::Vmdk;
     let incomplete = || damaged(format, "its header is incomplete");
     let capacity = le64(head, 12).ok_or_else(incomplete)?;
-    let described_at = le64(head, 28).ok_or_else(incomplete)?;
+    let descriptor_sector = le64(head, 28).ok_or_else(incomplete)?;
     // QEMU treats such a header as a mere descriptor of other files.
-    if capacity == 0 || described_at == 0 {
+    if capacity == 0 || descriptor_sector == 0 {
         return Err(refers(format, "it is one of several files"));
     }
-    if described_at != 1 {
+    if descriptor_sector != 1 {
         return Err(damaged(format, "its descriptor is not at the expected position"));
     }
-    let end = head.len().min(SECTOR_BYTES as usize + DESCRIPTION_BYTES);
-    let description = head.get(SECTOR_BYTES as usize..end).unwrap_or_default();
-    let description = String::from_utf8_lossy(description);
-    if description.contains("parentFileNameHint") {
+    let end = head.len().min(SECTOR_BYTES as usize + DESCRIPTOR_BYTES);
+    let descriptor = head.get(SECTOR_BYTES as usize..end).unwrap_or_default();
+    let descriptor = String::from_utf8_lossy(descriptor);
+    if descriptor.contains("parentFileNameHint") {
         return Err(refers(format, "it has a parent"));
     }
-    let is_whole = ["monolithicSparse", "streamOptimized"]
+    let is_single_file = ["monolithicSparse", "streamOptimized"]
         .iter()
-        .any(|kind| description.contains(&format!("createType=\"{kind}\"")));
-    if !is_whole {
+        .any(|kind| descriptor.contains(&format!("createType=\"{kind}\"")));
+    if !is_single_file {
         return Err(refers(format, "it is one of several files"));
     }
     capacity.checked_mul(SECTOR_BYTES).ok_or_else(|| damaged(format, "its size is impossible"))
@@ -180,22 +180,22 @@ fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
     /// The flag of a differencing image.
     const HAS_PARENT: u32 = 1 << 1;
     let format = ImageFormat::Vhdx;
-    let lacks = |what| move || SizeError::Problem(damaged(format, what));
+    let missing = |what| move || SizeError::Problem(damaged(format, what));
     let regions = image.read(REGIONS.0, REGIONS.1)?;
     let region = entry(&regions, 16, le32(&regions, 8), METADATA);
     let region =
-        region.and_then(|entry| le64(entry, 16)).ok_or_else(lacks("it has no metadata"))?;
+        region.and_then(|entry| le64(entry, 16)).ok_or_else(missing("it has no metadata"))?;
     let table = image.read(region, REGIONS.1)?;
     let n_items = field(&table, 10).map(|bytes| u32::from(u16::from_le_bytes(bytes)));
     let item = |id| -> Result<Vec<u8>, SizeError> {
         let offset = entry(&table, 32, n_items, id).and_then(|entry| le32(entry, 16));
-        let offset = offset.ok_or_else(lacks("its metadata is incomplete"))?;
+        let offset = offset.ok_or_else(missing("its metadata is incomplete"))?;
         Ok(image.read(region.saturating_add(offset.into()), 8)?)
     };
     if le32(&item(PARAMETERS)?, 4).is_none_or(|flags| flags & HAS_PARENT != 0) {
         return Err(refers(format, "it only contains the differences from another image").into());
     }
-    le64(&item(SIZE)?, 0).ok_or_else(lacks("its metadata is incomplete"))
+    le64(&item(SIZE)?, 0).ok_or_else(missing("its metadata is incomplete"))
 }
 
 /// Finds the 32-byte entry with this id, in a table whose header has `header` bytes.
@@ -208,20 +208,20 @@ fn entry(table: &[u8], header: usize, n_entries: Option<u32>, id: u128) -> Optio
 /// Sums the uncompressed block sizes in the index at the end of the file.
 fn xz(image: &dyn Content) -> io::Result<Option<u64>> {
     const FOOTER_BYTES: u64 = 12;
-    let Some(footer_at) = image.length().checked_sub(FOOTER_BYTES) else { return Ok(None) };
-    let footer = image.read(footer_at, FOOTER_BYTES as usize)?;
+    let Some(footer_offset) = image.length().checked_sub(FOOTER_BYTES) else { return Ok(None) };
+    let footer = image.read(footer_offset, FOOTER_BYTES as usize)?;
     let index_bytes = le32(&footer, 4).map_or(0, |stored| (u64::from(stored) + 1) * 4);
-    let Some(index_at) = footer_at.checked_sub(index_bytes) else { return Ok(None) };
+    let Some(index_offset) = footer_offset.checked_sub(index_bytes) else { return Ok(None) };
     if !footer.ends_with(b"YZ") || index_bytes > XZ_INDEX_BYTES_MAX {
         return Ok(None);
     }
-    let index = image.read(index_at, usize::try_from(index_bytes).unwrap_or_default())?;
+    let index = image.read(index_offset, usize::try_from(index_bytes).unwrap_or_default())?;
     Ok(sum_of_blocks(&index))
 }
 
 fn sum_of_blocks(index: &[u8]) -> Option<u64> {
     let mut rest = index.strip_prefix(&[0])?.iter();
-    let mut number = || {
+    let mut next_varint = || {
         let mut value = 0_u64;
         for shift in (0..63).step_by(7) {
             let byte = *rest.next()?;
@@ -232,11 +232,11 @@ fn sum_of_blocks(index: &[u8]) -> Option<u64> {
         }
         None
     };
-    let n_blocks = number()?;
+    let n_blocks = next_varint()?;
     let mut sum = 0_u64;
     for _ in 0..n_blocks {
-        let _packed = number()?;
-        sum = sum.checked_add(number()?)?;
+        let _compressed_size = next_varint()?;
+        sum = sum.checked_add(next_varint()?)?;
     }
     Some(sum)
 }
@@ -244,15 +244,15 @@ fn sum_of_blocks(index: &[u8]) -> Option<u64> {
 /// Returns the content size from the first frame header, if it is present.
 fn zstd(header: &[u8]) -> Option<u64> {
     let flags = *header.get(4)?;
-    let is_single = flags & 0x20 != 0;
+    let is_single_segment = flags & 0x20 != 0;
     let dictionary = [0, 1, 2, 4][usize::from(flags & 3)];
-    let at = 5 + usize::from(!is_single) + dictionary;
+    let offset = 5 + usize::from(!is_single_segment) + dictionary;
     match flags >> 6 {
-        0 if is_single => header.get(at).map(|size| u64::from(*size)),
+        0 if is_single_segment => header.get(offset).map(|size| u64::from(*size)),
         0 => None,
-        1 => field(header, at).map(|bytes| u64::from(u16::from_le_bytes(bytes)) + 256),
-        2 => le32(header, at).map(u64::from),
-        _ => le64(header, at),
+        1 => field(header, offset).map(|bytes| u64::from(u16::from_le_bytes(bytes)) + 256),
+        2 => le32(header, offset).map(u64::from),
+        _ => le64(header, offset),
     }
 }
 

@@ -55,11 +55,13 @@ fn read(xml: &str) -> Option<Vec<Range<u64>>> {
         match element.split([' ', '>']).next()? {
             "diff" | "/diff" | "same" => {}
             "different" | "left_only" | "right_only" => {
-                let [start, length] =
-                    ["begin", "length"].map(|it| attribute(element, it)?.checked_mul(block_bytes));
+                let [start, length] = ["begin", "length"]
+                    .map(|name| attribute(element, name)?.checked_mul(block_bytes));
                 changes.push(start?..start?.checked_add(length?)?);
             }
-            "/superblock" => return changes.is_sorted_by_key(|it| it.start).then_some(changes),
+            "/superblock" => {
+                return changes.is_sorted_by_key(|range| range.start).then_some(changes);
+            }
             _ => return None,
         }
     }

@@ -18,20 +18,22 @@ impl PhysicalVolume {
 
 /// Selects the smallest empty devices that can hold the disk in equal parts.
 fn choose(
-    mut all: Vec<PhysicalVolume>,
+    mut devices: Vec<PhysicalVolume>,
     name: Name<'_>,
     size: MiB,
     wanted: u32,
 ) -> Result<Vec<String>, StorageError> {
     let each = MiB(size.0.div_ceil(wanted.max(1).into()));
-    all.retain(|it| it.vg_name == name.group && it.is_vacant() && it.pv_free >= each.bytes());
-    all.sort_by_key(|it| it.pv_free);
-    if all.len() < wanted as usize {
+    devices.retain(|device| {
+        device.vg_name == name.group && device.is_vacant() && device.pv_free >= each.bytes()
+    });
+    devices.sort_by_key(|device| device.pv_free);
+    if devices.len() < wanted as usize {
         let group = name.group.to_owned();
-        let found = all.len();
+        let found = devices.len();
         return Err(StorageError::NoSpindles { group, wanted, each, found });
     }
-    Ok(all.into_iter().take(wanted as usize).map(|it| it.pv_name).collect())
+    Ok(devices.into_iter().take(wanted as usize).map(|device| device.pv_name).collect())
 }
 
 impl LvmStorage {
@@ -42,7 +44,7 @@ impl LvmStorage {
         tag: &str,
     ) -> Result<(), StorageError> {
         let name = name_of(disk)?;
-        let _turn = self.choosing.lock().await;
+        let _guard = self.choosing.lock().await;
         let devices = choose(self.tools.devices().await?, name, disk.size, spindles)?;
         self.tools.create_on(name, disk.size, &devices, tag).await
     }
@@ -54,10 +56,12 @@ impl LvmStorage {
             return Ok(Vec::new());
         }
         let mut segments = self.tools.volumes().await?;
-        segments.retain(|it| it.vg_name == name.group && it.lv_name == name.volume);
-        // LVM writes `/dev/sdb(0)`, with the first extent.
-        let device = |place: &String| place.rsplit_once('(').map_or(&**place, |it| it.0).to_owned();
-        let mut devices: Vec<_> = segments.iter().flat_map(|it| &it.devices).map(device).collect();
+        segments.retain(|segment| segment.vg_name == name.group && segment.lv_name == name.volume);
+        // LVM appends the first extent: `/dev/sdb(0)`.
+        let device =
+            |entry: &String| entry.rsplit_once('(').map_or(&**entry, |(path, _)| path).to_owned();
+        let mut devices: Vec<_> =
+            segments.iter().flat_map(|segment| &segment.devices).map(device).collect();
         devices.sort();
         devices.dedup();
         Ok(devices)
@@ -79,10 +83,10 @@ mod tests {
             pv_allocatable: true,
             ..PhysicalVolume::default()
         };
-        let all =
+        let devices =
             [("used", 900, 4), ("large", 500, 0), ("small", 40, 0), ("fit", 50, 0)].map(device);
         let name = Name { group: "vg0", volume: "new" };
-        assert_eq!(choose(all.to_vec(), name, MiB(100), 2).expect("fits"), ["fit", "large"]);
-        choose(all.to_vec(), name, MiB(101), 2).expect_err("only one is large enough");
+        assert_eq!(choose(devices.to_vec(), name, MiB(100), 2).expect("fits"), ["fit", "large"]);
+        choose(devices.to_vec(), name, MiB(101), 2).expect_err("only one is large enough");
     }
 }

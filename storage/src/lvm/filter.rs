@@ -41,7 +41,7 @@ impl DeviceSettings {
         if self.uses_devices_file {
             return String::new();
         }
-        let list = |own: &[String]| [&[REJECT_GUESTS.to_owned()], own].concat().join("\",\"");
+        let list = |rules: &[String]| [&[REJECT_GUESTS.to_owned()], rules].concat().join("\",\"");
         format!(
             "devices/scan_lvs=0 devices/filter=[\"{}\"] devices/global_filter=[\"{}\"]",
             list(&self.filter),

@@ -93,7 +93,7 @@ impl VolumeGroups for LvmStorage {
 /// Returns one report per volume and device. LVM prints one row per segment, with all its devices:
 /// `/dev/sdb(0),/dev/sdc(0)`.
 fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
-    let mut parts = Vec::new();
+    let mut reports = Vec::new();
     let mut seen = BTreeSet::new();
     for segment in segments {
         let LogicalVolume {
@@ -107,7 +107,7 @@ fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
             let device = device.split('(').next().unwrap_or_default();
             let device = if device.starts_with('[') { "" } else { device };
             if seen.insert((vg_name.clone(), lv_name.clone(), device.to_owned())) {
-                parts.push(VolumeReport {
+                reports.push(VolumeReport {
                     device: device.to_owned(),
                     group: vg_name.clone(),
                     name: lv_name.clone(),
@@ -117,7 +117,7 @@ fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
             }
         }
     }
-    parts
+    reports
 }
 
 #[cfg(test)]
@@ -134,12 +134,12 @@ mod tests {
             lv_health_status: "partial".into(),
             ..LogicalVolume::default()
         };
-        let found = parts(vec![
+        let reports = parts(vec![
             segment(&["/dev/sdb(0)", "/dev/sdc(0)"]),
             segment(&["/dev/sdb(7)", "[unknown](0)"]),
         ]);
-        let devices: Vec<&str> = found.iter().map(|part| part.device.as_str()).collect();
+        let devices: Vec<&str> = reports.iter().map(|report| report.device.as_str()).collect();
         assert_eq!(devices, ["/dev/sdb", "/dev/sdc", ""]);
-        assert!(found.iter().all(|part| part.partial && part.size == MiB(8)));
+        assert!(reports.iter().all(|report| report.partial && report.size == MiB(8)));
     }
 }

@@ -23,17 +23,17 @@ pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
 impl LvmStorage {
     /// Lists all volumes of the node, from the cache if it is recent enough.
     pub(super) async fn listing(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
-        let known = self.listed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some((at, all)) = known {
-            let has_thin = all.iter().any(LogicalVolume::is_thin_pool);
-            if at.elapsed() < if has_thin { THIN_AGE_MAX } else { POOLS_AGE_MAX } {
-                return Ok(all);
+        let cached = self.listed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((listed_at, volumes)) = cached {
+            let has_thin = volumes.iter().any(LogicalVolume::is_thin_pool);
+            if listed_at.elapsed() < if has_thin { THIN_AGE_MAX } else { POOLS_AGE_MAX } {
+                return Ok(volumes);
             }
         }
-        let all = Arc::new(self.tools.health().await?);
+        let volumes = Arc::new(self.tools.health().await?);
         *self.listed.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Instant::now(), Arc::clone(&all)));
-        Ok(all)
+            Some((Instant::now(), Arc::clone(&volumes)));
+        Ok(volumes)
     }
 
     pub(super) fn forget_listing(&self) {
@@ -43,19 +43,19 @@ impl LvmStorage {
 
 /// Finds problems of the volumes that are named after a disk. DRBD cannot report these, because an
 /// idle replica does not notice a lost device.
-pub(super) fn troubles(all: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
-    let pools: Vec<_> = all.iter().filter(|volume| volume.is_thin_pool()).collect();
-    let trouble = |volume: &LogicalVolume| {
+pub(super) fn troubles(volumes: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
+    let pools: Vec<_> = volumes.iter().filter(|volume| volume.is_thin_pool()).collect();
+    let problem = |volume: &LogicalVolume| {
         let (disk, index) = volume.lv_name.split_once(".disk")?;
         let index = index.trim_end_matches("_data").trim_end_matches("_meta");
         let disk = index.parse::<u32>().ok().and(disk.parse().ok())?;
         if ["partial", "failed"].contains(&volume.lv_health_status.as_str()) {
             return Some((disk, DiskTrouble::Failed));
         }
-        let own = (&volume.vg_name, &volume.pool_lv);
-        let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == own)?;
+        let pool_name = (&volume.vg_name, &volume.pool_lv);
+        let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == pool_name)?;
         let percent = pool.data_percent.max(pool.metadata_percent);
         (percent >= NEARLY_FULL).then_some((disk, DiskTrouble::PoolFull { percent }))
     };
-    all.iter().filter_map(trouble).collect()
+    volumes.iter().filter_map(problem).collect()
 }

@@ -64,14 +64,18 @@ impl LvmStorage {
     /// Creates a backend that runs LVM commands with `runner`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        let (pools, listed, choosing) = Default::default();
-        Self { tools: Tools::new(runner), pools, listed, choosing }
+        Self {
+            tools: Tools::new(runner),
+            pools: Mutex::default(),
+            listed: Mutex::default(),
+            choosing: tokio::sync::Mutex::default(),
+        }
     }
 
     fn known_pools(&self) -> Option<Vec<(String, Room)>> {
         let pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = pools.as_ref().filter(|measured| measured.at.elapsed() < POOLS_AGE_MAX);
-        fresh.map(|measured| measured.pools.clone())
+        let fresh = pools.as_ref().filter(|cached| cached.at.elapsed() < POOLS_AGE_MAX);
+        fresh.map(|cached| cached.pools.clone())
     }
 
     pub(crate) fn remember_pools(&self, pools: Option<Vec<(String, Room)>>) {
@@ -112,13 +116,13 @@ impl LvmStorage {
         // Every LVM command scans all devices, so the common case runs only `lvcreate`. If that
         // fails but the volume exists, an earlier attempt has created it.
         let name = name_of(disk)?;
-        let made = self.make_volume(new).await;
-        if matches!(made, Ok(true)) {
+        let result = self.make_volume(new).await;
+        if matches!(result, Ok(true)) {
             return Ok(Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false });
         }
         match self.created(disk).await? {
-            Some(there) => Ok(there),
-            None => made.and(Err(missing(disk, name))),
+            Some(allocated) => Ok(allocated),
+            None => result.and(Err(missing(disk, name))),
         }
     }
 
@@ -132,7 +136,7 @@ impl LvmStorage {
         }
         let stripes = match stripes_of(disk) {
             1 => 1,
-            more => more.min(self.tools.group(name.group).await?.n_usable),
+            requested => requested.min(self.tools.group(name.group).await?.n_usable),
         };
         self.tools.create(name, disk.size, stripes, &[tag]).await
     }
@@ -151,10 +155,10 @@ impl LvmStorage {
         if self.is_renamed(rename).await? {
             return Ok(());
         }
-        let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
-        let old = name_of(&before)?;
+        let source = Volume { location: rename.from.clone(), ..rename.disk.clone() };
+        let old = name_of(&source)?;
         let new = name_of(&rename.disk)?;
-        let found = self.tools.find(old).await?.ok_or_else(|| missing(&before, old))?;
+        let found = self.tools.find(old).await?.ok_or_else(|| missing(&source, old))?;
         if found.lv_device_open {
             return Err(StorageError::InUse { name: old.to_string() });
         }
@@ -176,8 +180,8 @@ impl LvmStorage {
 
     /// Whether the disk exists under its new name and not under the old one.
     async fn is_renamed(&self, rename: &DiskRename) -> Result<bool, StorageError> {
-        let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
-        let old = name_of(&before)?;
+        let source = Volume { location: rename.from.clone(), ..rename.disk.clone() };
+        let old = name_of(&source)?;
         let new = name_of(&rename.disk)?;
         let Some(found) = self.tools.find(new).await? else { return Ok(false) };
         if rename.from == rename.disk.location {
@@ -194,8 +198,10 @@ impl LvmStorage {
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
         let done = match intent {
             DiskIntent::Create(create) => {
-                let made = self.created(&create.disk).await?;
-                return Ok(made.map_or(Recovery::NotStarted, |it| Recovery::Done(it.outcome())));
+                let created = self.created(&create.disk).await?;
+                return Ok(created.map_or(Recovery::NotStarted, |allocated| {
+                    Recovery::Done(allocated.outcome())
+                }));
             }
             DiskIntent::Grow(grow) => {
                 let found = self.tools.find(name_of(&grow.disk)?).await?;
@@ -263,8 +269,8 @@ impl Storage for LvmStorage {
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
         Box::pin(async {
-            if let Some(known) = self.known_pools() {
-                return Ok(known);
+            if let Some(cached) = self.known_pools() {
+                return Ok(cached);
             }
             let groups = self.tools.groups().await?;
             let pools: Vec<_> =
@@ -307,7 +313,8 @@ impl Storage for LvmStorage {
                 let why = format!("{name} is a pool for other volumes, and cannot be a disk");
                 return Err(StorageError::NotSetUp { why });
             }
-            Ok(found.map(|it| Found { size_bytes: it.lv_size, in_use: it.lv_device_open }))
+            Ok(found
+                .map(|volume| Found { size_bytes: volume.lv_size, in_use: volume.lv_device_open }))
         })
     }
 

@@ -111,27 +111,27 @@ pub(crate) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {
     Ok(document.report.into_iter().next().unwrap_or_default())
 }
 
-fn number<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    match String::deserialize(from)?.as_str() {
+fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
         "" => Ok(0),
         text => text.parse().map_err(de::Error::custom),
     }
 }
 
-fn percent<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
-    match String::deserialize(from)?.split('.').next() {
+fn percent<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+    match String::deserialize(deserializer)?.split('.').next() {
         None | Some("") => Ok(0),
         Some(whole) => whole.parse().map_err(de::Error::custom),
     }
 }
 
 /// LVM prints a word for true and an empty string for false.
-fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
-    Ok(!["", "unknown"].contains(&String::deserialize(from)?.as_str()))
+fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Ok(!["", "unknown"].contains(&String::deserialize(deserializer)?.as_str()))
 }
 
-fn list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    let text = String::deserialize(from)?;
+fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let text = String::deserialize(deserializer)?;
     Ok(text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect())
 }
 

@@ -46,8 +46,8 @@ pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk
     }
     let command = Command::new("/bin/lsblk").args(["--json", "--bytes", "--output", COLUMNS]);
     let command_line = command.line();
-    let listed = runner.run(command).await.map_err(failed("list", "disks"))?;
-    let document: Document = serde_json::from_slice(&listed.stdout).map_err(|error| {
+    let output = runner.run(command).await.map_err(failed("list", "disks"))?;
+    let document: Document = serde_json::from_slice(&output.stdout).map_err(|error| {
         let source = std::io::Error::other(error);
         failed("list", "disks")(CommandError::Lost { command_line, source })
     })?;
@@ -65,8 +65,8 @@ pub async fn machine_disks(runner: &dyn CommandRunner) -> Result<Vec<MachineDisk
 /// Probes a disk for signatures. `lsblk` gets its information from udev, which may not have seen a
 /// recent write yet.
 async fn probed(runner: &dyn CommandRunner, path: &str) -> Result<DiskUse, StorageError> {
-    let form = ["--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE"];
-    match runner.run(Command::new("/sbin/blkid").args(form).arg(path)).await {
+    let args = ["--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE"];
+    match runner.run(Command::new("/sbin/blkid").args(args).arg(path)).await {
         Ok(output) => {
             let fstype = output.text().lines().next().map(str::to_owned);
             Ok(use_of(&Block { fstype, ..Block::default() }))
@@ -95,16 +95,16 @@ fn described(block: Block) -> MachineDisk {
 
 /// A disk is in use if anything on it is.
 fn use_of(block: &Block) -> DiskUse {
-    if let Some(place) = block.mountpoints.iter().flatten().next() {
-        return DiskUse::Used(format!("mounted at {place}"));
+    if let Some(mount_point) = block.mountpoints.iter().flatten().next() {
+        return DiskUse::Used(format!("mounted at {mount_point}"));
     }
     let members = [("LVM2_member", "LVM"), ("linux_raid_member", "a RAID")];
     let member = members.iter().find(|(name, _)| block.fstype.as_deref() == Some(name));
     if let Some((_, owner)) = member {
         return DiskUse::Used(format!("part of {owner}"));
     }
-    let on_it = block.children.iter().map(use_of);
-    if let Some(used) = on_it.into_iter().find(|used| matches!(used, DiskUse::Used(_))) {
+    let child_uses = block.children.iter().map(use_of);
+    if let Some(used) = child_uses.into_iter().find(|used| matches!(used, DiskUse::Used(_))) {
         return used;
     }
     match (block.ro, block.children.first(), &block.fstype) {
@@ -133,11 +133,11 @@ pub async fn create_group(
         return Err(StorageError::GroupExists { name: name.to_owned() });
     }
     // Check again, because wiping the disks cannot be undone.
-    let all = machine_disks(&*runner).await?;
+    let known_disks = machine_disks(&*runner).await?;
     for disk in disks {
-        let known = all.iter().find(|known| known.path == *disk);
-        if let Some(DiskUse::Used(how)) = known.map(|known| &known.used) {
-            return Err(StorageError::InUse { name: format!("{disk} ({how})") });
+        let known = known_disks.iter().find(|known| known.path == *disk);
+        if let Some(DiskUse::Used(usage)) = known.map(|known| &known.used) {
+            return Err(StorageError::InUse { name: format!("{disk} ({usage})") });
         }
     }
     for disk in disks {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_disk_is_left_out() {
+    fn only_disks_and_raid_devices_are_listed() {
         for (kind, size, expected) in [
             ("disk", 1, true),
             ("raid1", 1, true),

@@ -35,9 +35,9 @@ pub struct ThinStorage(Arc<LvmStorage>);
 
 fn room_of(pool: &LogicalVolume) -> Room {
     let total = MiB::whole(pool.lv_size);
-    let left = FULL_MAX.saturating_sub(pool.data_percent.into());
-    let has_metadata = u64::from(pool.metadata_percent) < FULL_MAX;
-    Room::of(total, MiB(if has_metadata { total.0 * left / 100 } else { 0 }))
+    let free_percent = FULL_MAX.saturating_sub(pool.data_percent.into());
+    let has_metadata_space = u64::from(pool.metadata_percent) < FULL_MAX;
+    Room::of(total, MiB(if has_metadata_space { total.0 * free_percent / 100 } else { 0 }))
 }
 
 impl ThinStorage {
@@ -97,8 +97,10 @@ impl Storage for ThinStorage {
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
         Box::pin(async {
-            let all = self.0.listing().await?;
-            let pools = all.iter().filter(|it| it.lv_name == THIN_POOL && it.is_thin_pool());
+            let volumes = self.0.listing().await?;
+            let pools = volumes
+                .iter()
+                .filter(|volume| volume.lv_name == THIN_POOL && volume.is_thin_pool());
             Ok(pools.map(|pool| (pool.vg_name.clone(), room_of(pool))).collect())
         })
     }
@@ -131,9 +133,9 @@ impl Storage for ThinStorage {
             let tools = &self.0.tools;
             let group = name_of(disk)?.group;
             let prefix = beside(disk, "");
-            for it in tools.health().await? {
-                if it.vg_name == group && it.lv_name.starts_with(&prefix) {
-                    tools.remove(Name { group, volume: &it.lv_name }).await?;
+            for volume in tools.health().await? {
+                if volume.vg_name == group && volume.lv_name.starts_with(&prefix) {
+                    tools.remove(Name { group, volume: &volume.lv_name }).await?;
                 }
             }
             self.0.remove(disk).await
@@ -243,14 +245,14 @@ impl KeptSnapshots for ThinStorage {
     fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
         Box::pin(async move {
             let tools = &self.0.tools;
-            let own = name_of(disk)?;
+            let disk_name = name_of(disk)?;
             let volume = beside(disk, id);
-            let name = Name { volume: &volume, ..own };
+            let name = Name { volume: &volume, ..disk_name };
             let index = disk.index;
             let place = format!("volume {name}");
             tools.find(name).await?.ok_or(StorageError::SnapshotMissing { index, place })?;
-            if tools.find(own).await?.is_some_and(|it| it.lv_device_open) {
-                Err(StorageError::InUse { name: own.to_string() })
+            if tools.find(disk_name).await?.is_some_and(|volume| volume.lv_device_open) {
+                Err(StorageError::InUse { name: disk_name.to_string() })
             } else {
                 Ok(())
             }
@@ -262,18 +264,18 @@ impl KeptSnapshots for ThinStorage {
         Box::pin(async move {
             let tools = &self.0.tools;
             let disk = &new.disk;
-            let own = name_of(&new.disk)?;
+            let disk_name = name_of(&new.disk)?;
             let from = beside(disk, id);
             let to = beside(disk, REVERTING);
-            let from = Name { volume: &from, ..own };
-            let to = Name { volume: &to, ..own };
+            let from = Name { volume: &from, ..disk_name };
+            let to = Name { volume: &to, ..disk_name };
             tools.remove(to).await?;
             tools.clone_thin(from, to.volume, Some(&format!("{OWNER_TAG}{}", new.owner))).await?;
-            if tools.find(to).await?.is_some_and(|it| it.lv_size < disk.size.bytes()) {
+            if tools.find(to).await?.is_some_and(|volume| volume.lv_size < disk.size.bytes()) {
                 tools.extend(to, disk.size, &[]).await?;
             }
-            tools.remove(own).await?;
-            tools.rename(to, own.volume).await
+            tools.remove(disk_name).await?;
+            tools.rename(to, disk_name.volume).await
         })
     }
 
@@ -284,8 +286,8 @@ impl KeptSnapshots for ThinStorage {
     }
 }
 
-fn volume_of(disk: &Volume, mark: &str) -> String {
-    beside(disk, format!("{MARK_PREFIX}{mark}"))
+fn volume_of(disk: &Volume, checkpoint: &str) -> String {
+    beside(disk, format!("{MARK_PREFIX}{checkpoint}"))
 }
 
 impl Marks for ThinStorage {
@@ -293,8 +295,11 @@ impl Marks for ThinStorage {
         Box::pin(async {
             let group = name_of(disk)?.group;
             let prefix = volume_of(disk, "");
-            let own = self.0.tools.health().await?.into_iter().filter(|it| it.vg_name == group);
-            Ok(own.filter_map(|it| Some(it.lv_name.strip_prefix(&prefix)?.to_owned())).collect())
+            let in_group =
+                self.0.tools.health().await?.into_iter().filter(|volume| volume.vg_name == group);
+            Ok(in_group
+                .filter_map(|volume| Some(volume.lv_name.strip_prefix(&prefix)?.to_owned()))
+                .collect())
         })
     }
 
@@ -322,19 +327,19 @@ impl Marks for ThinStorage {
     fn changes<'a>(
         &'a self,
         disk: &'a Volume,
-        marks: [&'a str; 2],
+        names: [&'a str; 2],
     ) -> Done<'a, Vec<std::ops::Range<u64>>> {
         Box::pin(async move {
-            let own = name_of(disk)?;
+            let disk_name = name_of(disk)?;
             let mut ids = [0; 2];
-            for (id, mark) in ids.iter_mut().zip(marks) {
-                let name = Name { volume: &volume_of(disk, mark), ..own };
+            for (id, checkpoint) in ids.iter_mut().zip(names) {
+                let name = Name { volume: &volume_of(disk, checkpoint), ..disk_name };
                 let index = disk.index;
                 let place = format!("volume {name}");
                 let found = self.0.tools.find(name).await?;
                 *id = found.ok_or(StorageError::SnapshotMissing { index, place })?.thin_id;
             }
-            self.0.tools.delta(own.group, ids).await
+            self.0.tools.delta(disk_name.group, ids).await
         })
     }
 

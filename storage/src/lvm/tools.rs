@@ -75,9 +75,9 @@ pub(super) fn failed(
 }
 
 /// Whether a failed command printed `text`.
-fn says(error: &CommandError, words: &str) -> bool {
+fn says(error: &CommandError, text: &str) -> bool {
     matches!(error, CommandError::Failed { stdout_tail, stderr_tail, .. }
-        if stderr_tail.contains(words) || stdout_tail.contains(words))
+        if stderr_tail.contains(text) || stdout_tail.contains(text))
 }
 
 impl Tools {
@@ -86,17 +86,19 @@ impl Tools {
     }
 
     pub(super) async fn device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
-        let changed = CONFIGURATION
+        let modified = CONFIGURATION
             .map(|path| Path::new(path).metadata().and_then(|file| file.modified()).ok());
         let mut cached = self.settings.lock().await;
-        if let Some((_, settings)) = cached.as_ref().filter(|(known, _)| *known == changed) {
+        if let Some((_, settings)) =
+            cached.as_ref().filter(|(cached_times, _)| *cached_times == modified)
+        {
             return Ok(Arc::clone(settings));
         }
         let command = Command::new(LVM).args(["lvmconfig", "--typeconfig", "full", "devices"]);
         let text = self.runner.run(command.timeout(TIME)).await?.text();
         let settings =
             Arc::new(DeviceSettings::read(&text, self.runner.has_path(Path::new(DEVICES_FILE))));
-        *cached = Some((changed, Arc::clone(&settings)));
+        *cached = Some((modified, Arc::clone(&settings)));
         Ok(settings)
     }
 
@@ -120,10 +122,10 @@ impl Tools {
         &self,
         command: &str,
         fields: &str,
-        more: &[&str],
+        extra_args: &[&str],
     ) -> Result<Report, CommandError> {
-        let form = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
-        let output = self.run(command, form.into_iter().chain(more.iter().copied())).await?;
+        let args = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
+        let output = self.run(command, args.into_iter().chain(extra_args.iter().copied())).await?;
         read(&output.stdout).map_err(|error| CommandError::Lost {
             command_line: format!("{LVM} {command}"),
             source: std::io::Error::other(error),
@@ -162,14 +164,14 @@ impl Tools {
         if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
-        let form = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
-        let read = self.run("lvs", form).await.and_then(|output| {
+        let args = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
+        let parsed = self.run("lvs", args).await.and_then(|output| {
             serde_json::from_slice(&output.stdout).map_err(|error| CommandError::Lost {
                 command_line: format!("{LVM} lvs"),
                 source: std::io::Error::other(error),
             })
         });
-        let Document { report: [lists] } = read.map_err(failed("list", &"volumes"))?;
+        let Document { report: [lists] } = parsed.map_err(failed("list", &"volumes"))?;
         Ok(lists.into_values().flatten().collect())
     }
 
@@ -216,11 +218,12 @@ impl Tools {
         name: &str,
         tag: Option<&str>,
     ) -> Result<(), StorageError> {
-        let place = origin.to_string();
-        let kind = tag.map_or(vec!["-pr", "-ky"], |tag| vec!["-prw", "-kn", "--addtag", tag]);
-        let arguments = ["-y", "-s", "-n", name].into_iter().chain(kind).chain([&*place]);
-        let made = self.run("lvcreate", arguments).await;
-        made.map(drop).map_err(failed("take a snapshot of", &origin))
+        let origin_name = origin.to_string();
+        let mode_args = tag.map_or(vec!["-pr", "-ky"], |tag| vec!["-prw", "-kn", "--addtag", tag]);
+        let arguments =
+            ["-y", "-s", "-n", name].into_iter().chain(mode_args).chain([&*origin_name]);
+        let result = self.run("lvcreate", arguments).await;
+        result.map(drop).map_err(failed("take a snapshot of", &origin))
     }
 
     pub(crate) async fn set_allocatable(
@@ -228,8 +231,8 @@ impl Tools {
         device: &str,
         allocatable: bool,
     ) -> Result<(), StorageError> {
-        let word = if allocatable { "y" } else { "n" };
-        let changed = self.run("pvchange", ["-y", "--allocatable", word, device]).await;
+        let value = if allocatable { "y" } else { "n" };
+        let changed = self.run("pvchange", ["-y", "--allocatable", value, device]).await;
         changed.map(drop).map_err(failed("change", &device))
     }
 
@@ -262,8 +265,8 @@ impl Tools {
         disks: &[String],
     ) -> Result<(), StorageError> {
         let disks = disks.iter().map(String::as_str);
-        let made = self.run("vgcreate", ["-y", name].into_iter().chain(disks)).await;
-        made.map(drop).map_err(failed("create volume group", &name))
+        let result = self.run("vgcreate", ["-y", name].into_iter().chain(disks)).await;
+        result.map(drop).map_err(failed("create volume group", &name))
     }
 
     /// Looks up a volume. Returns `None` if it does not exist.
@@ -291,15 +294,17 @@ impl Tools {
     ) -> Result<bool, StorageError> {
         let bytes = format!("{}b", size.bytes());
         for stripes in (1..=stripes.max(1)).rev() {
-            let stripes_word = stripes.to_string();
+            let stripes_arg = stripes.to_string();
             // Create the volume active, because only then does LVM wipe old signatures.
-            let arguments = ["-y", "-Wy", "-Zy", "-i", &stripes_word, "-L", &bytes, "-n"];
+            let arguments = ["-y", "-Wy", "-Zy", "-i", &stripes_arg, "-L", &bytes, "-n"];
             let tags = tags.iter().flat_map(|tag| ["--addtag", tag]);
             let rest = [name.volume].into_iter().chain(tags).chain([name.group]);
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
                 // `log/silent` in LVM's configuration suppresses both messages.
-                Ok(said) => {
-                    return Ok(said.text().contains("created") && !said.text().contains("Rounding"));
+                Ok(output) => {
+                    return Ok(
+                        output.text().contains("created") && !output.text().contains("Rounding")
+                    );
                 }
                 Err(error) if says(&error, "nsufficient") => {
                     tracing::info!(
@@ -324,9 +329,10 @@ impl Tools {
     ) -> Result<(), StorageError> {
         let bytes = format!("{}b", size.bytes());
         let stripes = devices.len().to_string();
-        let own = ["-y", "-Wy", "-Zy", "-i", &stripes, "-L", &bytes, "-n", name.volume];
-        let rest = ["--addtag", tag, name.group].into_iter().chain(devices.iter().map(|it| &**it));
-        self.run("lvcreate", own.into_iter().chain(rest))
+        let arguments = ["-y", "-Wy", "-Zy", "-i", &stripes, "-L", &bytes, "-n", name.volume];
+        let rest =
+            ["--addtag", tag, name.group].into_iter().chain(devices.iter().map(|device| &**device));
+        self.run("lvcreate", arguments.into_iter().chain(rest))
             .await
             .map(drop)
             .map_err(failed("create", &name))
@@ -341,9 +347,9 @@ impl Tools {
         devices: &[String],
     ) -> Result<(), StorageError> {
         let bytes = format!("{}b", size.bytes());
-        let place = name.to_string();
+        let full_name = name.to_string();
         for policy in ["contiguous", "cling", "normal"] {
-            let arguments = ["-y", "--alloc", policy, "-L", &bytes, &place];
+            let arguments = ["-y", "--alloc", policy, "-L", &bytes, &full_name];
             let devices = devices.iter().map(String::as_str);
             match self.run("lvextend", arguments.into_iter().chain(devices)).await {
                 Ok(_) => return Ok(()),
@@ -351,7 +357,7 @@ impl Tools {
                 Err(error) => return Err(failed("extend", &name)(error)),
             }
         }
-        Err(StorageError::NoSpace { path: place.into(), size, source: None })
+        Err(StorageError::NoSpace { path: full_name.into(), size, source: None })
     }
 
     /// Takes a read-only snapshot with `size` of copy-on-write space.
@@ -362,11 +368,14 @@ impl Tools {
         size: MiB,
     ) -> Result<(), StorageError> {
         let bytes = format!("{}b", size.bytes());
-        let place = origin.to_string();
-        match self.run("lvcreate", ["-y", "-s", "-pr", "-L", &bytes, "-n", name, &place]).await {
+        let origin_name = origin.to_string();
+        match self
+            .run("lvcreate", ["-y", "-s", "-pr", "-L", &bytes, "-n", name, &origin_name])
+            .await
+        {
             Ok(_) => Ok(()),
             Err(error) if says(&error, "nsufficient") => {
-                Err(StorageError::NoSpace { path: place.into(), size, source: None })
+                Err(StorageError::NoSpace { path: origin_name.into(), size, source: None })
             }
             Err(error) => Err(failed("take a snapshot of", &origin)(error)),
         }
@@ -378,8 +387,12 @@ impl Tools {
     }
 
     /// Activates or deactivates a volume, even if it has the activation skip flag.
-    pub(crate) async fn set_active(&self, name: Name<'_>, is: bool) -> Result<(), StorageError> {
-        let (option, attempt) = if is { ("-ay", "activate") } else { ("-an", "deactivate") };
+    pub(crate) async fn set_active(
+        &self,
+        name: Name<'_>,
+        is_active: bool,
+    ) -> Result<(), StorageError> {
+        let (option, attempt) = if is_active { ("-ay", "activate") } else { ("-an", "deactivate") };
         let changed = self.run("lvchange", ["-y", "-K", option, &name.to_string()]).await;
         changed.map(drop).map_err(failed(attempt, &name))
     }
@@ -411,8 +424,8 @@ impl Tools {
         if changes.is_empty() {
             return Ok(());
         }
-        let place = name.to_string();
-        let arguments = ["-y"].into_iter().chain(changes).chain([place.as_str()]);
+        let full_name = name.to_string();
+        let arguments = ["-y"].into_iter().chain(changes).chain([full_name.as_str()]);
         self.run("lvchange", arguments).await.map(drop).map_err(failed("tag", &name))
     }
 
@@ -456,10 +469,12 @@ mod tests {
         };
         let volumes =
             [("vg0", true, false), ("vg0", false, false), ("vg0", true, true), ("", true, false)];
-        let groups = sum(volumes.map(|(group, a, m)| volume(group, a, m)).to_vec());
-        let mut room = Room::of(MiB(300), MiB(60));
-        room.spindles.total = 3;
-        let group = Group { room, used: MiB(120), n_usable: 1 };
+        let groups = sum(volumes
+            .map(|(group, allocatable, missing)| volume(group, allocatable, missing))
+            .to_vec());
+        let mut space = Room::of(MiB(300), MiB(60));
+        space.spindles.total = 3;
+        let group = Group { room: space, used: MiB(120), n_usable: 1 };
         assert_eq!(groups, BTreeMap::from([("vg0".to_owned(), group)]));
     }
 }

@@ -42,17 +42,17 @@ impl Image<'_> {
 
     async fn all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
         let failed = self.failed("list the clients of");
-        let noted = match self.runner.run(self.on_it(&["image-meta", "get"]).arg(CLIENTS_KEY)).await
-        {
-            Err(error) if status(&error) == Some(NOT_FOUND) => String::new(),
-            noted => noted.map_err(&failed)?.text(),
-        };
+        let recorded =
+            match self.runner.run(self.on_it(&["image-meta", "get"]).arg(CLIENTS_KEY)).await {
+                Err(error) if status(&error) == Some(NOT_FOUND) => String::new(),
+                recorded => recorded.map_err(&failed)?.text(),
+            };
         let lockers: Vec<Client> = self.read(self.on_it(&["lock", "ls"])).await.map_err(&failed)?;
-        let mut all = BTreeSet::from_iter(self.watchers().await?);
-        all.extend(lockers.into_iter().map(|client| client.address));
-        all.extend(noted.split_whitespace().map(str::to_owned));
-        all.retain(|address| is_one_client(address));
-        Ok(all)
+        let mut clients = BTreeSet::from_iter(self.watchers().await?);
+        clients.extend(lockers.into_iter().map(|client| client.address));
+        clients.extend(recorded.split_whitespace().map(str::to_owned));
+        clients.retain(|address| is_one_client(address));
+        Ok(clients)
     }
 
     async fn blocklist(&self, address: &str) -> Result<(), StorageError> {
@@ -74,8 +74,8 @@ impl Image<'_> {
 
 /// Without a nonce, an address would match all clients on a machine.
 fn is_one_client(address: &str) -> bool {
-    let number = address.rsplit_once('/').and_then(|(_, number)| number.parse::<u64>().ok());
-    !address.starts_with('-') && number.is_some_and(|number| number != 0)
+    let nonce = address.rsplit_once('/').and_then(|(_, nonce)| nonce.parse::<u64>().ok());
+    !address.starts_with('-') && nonce.is_some_and(|nonce| nonce != 0)
 }
 
 impl Fence for RbdStorage {

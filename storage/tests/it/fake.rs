@@ -41,9 +41,9 @@ impl FakeBench {
         let dir = tempfile::tempdir().expect("tempdir");
         let world = FakeStore::in_memory();
         let storage = Arc::new(FakeStorage::new(&world, "node1"));
-        let mut bench = Self { dir, in_directory, mirrored, world, storage, n_files: 0 };
-        bench.restart();
-        bench
+        let mut fixture = Self { dir, in_directory, mirrored, world, storage, n_files: 0 };
+        fixture.restart();
+        fixture
     }
 
     fn on(&self, node: &str) -> FakeStorage {
@@ -56,9 +56,15 @@ impl FakeBench {
 
     /// Makes the operation hang forever at this point, to simulate an agent that dies there.
     fn die_at(&self, effect: FakeStoreEffect, point: CrashPoint) {
-        self.world.injector().set_crash_hook(Some(Arc::new(move |here, at| {
-            if (here, at) == (effect, point) { Verdict::Hang } else { Verdict::Go }
-        })));
+        self.world.injector().set_crash_hook(Some(Arc::new(
+            move |current_effect, current_point| {
+                if (current_effect, current_point) == (effect, point) {
+                    Verdict::Hang
+                } else {
+                    Verdict::Go
+                }
+            },
+        )));
     }
 }
 
@@ -108,7 +114,7 @@ impl Bench for FakeBench {
             let new = new_disk(disk);
             tokio::select! {
                 biased;
-                made = self.storage.create(&new) => panic!("died before its end: {made:?}"),
+                result = self.storage.create(&new) => panic!("expected a hang: {result:?}"),
                 () = half_made(&self.world, disk) => {}
             }
         })
@@ -116,9 +122,9 @@ impl Bench for FakeBench {
 }
 
 /// Waits until the store contains an incomplete record of `disk`.
-async fn half_made(world: &FakeStore, disk: &Volume) {
+async fn half_made(store: &FakeStore, disk: &Volume) {
     loop {
-        let disks = world.disks().await.expect("reads");
+        let disks = store.disks().await.expect("reads");
         if disks.iter().any(|found| found.disk == disk.uuid && !found.whole) {
             return;
         }
@@ -134,7 +140,7 @@ mod in_memory {
     gantry_storage::growth_capacity_tests!(FakeBench::in_memory);
 }
 
-mod in_replicas {
+mod mirrored {
     use super::*;
     gantry_storage::conformance_tests!(FakeBench::mirrored);
     gantry_storage::capacity_tests!(FakeBench::mirrored);
@@ -152,70 +158,70 @@ mod in_a_directory {
 
 #[tokio::test]
 async fn the_same_disk_on_two_nodes_is_a_violation() {
-    let mut bench = FakeBench::in_memory();
-    let disk = bench.disk(MiB(1));
-    bench.on("node1").create(&new_disk(&disk)).await.expect("made");
-    bench.on("node1").create(&new_disk(&disk)).await.expect("is there");
-    assert_eq!(bench.world.violations().await.expect("reads"), Vec::<String>::new());
-    bench.on("node2").create(&new_disk(&disk)).await.expect("the world lets it happen");
-    let violations = bench.world.violations().await.expect("reads");
+    let mut fixture = FakeBench::in_memory();
+    let disk = fixture.disk(MiB(1));
+    fixture.on("node1").create(&new_disk(&disk)).await.expect("made");
+    fixture.on("node1").create(&new_disk(&disk)).await.expect("is there");
+    assert_eq!(fixture.world.violations().await.expect("reads"), Vec::<String>::new());
+    fixture.on("node2").create(&new_disk(&disk)).await.expect("the fake allows it");
+    let violations = fixture.world.violations().await.expect("reads");
     assert_eq!(violations.len(), 1);
     assert!(violations[0].ends_with("made on node2 while it exists on node1"), "{violations:?}");
 }
 
 #[tokio::test]
 async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
-    let mut bench = FakeBench::in_memory();
-    let disk = bench.disk(MiB(1));
-    let image = bench.image(&bootable(1, 512));
-    let storage = bench.storage();
+    let mut fixture = FakeBench::in_memory();
+    let disk = fixture.disk(MiB(1));
+    let image = fixture.image(&bootable(1, 512));
+    let storage = fixture.storage();
     storage.create(&new_disk(&disk)).await.expect("made");
     storage.attach(&disk).await.expect("attaches");
-    writer().write_image(&*storage, &disk, &image).await.expect("the world lets it happen");
-    storage.remove(&disk).await.expect("the world lets it happen");
-    assert_eq!(bench.world.violations().await.expect("reads").len(), 2);
+    writer().write_image(&*storage, &disk, &image).await.expect("the fake allows it");
+    storage.remove(&disk).await.expect("the fake allows it");
+    assert_eq!(fixture.world.violations().await.expect("reads").len(), 2);
 }
 
 #[tokio::test]
 async fn injected_failures_leave_no_disk() {
-    let mut bench = FakeBench::in_memory();
+    let mut fixture = FakeBench::in_memory();
     for effect in [FakeStoreEffect::Reserve, FakeStoreEffect::Create] {
-        let disk = bench.disk(MiB(1));
-        bench.world.injector().fail_next(effect, 1);
-        let error = bench.storage().create(&new_disk(&disk)).await.expect_err("told to fail");
+        let disk = fixture.disk(MiB(1));
+        fixture.world.injector().fail_next(effect, 1);
+        let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("told to fail");
         assert!(matches!(error, StorageError::Injected { .. }), "{error}");
-        assert_eq!(bench.world.disks().await.expect("reads"), []);
-        bench.storage().create(&new_disk(&disk)).await.expect("only once");
-        bench.storage().remove(&disk).await.expect("removed");
+        assert_eq!(fixture.world.disks().await.expect("reads"), []);
+        fixture.storage().create(&new_disk(&disk)).await.expect("only once");
+        fixture.storage().remove(&disk).await.expect("removed");
     }
 }
 
 #[tokio::test]
-async fn an_agent_that_dies_after_the_effect_finds_it_done() {
-    let mut bench = FakeBench::in_memory();
-    let disk = bench.disk(MiB(1));
-    bench.die_at(FakeStoreEffect::Create, CrashPoint::AfterEffect);
-    let whole = async {
-        while bench.on("node1").find(&disk).await.expect("asks").is_none() {
+async fn a_creation_is_recovered_as_done_after_a_crash_that_follows_it() {
+    let mut fixture = FakeBench::in_memory();
+    let disk = fixture.disk(MiB(1));
+    fixture.die_at(FakeStoreEffect::Create, CrashPoint::AfterEffect);
+    let completed = async {
+        while fixture.on("node1").find(&disk).await.expect("asks").is_none() {
             tokio::task::yield_now().await;
         }
     };
     let new = new_disk(&disk);
     tokio::select! {
         biased;
-        made = bench.storage.create(&new) => panic!("died before its end: {made:?}"),
-        () = whole => {}
+        result = fixture.storage.create(&new) => panic!("expected a hang: {result:?}"),
+        () = completed => {}
     }
-    bench.restart();
-    let recovered = bench.storage().recover(DiskIntent::Create(&new)).await;
+    fixture.restart();
+    let recovered = fixture.storage().recover(DiskIntent::Create(&new)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
 }
 
 #[tokio::test]
 async fn diskless_refuses_every_disk() {
-    let mut bench = FakeBench::in_memory();
-    let disk = bench.disk(MiB(1));
-    let error = DisklessStorage.create(&new_disk(&disk)).await.expect_err("one too many");
+    let mut fixture = FakeBench::in_memory();
+    let disk = fixture.disk(MiB(1));
+    let error = DisklessStorage.create(&new_disk(&disk)).await.expect_err("no disks are allowed");
     assert_eq!(
         error.to_string(),
         format!("disk {} is a fake disk, not a diskless disk", disk.uuid)

@@ -44,7 +44,7 @@ impl Pair {
     }
 
     async fn set(&self, replica: &FakeStorage, role: MirrorRole) {
-        replica.set_role(&self.disk, role, false).await.expect("gets it");
+        replica.set_role(&self.disk, role, false).await.expect("the role changes");
     }
 
     async fn state(&self, replica: &FakeStorage) -> (Option<MirrorRole>, bool) {
@@ -64,7 +64,7 @@ fn secondary(disk: &Volume) -> Volume {
 const FOLLOWS: (Option<MirrorRole>, bool) = (Some(MirrorRole::Secondary), true);
 
 #[tokio::test]
-async fn both_replicas_are_made_and_become_the_same() {
+async fn both_replicas_are_in_sync_after_creation() {
     let pair = Pair::new().await;
     assert_eq!((pair.state(&pair.one).await, pair.state(&pair.two).await), (FOLLOWS, FOLLOWS));
     assert_eq!(pair.violations().await, [""; 0]);
@@ -78,7 +78,7 @@ async fn both_replicas_are_made_and_become_the_same() {
 }
 
 #[tokio::test]
-async fn a_replica_is_not_in_sync_until_it_has_everything() {
+async fn a_replica_is_not_in_sync_until_its_resync_finishes() {
     let pair = Pair::new().await;
     pair.two.remove(&pair.disk).await.expect("removed");
     pair.world.hold_syncs(true);
@@ -98,7 +98,7 @@ async fn two_primaries_are_a_violation_unless_both_are_shared() {
     pair.set(&pair.one, MirrorRole::Secondary).await;
     pair.set(&pair.two, MirrorRole::Primary).await;
     assert_eq!(pair.violations().await, [""; 0]);
-    pair.one.attach(&pair.disk).await.expect("the world lets it happen");
+    pair.one.attach(&pair.disk).await.expect("the fake allows it");
     let violations = pair.violations().await;
     assert_eq!(violations.len(), 1);
     let expected = "became primary on node1 while it is primary on node2";
@@ -106,7 +106,7 @@ async fn two_primaries_are_a_violation_unless_both_are_shared() {
 }
 
 #[tokio::test]
-async fn a_shared_replica_is_not_used_alone_before_the_other_one_follows() {
+async fn a_shared_replica_becomes_primary_only_after_its_peer_is_demoted() {
     let pair = Pair::new().await;
     pair.set(&pair.one, MirrorRole::Shared).await;
     pair.set(&pair.two, MirrorRole::Shared).await;
@@ -119,7 +119,7 @@ async fn a_shared_replica_is_not_used_alone_before_the_other_one_follows() {
 }
 
 #[tokio::test]
-async fn only_a_primary_replica_may_be_written_and_the_other_gets_it() {
+async fn only_a_primary_accepts_writes_and_replicates_them() {
     let pair = Pair::new().await;
     let image = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(image.path(), bootable(1, 512)).expect("written");
@@ -128,28 +128,28 @@ async fn only_a_primary_replica_may_be_written_and_the_other_gets_it() {
     assert_eq!(pair.violations().await, [""; 0]);
     let disks = pair.world.disks().await.expect("reads");
     assert!(disks.iter().all(|replica| replica.image.is_some()), "{disks:?}");
-    pair.two.wipe(&pair.disk, MiB(0), MiB(1)).await.expect("the world lets it happen");
+    pair.two.wipe(&pair.disk, MiB(0), MiB(1)).await.expect("the fake allows it");
     let violations = pair.violations().await;
     assert!(violations[0].ends_with("written on node2, where it is not primary"), "{violations:?}");
 }
 
 #[tokio::test]
-async fn a_replica_that_missed_something_is_not_used_unless_forced() {
+async fn an_outdated_replica_is_not_used_unless_forced() {
     let pair = Pair::new().await;
     pair.world.power_cut("node1").await.expect("cut");
     assert_eq!(pair.state(&pair.one).await, (None, true));
-    pair.two.attach(&pair.disk).await.expect("goes on alone");
+    pair.two.attach(&pair.disk).await.expect("continues without its peer");
     assert_eq!(pair.state(&pair.one).await, (None, false));
     pair.world.power_cut("node2").await.expect("cut");
-    let error = pair.one.attach(&pair.disk).await.expect_err("it is the older one");
+    let error = pair.one.attach(&pair.disk).await.expect_err("the replica is outdated");
     assert!(matches!(error, StorageError::Outdated { .. }), "{error}");
-    pair.one.set_role(&pair.disk, MirrorRole::Primary, true).await.expect("taken as it is");
+    pair.one.set_role(&pair.disk, MirrorRole::Primary, true).await.expect("forced");
     assert_eq!(pair.state(&pair.one).await, (Some(MirrorRole::Primary), true));
-    assert_eq!(pair.state(&pair.two).await, (None, false), "what only it had is lost");
+    assert_eq!(pair.state(&pair.two).await, (None, false), "its unreplicated writes are lost");
 }
 
 #[tokio::test]
-async fn a_replica_that_comes_back_gets_what_it_missed() {
+async fn a_restarted_replica_catches_up() {
     let pair = Pair::new().await;
     pair.one.attach(&pair.disk).await.expect("attaches");
     pair.world.power_cut("node2").await.expect("cut");

@@ -29,8 +29,8 @@ impl FileBench {
     /// space can be tested quickly and without mocks.
     fn over(blocking: Arc<dyn Blocking>, shared: bool) -> Self {
         let shm = Path::new("/dev/shm");
-        let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
-        let dir = tempfile::tempdir_in(place).expect("tempdir");
+        let parent = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
+        let dir = tempfile::tempdir_in(parent).expect("tempdir");
         let storage = Self::open(dir.path().join("disks"), Arc::clone(&blocking), shared);
         Self { dir, blocking, storage, n_files: 0, shared }
     }
@@ -48,7 +48,7 @@ impl FileBench {
         Self::over(Arc::new(Inline), true)
     }
 
-    fn pool() -> Self {
+    fn on_thread_pool() -> Self {
         Self::over(Arc::new(Pool), false)
     }
 
@@ -127,14 +127,14 @@ mod shared_by_nodes {
     gantry_storage::growth_tests!(FileBench::on_shared);
     gantry_storage::growth_capacity_tests!(FileBench::on_shared);
 }
-mod on_the_pool {
+mod on_the_thread_pool {
     use super::*;
-    gantry_storage::conformance_tests!(FileBench::pool);
-    gantry_storage::capacity_tests!(FileBench::pool);
-    gantry_storage::growth_tests!(FileBench::pool);
-    gantry_storage::growth_capacity_tests!(FileBench::pool);
-    gantry_storage::rename_tests!(FileBench::pool);
-    gantry_storage::kept_snapshot_tests!(FileBench::pool);
+    gantry_storage::conformance_tests!(FileBench::on_thread_pool);
+    gantry_storage::capacity_tests!(FileBench::on_thread_pool);
+    gantry_storage::growth_tests!(FileBench::on_thread_pool);
+    gantry_storage::growth_capacity_tests!(FileBench::on_thread_pool);
+    gantry_storage::rename_tests!(FileBench::on_thread_pool);
+    gantry_storage::user_snapshot_tests!(FileBench::on_thread_pool);
 }
 
 mod inline {
@@ -151,47 +151,47 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn the_space_of_a_disk_is_reserved_at_its_creation() {
     use std::os::unix::fs::MetadataExt;
-    let mut bench = FileBench::pool();
-    let disk = bench.disk(MiB(4));
-    bench.storage().create(&new_disk(&disk)).await.expect("has room");
+    let mut fixture = FileBench::on_thread_pool();
+    let disk = fixture.disk(MiB(4));
+    fixture.storage().create(&new_disk(&disk)).await.expect("there is enough space");
     let blocks = std::fs::metadata(FileBench::path_of(&disk)).expect("is there").blocks();
     assert!(blocks * 512 >= MiB(4).bytes(), "{blocks} blocks of 512 bytes");
 }
 
 #[tokio::test]
-async fn the_directory_of_an_instance_goes_with_its_last_disk() {
-    let mut bench = FileBench::pool();
-    let disk = bench.disk(MiB(1));
-    let storage = bench.storage();
-    storage.create(&new_disk(&disk)).await.expect("has room");
-    assert_eq!(files_in(&bench.directory()).len(), 1);
+async fn the_directory_of_an_instance_is_removed_with_its_last_disk() {
+    let mut fixture = FileBench::on_thread_pool();
+    let disk = fixture.disk(MiB(1));
+    let storage = fixture.storage();
+    storage.create(&new_disk(&disk)).await.expect("there is enough space");
+    assert_eq!(files_in(&fixture.directory()).len(), 1);
     storage.remove(&disk).await.expect("removed");
-    assert_eq!(files_in(&bench.directory()), Vec::<PathBuf>::new());
+    assert_eq!(files_in(&fixture.directory()), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
-async fn without_room_no_file_is_left_under_any_name() {
-    let mut bench = FileBench::pool();
-    let disk = bench.too_large();
-    bench.storage().create(&new_disk(&disk)).await.expect_err("no room");
+async fn a_creation_without_enough_space_leaves_no_file() {
+    let mut fixture = FileBench::on_thread_pool();
+    let disk = fixture.too_large();
+    fixture.storage().create(&new_disk(&disk)).await.expect_err("not enough space");
     let parent = FileBench::path_of(&disk).parent().expect("has one").to_owned();
     assert_eq!(files_in(&parent), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
-async fn a_size_beyond_all_files_is_no_room() {
-    let mut bench = FileBench::pool();
-    let disk = bench.disk(MiB(u64::MAX));
-    let error = bench.storage().create(&new_disk(&disk)).await.expect_err("no room");
+async fn a_size_above_the_file_size_limit_is_reported_as_no_space() {
+    let mut fixture = FileBench::on_thread_pool();
+    let disk = fixture.disk(MiB(u64::MAX));
+    let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("not enough space");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
 }
 
 #[tokio::test]
 async fn paths_outside_the_directory_are_refused_and_named() {
-    let mut bench = FileBench::pool();
-    let outside = bench.dir.path().join("outside.raw");
+    let mut fixture = FileBench::on_thread_pool();
+    let outside = fixture.dir.path().join("outside.raw");
     std::fs::write(&outside, b"not ours").expect("writes");
-    let inside = bench.directory();
+    let inside = fixture.directory();
     let bad = [
         outside.clone(),
         inside.join("../outside.raw"),
@@ -202,8 +202,8 @@ async fn paths_outside_the_directory_are_refused_and_named() {
         PathBuf::new(),
     ];
     for path in bad {
-        let disk = bench.disk_at(&path, MiB(1));
-        let storage = bench.storage();
+        let disk = fixture.disk_at(&path, MiB(1));
+        let storage = fixture.storage();
         for error in [
             storage.create(&new_disk(&disk)).await.expect_err("outside"),
             storage.remove(&disk).await.expect_err("outside"),
@@ -218,35 +218,35 @@ async fn paths_outside_the_directory_are_refused_and_named() {
 
 #[tokio::test]
 async fn symbolic_links_do_not_lead_outside() {
-    let mut bench = FileBench::pool();
-    let outside = bench.dir.path().join("outside");
-    std::fs::create_dir_all(bench.directory()).expect("made");
+    let mut fixture = FileBench::on_thread_pool();
+    let outside = fixture.dir.path().join("outside");
+    std::fs::create_dir_all(fixture.directory()).expect("made");
     std::fs::create_dir(&outside).expect("made");
     std::fs::write(outside.join("file"), b"not ours").expect("writes");
-    std::os::unix::fs::symlink(&outside, bench.directory().join("dir")).expect("linked");
-    std::os::unix::fs::symlink(outside.join("file"), bench.directory().join("file"))
+    std::os::unix::fs::symlink(&outside, fixture.directory().join("dir")).expect("linked");
+    std::os::unix::fs::symlink(outside.join("file"), fixture.directory().join("file"))
         .expect("linked");
     for name in ["dir/file", "dir/new", "dir/new/new", "file"] {
-        let disk = bench.disk_at(&bench.directory().join(name), MiB(1));
-        let error = bench.storage().create(&new_disk(&disk)).await.expect_err("leads outside");
+        let disk = fixture.disk_at(&fixture.directory().join(name), MiB(1));
+        let error = fixture.storage().create(&new_disk(&disk)).await.expect_err("leads outside");
         assert_eq!(error.code(), FaultCode::WrongInput, "{name}: {error}");
-        bench.storage().remove(&disk).await.expect_err("leads outside");
+        fixture.storage().remove(&disk).await.expect_err("leads outside");
     }
     assert_eq!(std::fs::read(outside.join("file")).expect("untouched"), b"not ours");
 }
 
 #[tokio::test]
 async fn a_directory_in_place_of_a_disk_or_image_is_refused() {
-    let mut bench = FileBench::pool();
-    let disk = bench.disk(MiB(1));
-    let storage = bench.storage();
-    storage.create(&new_disk(&disk)).await.expect("has room");
+    let mut fixture = FileBench::on_thread_pool();
+    let disk = fixture.disk(MiB(1));
+    let storage = fixture.storage();
+    storage.create(&new_disk(&disk)).await.expect("there is enough space");
     let error =
-        writer().write_image(&*storage, &disk, bench.dir.path()).await.expect_err("not a file");
+        writer().write_image(&*storage, &disk, fixture.dir.path()).await.expect_err("not a file");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
-    let inside = bench.directory().join("d");
+    let inside = fixture.directory().join("d");
     std::fs::create_dir(&inside).expect("made");
-    let disk = bench.disk_at(&inside, MiB(1));
+    let disk = fixture.disk_at(&inside, MiB(1));
     storage.create(&new_disk(&disk)).await.expect_err("a directory is there");
     storage.remove(&disk).await.expect_err("a directory is there");
     assert!(inside.is_dir());
@@ -261,46 +261,46 @@ fn a_relative_directory_is_refused() {
 
 // covers: S33
 #[tokio::test]
-async fn a_disk_is_made_only_where_the_node_allows_it() {
-    let mut bench = FileBench::inline();
-    let list = bench.dir.path().join("file-storage-paths");
+async fn a_disk_is_created_only_where_the_node_allows_it() {
+    let mut fixture = FileBench::inline();
+    let list = fixture.dir.path().join("file-storage-paths");
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
-    let storage = FileStorage::new(bench.directory(), blocking)
+    let storage = FileStorage::new(fixture.directory(), blocking)
         .expect("absolute")
         .allowed_by(AllowedPaths::new(&list));
-    let disk = bench.disk(MiB(1));
+    let disk = fixture.disk(MiB(1));
     let error = storage.create(&new_disk(&disk)).await.expect_err("no list");
     assert!(matches!(error, StorageError::PathNotAllowed { .. }), "{error}");
-    let directory = bench.directory();
+    let directory = fixture.directory();
     std::fs::write(&list, directory.to_str().expect("plain")).expect("writes");
     storage.create(&new_disk(&disk)).await.expect("allowed");
     std::fs::remove_file(&list).expect("removes");
-    storage.remove(&disk).await.expect("what is there can go");
+    storage.remove(&disk).await.expect("an existing disk can always be removed");
 }
 
 #[tokio::test]
-async fn a_disk_of_the_other_kind_of_file_is_not_touched() {
-    let mut bench = FileBench::on_shared();
-    let disk = bench.disk(MiB(1));
+async fn the_file_backend_refuses_a_sharedfile_disk() {
+    let mut fixture = FileBench::on_shared();
+    let disk = fixture.disk(MiB(1));
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
-    let own = FileStorage::new(bench.directory(), blocking).expect("absolute");
-    let error = own.create(&new_disk(&disk)).await.expect_err("of another template");
+    let storage = FileStorage::new(fixture.directory(), blocking).expect("absolute");
+    let error = storage.create(&new_disk(&disk)).await.expect_err("of another template");
     assert!(matches!(error, StorageError::WrongTemplate { .. }), "{error}");
 }
 
 // covers: D5
 #[tokio::test]
 async fn nodes_that_share_a_directory_have_the_same_disks() {
-    let mut bench = FileBench::on_shared();
-    let disk = bench.disk(MiB(1));
+    let mut fixture = FileBench::on_shared();
+    let disk = fixture.disk(MiB(1));
     let sector = [&[7; 510][..], &[0x55, 0xaa]].concat();
-    let image = bench.image(&sector);
+    let image = fixture.image(&sector);
     let node = |blocking: Arc<dyn Blocking>| {
-        FileStorage::shared(bench.directory(), blocking).expect("absolute")
+        FileStorage::shared(fixture.directory(), blocking).expect("absolute")
     };
     let first = node(Arc::new(Inline));
     let second = node(Arc::new(Pool));
-    first.create(&new_disk(&disk)).await.expect("has room");
+    first.create(&new_disk(&disk)).await.expect("there is enough space");
     writer().write_image(&first, &disk, &image).await.expect("written");
     // Creating the disk again on another node finds the existing disk and keeps its content.
     second.create(&new_disk(&disk)).await.expect("is there");
@@ -310,7 +310,7 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
     assert_eq!(std::fs::read(&path).expect("reads")[..512], sector);
     // The disk survives if a node goes away or detaches it.
     drop(first);
-    second.detach(&disk).await.expect("given up");
+    second.detach(&disk).await.expect("detached");
     assert!(second.find(&disk).await.expect("asked").is_some());
     let third = node(Arc::new(Inline));
     third.remove(&disk).await.expect("removed");
@@ -320,9 +320,9 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
 #[tokio::test]
 async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
     let dir = tempfile::tempdir().expect("tempdir");
-    let mark = gantry_storage::SharedMark::new("ours");
+    let marker = gantry_storage::SharedMark::new("ours");
     let storage =
-        FileStorage::shared(dir.path(), Arc::new(Pool)).expect("valid").marked(mark.clone());
+        FileStorage::shared(dir.path(), Arc::new(Pool)).expect("valid").marked(marker.clone());
     let disk = Volume {
         uuid: DiskUuid(Uuid::nil()),
         instance: InstanceUuid(Uuid::nil()),
@@ -335,6 +335,6 @@ async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
     };
     let error = storage.remove(&disk).await.expect_err("not mounted");
     assert!(matches!(error, StorageError::NotMounted { .. }), "{error}");
-    mark.put(dir.path()).expect("marked");
+    marker.put(dir.path()).expect("marked");
     storage.remove(&disk).await.expect("is gone");
 }

@@ -38,11 +38,11 @@ impl Bench {
             firmware: None,
             location: DiskLocation::File { path },
         };
-        storage.create(&new_disk(&disk)).await.expect("has room");
-        let bench = Self { dir, storage, disk };
-        let file = std::fs::File::options().write(true).open(bench.disk_path()).expect("opens");
+        storage.create(&new_disk(&disk)).await.expect("there is enough space");
+        let fixture = Self { dir, storage, disk };
+        let file = std::fs::File::options().write(true).open(fixture.disk_path()).expect("opens");
         file.write_all_at(&vec![0xdd; size.bytes() as usize], 0).expect("written");
-        bench
+        fixture
     }
 
     fn disk_path(&self) -> PathBuf {
@@ -97,8 +97,8 @@ impl Bench {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn images_of_other_hypervisors_are_converted() {
-    let bench = Bench::with_disk(MiB(9)).await;
-    let raw = bench.raw(8 * MIB);
+    let fixture = Bench::with_disk(MiB(9)).await;
+    let raw = fixture.raw(8 * MIB);
     for (options, format) in [
         ("-O qcow2", ImageFormat::Qcow2),
         ("-O qcow2 -c -o compression_type=zstd", ImageFormat::Qcow2),
@@ -108,74 +108,74 @@ async fn images_of_other_hypervisors_are_converted() {
         ("-O vmdk", ImageFormat::Vmdk),
         ("-O vmdk -o subformat=streamOptimized", ImageFormat::Vmdk),
     ] {
-        bench.run(QEMU_IMG, &format!("convert -f raw {options} raw packed")).await;
-        bench.check(&raw, format).await;
+        fixture.run(QEMU_IMG, &format!("convert -f raw {options} raw packed")).await;
+        fixture.check(&raw, format).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs xz and zstd"]
 async fn compressed_images_are_unpacked() {
-    let bench = Bench::with_disk(MiB(9)).await;
-    let raw = bench.raw(8 * MIB);
+    let fixture = Bench::with_disk(MiB(9)).await;
+    let raw = fixture.raw(8 * MIB);
     for (program, format) in [
         ("/usr/bin/gzip", ImageFormat::Gzip),
         ("/usr/bin/xz", ImageFormat::Xz),
         ("/usr/bin/zstd", ImageFormat::Zstd),
     ] {
-        std::fs::write(bench.path("packed"), bench.run(program, "-c raw").await).expect("kept");
-        bench.check(&raw, format).await;
+        std::fs::write(fixture.path("packed"), fixture.run(program, "-c raw").await).expect("kept");
+        fixture.check(&raw, format).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn a_converted_disk_keeps_its_space() {
-    let bench = Bench::with_disk(MiB(8)).await;
-    bench.raw(8 * MIB);
-    bench.run(QEMU_IMG, "convert -f raw -O qcow2 raw packed").await;
-    bench.write("packed").await.expect("written");
-    let blocks = std::fs::metadata(bench.disk_path()).expect("is there").blocks();
+    let fixture = Bench::with_disk(MiB(8)).await;
+    fixture.raw(8 * MIB);
+    fixture.run(QEMU_IMG, "convert -f raw -O qcow2 raw packed").await;
+    fixture.write("packed").await.expect("written");
+    let blocks = std::fs::metadata(fixture.disk_path()).expect("is there").blocks();
     assert!(blocks * 512 >= MiB(8).bytes(), "{blocks} blocks of 512 bytes");
 }
 
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn images_that_refer_to_other_files_write_nothing() {
-    let bench = Bench::with_disk(MiB(8)).await;
-    bench.raw(8 * MIB);
+    let fixture = Bench::with_disk(MiB(8)).await;
+    fixture.raw(8 * MIB);
     for arguments in [
         "create -f qcow2 -b raw -F raw refers",
         "create -f qcow2 -o data_file=elsewhere refers 8M",
         "convert -f raw -O vmdk -o subformat=monolithicFlat raw refers",
         "convert -f raw -O vmdk -o subformat=twoGbMaxExtentSparse raw refers",
     ] {
-        bench.run(QEMU_IMG, arguments).await;
-        let error = bench.write("refers").await.expect_err(arguments);
+        fixture.run(QEMU_IMG, arguments).await;
+        let error = fixture.write("refers").await.expect_err(arguments);
         assert_eq!(error.code(), FaultCode::WrongInput, "{arguments}: {error}");
         assert!(error.to_string().contains("refers to other files"), "{arguments}: {error}");
-        assert!(bench.is_untouched(), "{arguments}");
+        assert!(fixture.is_untouched(), "{arguments}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn an_image_whose_virtual_size_is_too_large_writes_nothing() {
-    let bench = Bench::with_disk(MiB(8)).await;
-    bench.run(QEMU_IMG, "create -f qcow2 large 9M").await;
-    let error = bench.write("large").await.expect_err("too large");
+    let fixture = Bench::with_disk(MiB(8)).await;
+    fixture.run(QEMU_IMG, "create -f qcow2 large 9M").await;
+    let error = fixture.write("large").await.expect_err("too large");
     assert!(matches!(error, StorageError::ImageTooLarge { .. }), "{error}");
-    assert!(bench.is_untouched());
+    assert!(fixture.is_untouched());
 }
 
 /// The gzip trailer only has the size of the last member, so the overflow is found while writing.
 #[tokio::test]
 async fn more_data_than_the_disk_has_is_an_error() {
-    let bench = Bench::with_disk(MiB(3)).await;
-    bench.raw(2 * MIB);
-    let once = bench.run("/usr/bin/gzip", "-c raw").await;
-    std::fs::write(bench.path("twice"), [&once[..], &once].concat()).expect("written");
-    let error = bench.write("twice").await.expect_err("4 MiB");
+    let fixture = Bench::with_disk(MiB(3)).await;
+    fixture.raw(2 * MIB);
+    let once = fixture.run("/usr/bin/gzip", "-c raw").await;
+    std::fs::write(fixture.path("twice"), [&once[..], &once].concat()).expect("written");
+    let error = fixture.write("twice").await.expect_err("4 MiB");
     assert!(error.to_string().contains("larger than the disk (3 MiB)"), "{error}");
     assert_eq!(error.code(), FaultCode::WrongInput);
 }
@@ -183,9 +183,9 @@ async fn more_data_than_the_disk_has_is_an_error() {
 #[tokio::test]
 #[ignore = "needs qemu-img"]
 async fn a_damaged_image_is_an_error_that_names_it() {
-    let bench = Bench::with_disk(MiB(8)).await;
-    bench.raw(8 * MIB);
-    let makers = [
+    let fixture = Bench::with_disk(MiB(8)).await;
+    fixture.raw(8 * MIB);
+    let commands = [
         ("/usr/bin/gzip", "-k raw", "raw.gz"),
         (QEMU_IMG, "convert -f raw -O qcow2 raw raw.qcow2", "raw.qcow2"),
         (QEMU_IMG, "convert -f raw -O vdi raw raw.vdi", "raw.vdi"),
@@ -193,22 +193,22 @@ async fn a_damaged_image_is_an_error_that_names_it() {
         (QEMU_IMG, "convert -f raw -O vmdk raw raw.vmdk", "raw.vmdk"),
         (QEMU_IMG, "convert -f raw -O vmdk -o subformat=streamOptimized raw s.vmdk", "s.vmdk"),
     ];
-    for (program, arguments, name) in makers {
-        bench.run(program, arguments).await;
-        let whole = std::fs::read(bench.path(name)).expect("reads");
-        std::fs::write(bench.path(name), &whole[..whole.len() / 2]).expect("written");
-        let error = bench.write(name).await.expect_err("half of it is missing");
+    for (program, arguments, name) in commands {
+        fixture.run(program, arguments).await;
+        let whole = std::fs::read(fixture.path(name)).expect("reads");
+        std::fs::write(fixture.path(name), &whole[..whole.len() / 2]).expect("written");
+        let error = fixture.write(name).await.expect_err("half of it is missing");
         assert!(error.to_string().contains(name), "{error}");
     }
 }
 
 #[tokio::test]
-async fn what_was_compressed_must_be_a_disk() {
-    let bench = Bench::with_disk(MiB(8)).await;
-    std::fs::write(bench.path("text"), "nothing to boot").expect("written");
-    std::fs::write(bench.path("text.gz"), bench.run("/usr/bin/gzip", "-c text").await)
+async fn a_compressed_file_must_contain_a_disk() {
+    let fixture = Bench::with_disk(MiB(8)).await;
+    std::fs::write(fixture.path("text"), "nothing to boot").expect("written");
+    std::fs::write(fixture.path("text.gz"), fixture.run("/usr/bin/gzip", "-c text").await)
         .expect("written");
-    let error = bench.write("text.gz").await.expect_err("a text");
+    let error = fixture.write("text.gz").await.expect_err("a text");
     assert!(error.to_string().contains("compressed with gzip"), "{error}");
-    assert!(bench.is_untouched());
+    assert!(fixture.is_untouched());
 }

@@ -93,17 +93,17 @@ impl Bench for LabBench {
     fn storage(&self) -> Arc<dyn Storage> {
         let runner = Arc::new(RealRunner);
         let pool = Arc::new(Pool);
-        let own = self.dir.path();
+        let dir = self.dir.path();
         let lvm = Arc::new(LvmStorage::new(runner.clone()));
         match self.template {
             DiskTemplate::Thin => Arc::new(ThinStorage::new(lvm)),
             DiskTemplate::Rbd => Arc::new(RbdStorage::new(runner)),
             DiskTemplate::Gluster => {
-                Arc::new(GlusterStorage::new(runner, pool, AllowedPaths::new(own.join("paths"))))
+                Arc::new(GlusterStorage::new(runner, pool, AllowedPaths::new(dir.join("paths"))))
             }
             DiskTemplate::Ext => {
                 let providers = EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec();
-                Arc::new(ExtStorage::new(runner, pool, providers, own.join("attached")))
+                Arc::new(ExtStorage::new(runner, pool, providers, dir.join("attached")))
             }
             _ => Arc::new(DrbdStorage::new(runner, lvm).with_patience(Duration::ZERO)),
         }
@@ -144,21 +144,21 @@ impl Bench for LabBench {
     fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let [(group, name), _] = disk.location.logical_volumes()[..] else { return };
-            let words = ["lvcreate", "-y", "-L", &format!("{}m", disk.size.0), "-n", name, group];
-            RealRunner.run(Command::new("/sbin/lvm").args(words)).await.expect("created");
+            let args = ["lvcreate", "-y", "-L", &format!("{}m", disk.size.0), "-n", name, group];
+            RealRunner.run(Command::new("/sbin/lvm").args(args)).await.expect("created");
         })
     }
 }
 
 macro_rules! suites {
-    ($($module:ident: $template:ident $($more:ident)*;)*) => {
+    ($($module:ident: $template:ident $($suite:ident)*;)*) => {
         $(mod $module {
             use super::*;
-            fn bench() -> LabBench {
+            fn fixture() -> LabBench {
                 LabBench::new(DiskTemplate::$template)
             }
-            gantry_storage::conformance_tests!(bench, ignore = "needs a lab machine");
-            $(gantry_storage::$more!(bench, ignore = "needs a lab machine");)*
+            gantry_storage::conformance_tests!(fixture, ignore = "needs a lab machine");
+            $(gantry_storage::$suite!(fixture, ignore = "needs a lab machine");)*
         })*
     };
 }
@@ -166,8 +166,8 @@ macro_rules! suites {
 // A replica grows only together with its peer.
 suites! {
     drbd: Drbd capacity_tests;
-    thin: Thin capacity_tests growth_tests growth_capacity_tests snapshot_tests kept_snapshot_tests;
-    rbd: Rbd growth_tests kept_snapshot_tests;
+    thin: Thin capacity_tests growth_tests growth_capacity_tests snapshot_tests user_snapshot_tests;
+    rbd: Rbd growth_tests user_snapshot_tests;
     gluster: Gluster growth_tests;
     ext: Ext growth_tests;
 }
@@ -186,13 +186,13 @@ mod pair {
     struct Machines(LabBench, Volume);
 
     fn machines() -> Machines {
-        let mut bench = LabBench::new(DiskTemplate::Drbd);
-        let mut disk = bench.disk(MiB(8));
+        let mut fixture = LabBench::new(DiskTemplate::Drbd);
+        let mut disk = fixture.disk(MiB(8));
         let link = disk.location.link_mut().expect("is DRBD");
         link.addresses = ENDS.map(Into::into);
         // By default, DRBD needs ten seconds to notice a cut link and ten more to reconnect.
         link.parameters.net_custom = Some("--ping-int=2 --connect-int=2".into());
-        Machines(bench, disk)
+        Machines(fixture, disk)
     }
 
     async fn read<T: serde::de::DeserializeOwned>(stream: &mut TcpStream) -> T {
@@ -220,9 +220,9 @@ mod pair {
         }
 
         fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()> {
-            let words = ["route", if is_up { "del" } else { "add" }, "blackhole", ENDS[1]];
+            let args = ["route", if is_up { "del" } else { "add" }, "blackhole", ENDS[1]];
             Box::pin(async move {
-                RealRunner.run(Command::new("/bin/ip").args(words)).await.expect("changed");
+                RealRunner.run(Command::new("/bin/ip").args(args)).await.expect("changed");
             })
         }
     }
@@ -231,8 +231,8 @@ mod pair {
     #[tokio::test]
     #[ignore = "needs a lab machine"]
     async fn serves_the_peer() {
-        let bench = LabBench::new(DiskTemplate::Drbd);
-        let storage = bench.storage();
+        let fixture = LabBench::new(DiskTemplate::Drbd);
+        let storage = fixture.storage();
         let listener = TcpListener::bind(PEER).await.expect("listens");
         loop {
             let (mut stream, _) = listener.accept().await.expect("accepted");

@@ -21,16 +21,16 @@ fn size(format: ImageFormat, bytes: &[u8]) -> Result<u64, ImageProblem> {
     }
 }
 
-fn put(bytes: &mut [u8], offset: usize, part: &[u8]) {
-    bytes[offset..offset + part.len()].copy_from_slice(part);
+fn put(bytes: &mut [u8], offset: usize, patch: &[u8]) {
+    bytes[offset..offset + patch.len()].copy_from_slice(patch);
 }
 
 /// The header of a 1 GiB qcow2 image, with `patch` written at `offset`.
-fn qcow2_with(offset: usize, part: &[u8]) -> Vec<u8> {
+fn qcow2_with(offset: usize, patch: &[u8]) -> Vec<u8> {
     let mut header = vec![0; 512];
     put(&mut header, 0, b"QFI\xfb\0\0\0\x03");
     put(&mut header, 24, &(1_u64 << 30).to_be_bytes());
-    put(&mut header, offset, part);
+    put(&mut header, offset, patch);
     header
 }
 
@@ -40,7 +40,7 @@ fn a_qcow2_image_needs_its_virtual_size() {
 }
 
 #[test]
-fn a_qcow2_image_with_content_elsewhere_is_refused() {
+fn a_qcow2_image_with_a_backing_or_data_file_is_refused() {
     for header in [qcow2_with(8, &512_u64.to_be_bytes()), qcow2_with(72, &4_u64.to_be_bytes())] {
         let problem = size(ImageFormat::Qcow2, &header).expect_err("refers to a file");
         assert!(matches!(problem, ImageProblem::RefersToFiles { .. }), "{problem}");
@@ -59,31 +59,31 @@ fn a_qcow2_image_that_is_encrypted_or_damaged_is_refused() {
 }
 
 /// The start of a VMDK image with `capacity` sectors and this descriptor.
-fn vmdk_with(capacity: u64, description: &str) -> Vec<u8> {
+fn vmdk_with(capacity: u64, descriptor: &str) -> Vec<u8> {
     let mut head = vec![0; 64 * 1024];
     put(&mut head, 0, b"KDMV");
     put(&mut head, 12, &capacity.to_le_bytes());
     put(&mut head, 28, &1_u64.to_le_bytes());
-    put(&mut head, 512, description.as_bytes());
+    put(&mut head, 512, descriptor.as_bytes());
     head
 }
 
 #[test]
-fn a_vmdk_image_is_taken_only_if_it_is_one_file_without_a_parent() {
-    let whole = "# Disk DescriptorFile\ncreateType=\"streamOptimized\"\n";
-    assert_eq!(size(ImageFormat::Vmdk, &vmdk_with(1 << 21, whole)), Ok(1 << 30));
-    let child = format!("{whole}parentFileNameHint=\"/etc/shadow\"\n");
-    for (capacity, description) in
-        [(0, whole), (1 << 21, &child), (1 << 21, "createType=\"monolithicFlat\"\n")]
+fn a_vmdk_image_must_be_a_single_file_without_a_parent() {
+    let single_file = "# Disk DescriptorFile\ncreateType=\"streamOptimized\"\n";
+    assert_eq!(size(ImageFormat::Vmdk, &vmdk_with(1 << 21, single_file)), Ok(1 << 30));
+    let child = format!("{single_file}parentFileNameHint=\"/etc/shadow\"\n");
+    for (capacity, descriptor) in
+        [(0, single_file), (1 << 21, &child), (1 << 21, "createType=\"monolithicFlat\"\n")]
     {
-        let problem = size(ImageFormat::Vmdk, &vmdk_with(capacity, description));
+        let problem = size(ImageFormat::Vmdk, &vmdk_with(capacity, descriptor));
         let problem = problem.expect_err("refers to files");
         assert!(matches!(problem, ImageProblem::RefersToFiles { .. }), "{problem}");
     }
 }
 
 #[test]
-fn a_vdi_image_that_only_has_differences_is_refused() {
+fn a_differencing_vdi_image_is_refused() {
     let mut header = vec![0; 512];
     put(&mut header, 0x170, &(1_u64 << 30).to_le_bytes());
     put(&mut header, 0x4c, &[1]);
@@ -101,7 +101,7 @@ fn a_gzip_file_ends_with_its_size_unless_its_end_is_missing() {
 }
 
 #[test]
-fn a_partition_table_says_how_large_its_disk_is() {
+fn the_disk_size_is_read_from_the_partition_table() {
     for sector in [512, 4096] {
         let mut head = vec![0; 8192];
         put(&mut head, sector, b"EFI PART");
@@ -124,7 +124,7 @@ fn no_header_makes_the_readers_panic() {
     ];
     bolero::check!().with_type::<Vec<u8>>().for_each(|tail: &Vec<u8>| {
         for (format, magic) in formats {
-            let _whatever = size(format, &[magic, tail].concat());
+            let _result = size(format, &[magic, tail].concat());
         }
     });
 }

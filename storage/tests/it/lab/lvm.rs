@@ -104,9 +104,9 @@ mod snapshots {
 #[tokio::test]
 #[ignore = "needs a lab machine"]
 async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
-    let mut bench = LvmBench::new();
-    let disk = bench.disk(MiB(1));
-    bench.storage().create(&new_disk(&disk)).await.expect("has room");
+    let mut fixture = LvmBench::new();
+    let disk = fixture.disk(MiB(1));
+    fixture.storage().create(&new_disk(&disk)).await.expect("there is enough space");
     let name = disk.location.id().into_iter().map(|(_, part)| part).collect::<Vec<_>>().join("/");
     let tags = async || {
         let list = Command::new("/sbin/lvm").args(["lvs", "--noheadings", "-o", "lv_tags", &name]);
@@ -116,7 +116,7 @@ async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
     let from = disk.location.clone();
     let owner = "renamed".parse().ok();
     let rename = gantry_model::rpc::calls::DiskRename { disk: disk.clone(), from, owner };
-    let storage = bench.storage();
+    let storage = fixture.storage();
     for _ in 0..2 {
         storage.capabilities().rename.expect("can").rename(&rename).await.expect("retagged");
         assert_eq!(tags().await, "originstname+renamed");

@@ -11,7 +11,7 @@ use gantry_storage::{DrbdStorage, LvmStorage, Mirror};
 use super::*;
 
 /// The replicas have different ids, because the id names the resource in the kernel.
-fn replica(minor: u16, side: Replica) -> Volume {
+fn replica(minor: u16, replica: Replica) -> Volume {
     let addresses = ["127.0.0.1".to_owned(), "127.0.0.2".to_owned()];
     let link = DrbdLink {
         minor,
@@ -27,7 +27,7 @@ fn replica(minor: u16, side: Replica) -> Volume {
         meta_name: format!("{minor}.disk0_meta"),
         link: Box::new(link),
     };
-    Volume { replica: Some(side), ..volume(minor.into(), location) }
+    Volume { replica: Some(replica), ..volume(minor.into(), location) }
 }
 
 async fn wait_for(mirror: &dyn Mirror, disk: &Volume, is_reached: fn(&MirrorState) -> bool) {
