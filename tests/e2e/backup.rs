@@ -1,5 +1,5 @@
-//! Exports and imports between real daemons. The lab has those from snapshots, and
-//! `tests/lab/scripts/exchange` those with a real Ganeti.
+//! Tests of exports and imports between real daemons. The lab tests cover exports from snapshots,
+//! and `tests/lab/scripts/exchange` covers the exchange with a real Ganeti.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ pub(crate) fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// Defines the OS `tiny` on all these nodes.
+/// Defines the OS `tiny` with these export and import scripts on the first `n_nodes` nodes.
 fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
     for node in 1..=n_nodes {
         let dir = cluster.node(node).state_dir.join("os/tiny");
@@ -152,7 +152,8 @@ fn a_failed_import_leaves_no_instance() {
     assert_eq!((cluster.instances().len(), cluster.disk_files().len()), (1, 1));
 }
 
-/// Does something while a second export is half written. Its script waits for the file `go`.
+/// Calls `interrupt` while a second export is half written, and returns the export's error message.
+/// The export script waits for the file `go`.
 fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let mut cluster = Cluster::of(2);
     define(&cluster, 2, "echo first", "");
@@ -211,7 +212,7 @@ fn an_export_whose_target_dies_leaves_the_previous_one() {
     });
 }
 
-/// Runs `backup move` with these options towards the other cluster, over its link.
+/// Runs `backup move` with these options from the cluster `old` to the cluster `new`.
 fn move_to(old: &Cluster, new: &Cluster, options: &str) -> Finished {
     let dir = new.disks().with_file_name("certificate");
     if !dir.exists() {

@@ -1,4 +1,4 @@
-//! Certificates and the authority, with real daemons.
+//! Tests of certificate renewal and CA rotation with real daemons.
 
 use std::path::Path;
 
@@ -14,7 +14,8 @@ fn names(cluster: &Cluster, node: usize) -> usize {
     listed.success().split_whitespace().count()
 }
 
-/// Whether the chain in a file ends in that authority (PEM texts are equal where certificates are).
+/// Whether the certificate chain in `file` contains the CA certificate. Equal certificates have
+/// equal PEM text.
 fn is_of(file: &Path, authority: &str) -> bool {
     let text = std::fs::read_to_string(file).expect("a certificate");
     text.contains(authority.trim())
@@ -46,7 +47,7 @@ fn a_new_authority_reaches_also_a_node_that_was_off() {
         let file = cluster.node(node).state_dir.join("node.pem");
         assert!(is_of(&file, &new) && !is_of(&file, &old), "node {node}");
     }
-    // Neither the first node nor another takes the old certificate of the operator.
+    // Neither the master nor another node accepts the operator's old certificate.
     let stolen = stolen.to_str().expect("text").to_owned();
     for node in [1, 2] {
         let endpoint = cluster.node(node).address.clone();
@@ -63,13 +64,13 @@ fn a_new_authority_reaches_also_a_node_that_was_off() {
     let file = cluster.node(3).state_dir.join("node.pem");
     assert!(is_of(&file, &new), "it has renewed by itself");
     assert_eq!(names(&cluster, 3), 3);
-    // Nobody needs the old one: another rotation is possible.
+    // No node needs the old CA any more, so another rotation is possible.
     eventually("the old authority is gone", || {
         let again = cluster.gantry(&["cluster", "renew-crypto", "--new-cluster-certificate", "-f"]);
         again.is_success().then_some(())
     });
     assert_eq!(names(&cluster, 3), 3);
-    // A token of the authority before is void.
+    // A token that was issued under the old CA is no longer valid.
     let joiner = cluster.add_place_for_node();
     assert!(!cluster.join(joiner, &pending_token).is_success());
 }

@@ -1,4 +1,4 @@
-//! A command that dies while it waits: its job does not care.
+//! Tests that a job keeps running if the client that waits for it dies.
 
 use crate::rig::{Cluster, eventually, require_qemu};
 

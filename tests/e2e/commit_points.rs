@@ -1,6 +1,6 @@
-//! A daemon, leader and node in one, dies before and after every commit of an instance's life and
-//! is started again. How many commits there are is not written down: the number rises until a
-//! command ends while the daemon lives.
+//! Crashes the daemon of a single-node cluster before and after every commit of an instance
+//! operation, and restarts it. The number of commits is not hard-coded: a test crashes at ever
+//! later commits until the command finishes without a crash.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use gantry_storage::fake::FakeStore;
 
 use crate::rig::{Cluster, Finished, Launch, Program, eventually, require_qemu};
 
-/// Commits after which a test gives up: no command here has half as many.
+/// A test fails after this many commits. No command here needs even half as many.
 const COMMITS_MAX: u64 = 60;
 
 const NAME: &str = "web1.t";
 
-/// How the daemon and the command ended that ran at the same time.
+/// The outcome of a command that ran while the daemon was set to crash.
 enum Ended {
-    /// The daemon killed itself, was started again, and the command went on.
+    /// The daemon killed itself and was restarted, and the command continued.
     Crashed(Finished),
-    /// The command ended first: there is no such commit.
+    /// The command finished first, because it has fewer commits.
     Lived(Finished),
 }
 
-/// Runs a command under a daemon that is to die; starts another when it did.
+/// Runs a command while the daemon is set to crash, and restarts the daemon.
 fn run(cluster: &mut Cluster, words: &[&str]) -> Ended {
     let mut client = cluster.spawn(1, words);
     let first = eventually("the daemon or the command ends", || {
@@ -32,8 +32,8 @@ fn run(cluster: &mut Cluster, words: &[&str]) -> Ended {
         (died || told.is_some()).then_some((died, told))
     });
     match first {
-        // What its guests did is a commit a moment after the command: the daemon may die of that
-        // while it is looked at.
+        // The guest's status change is committed shortly after the command ends. That commit could
+        // still crash the daemon during the checks, so restart it without the failpoint.
         (false, Some(told)) => {
             cluster.kill(1);
             cluster.start(1);
@@ -52,7 +52,7 @@ fn wait(client: Program) -> Finished {
     client.finish()
 }
 
-/// The command is one more job, which ended once and well; nobody holds a lock.
+/// Asserts that the command added exactly one job, which succeeded once, and that no lock is held.
 fn assert_one_good_job(cluster: &Cluster, n_before: usize, told: &Finished) {
     let words = ["job", "list", "--no-headers", "--separator=|", "-o", "id,status,end_ts"];
     let jobs = || cluster.gantry(&words).success().lines().map(str::to_owned).collect::<Vec<_>>();
@@ -65,7 +65,7 @@ fn assert_one_good_job(cluster: &Cluster, n_before: usize, told: &Finished) {
     assert_eq!(jobs(), ended, "it ended once");
 }
 
-/// What the worlds of the fake backends have and have seen: disks, and guests that run.
+/// Asserts that the fake backends have no violations and these numbers of disks and running guests.
 fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
     let directory = cluster.node(1).state_dir.join("fake");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -81,8 +81,8 @@ fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
     });
 }
 
-/// Dies at the first, second, … commit of a command until it has no more. `prepare` makes what the
-/// command needs and takes away what the last round left; `check` looks at what the command did.
+/// Crashes the daemon at each commit of a command in turn. `prepare` creates what the command needs
+/// and cleans up after the previous round; `check` verifies the result of the command.
 fn at_every_commit(
     moment: &str,
     words: &[&str],
@@ -103,7 +103,7 @@ fn at_every_commit(
         }
         check(&cluster);
         if let Ended::Lived(_) = ended {
-            // Submission, the steps, the end: fewer would mean that nothing was tried.
+            // The submission, the steps and the end are commits. With fewer, nothing was tested.
             assert!(number > 3, "only {} commits were met", number - 1);
             return;
         }
@@ -184,7 +184,8 @@ fn removing_dies_after_every_commit() {
     removing("after");
 }
 
-/// With a real guest, where a second boot would be counted on its disk.
+/// Crashes while creating a real guest. The guest counts its boots on its disk, so a second boot
+/// would be noticed.
 fn a_real_guest_at(number: u64, moment: &str) {
     require_qemu();
     let mut cluster = Cluster::made();

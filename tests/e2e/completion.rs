@@ -1,4 +1,4 @@
-//! What the shells offer at Tab, in the shells themselves, against a daemon.
+//! Tests of tab completion in real shells against a running daemon.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::rig::{Cluster, GANTRY, Program, path};
 
-/// What is typed, and what may come next. The lists are sorted by each shell in its own way.
+/// Partial command lines and their completions, sorted because each shell has its own order.
 const EXPECTED: &[(&str, &[&str])] = &[
     ("gantry inst", &["install", "instance"]),
     ("gnt-instance start", &["startup"]),
@@ -19,7 +19,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("gnt-job info 1", &["1"]),
 ];
 
-/// A cluster with two instances, and a directory with the names of the program in it.
+/// Returns a cluster with two instances, and a `PATH` that contains `gantry` and `gnt-*` links.
 fn cluster() -> (Cluster, String) {
     let cluster = Cluster::of_one();
     for name in ["web1", "web2"] {
@@ -34,7 +34,7 @@ fn cluster() -> (Cluster, String) {
     (cluster, search)
 }
 
-/// Whether what was answered is what was expected, whatever the order.
+/// Asserts that the shell printed the expected completions, in any order.
 fn check(shell: &str, answered: &str) {
     let mut lines = answered.lines();
     for (line, expected) in EXPECTED {
@@ -46,7 +46,7 @@ fn check(shell: &str, answered: &str) {
     }
 }
 
-/// Runs a script of ours in a shell, beside a cluster with two instances; what it printed.
+/// Runs a script from `tests/e2e/shells` against a cluster with two instances. Returns its stdout.
 fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> String {
     let program = format!("/usr/bin/{shell}");
     assert!(Path::new(&program).exists(), "install the Debian package {shell}");

@@ -1,11 +1,11 @@
-//! A daemon, leader and node in one, dies at every point of every node call of an instance's life
-//! and is started again. The command that waited goes on waiting and hears the end of its job.
+//! Crashes the daemon of a single-node cluster at every failpoint of every node call of an instance
+//! operation, and restarts it. The client keeps waiting and gets the result of its job.
 
 use crate::rig::{Cluster, Launch, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
-/// Runs a command during which the daemon dies and comes back.
+/// Runs a command during which the daemon crashes and is restarted.
 fn crash(cluster: &mut Cluster, words: &[&str]) {
     let n_jobs = cluster.jobs().len();
     let client = cluster.spawn(1, words);
@@ -77,7 +77,7 @@ fn grow(call: &str, at: &str) {
     assert_eq!(std::fs::metadata(disk).expect("exists").len(), 8 << 20, "it grew once");
 }
 
-/// One test for each moment of a call.
+/// Defines one test for each failpoint of each node call.
 macro_rules! at_every_point {
     ($scenario:ident: $($name:ident = $call:literal),* $(,)?) => {
         $(mod $name {

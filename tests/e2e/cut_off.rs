@@ -1,6 +1,7 @@
-//! Five real daemons on machines of their own: the interface of the one that leads is switched off.
+//! Tests a network partition of the master among five real daemons in network namespaces.
 //!
-//! Its daemon lives on and learns from nobody that it is deposed; its clients reach it as before.
+//! The master's interface is set down. Its daemon keeps running and is not told that it has lost
+//! the leadership, and its local clients can still reach it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,8 @@ use crate::rig::{Cluster, Finished, Machines, eventually};
 
 const N_NODES: usize = 5;
 
-/// Jobs that clients are told of before the interface goes, and after another node has taken over.
+/// Each client has at least this many jobs acknowledged. The interface is set down as soon as one
+/// client has reached this number.
 const JOBS_EACH: usize = 10;
 
 const SUBMIT: [&str; 5] = ["debug", "delay", "--submit", "--print-jobid", "0.01"];
@@ -18,7 +20,7 @@ fn job_of(submitted: &Finished) -> u64 {
     submitted.success().trim().parse().unwrap_or_else(|_| panic!("no number of a job: {submitted}"))
 }
 
-/// Submits without pause until told to end; gives the numbers that were acknowledged.
+/// Submits jobs continuously until `should_stop` is set, and returns the acknowledged job IDs.
 fn submit(cluster: &Cluster, at: usize, end: &AtomicBool, n_told: &AtomicBool) -> Vec<u64> {
     let mut jobs = Vec::new();
     while !end.load(Ordering::Relaxed) || jobs.len() < JOBS_EACH {
@@ -54,7 +56,8 @@ fn another_takes_over_and_the_old_leader_follows_when_its_interface_is_back() {
         });
         eventually("jobs are submitted", || under_way.load(Ordering::Relaxed).then_some(()));
         machines.cut(old);
-        // Its daemon still takes it, and may not say a number that the others know nothing of.
+        // The old master still accepts the request, but must not acknowledge a job that the other
+        // nodes do not know.
         let kept = cluster.spawn_on(old, &SUBMIT);
         eventually("another one leads", || (cluster.master(stay[2]) != old).then_some(()));
         let after = cluster.spawn_on(stay[3], &SUBMIT).finish();
@@ -68,7 +71,7 @@ fn another_takes_over_and_the_old_leader_follows_when_its_interface_is_back() {
     });
     machines.mend(old);
     cluster.agreed_master([old, stay[0]]);
-    // What was submitted at it waited for that.
+    // The submission at the old master has waited for the partition to end.
     let mut told = told;
     told.insert(job_of(&kept.finish()));
 

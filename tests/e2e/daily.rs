@@ -1,4 +1,4 @@
-//! Everyday work with real daemons: commands on all nodes, maintenance, copies, and the history.
+//! Tests of everyday commands with real daemons: remote commands, maintenance, copies and history.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// A running fake guest without disks.
+/// Adds and starts a fake instance without disks.
 fn add(cluster: &Cluster, node: usize, name: &str, more: &str) {
     let words = "instance add -t diskless -H fake --no-nics --no-install -B memory=32";
     run(cluster, &format!("{words} -n node{node}.t {more}{name}")).success();

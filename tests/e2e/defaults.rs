@@ -1,4 +1,4 @@
-//! The cluster's defaults for guests, which nodes check with a guest that is never started.
+//! Tests of the cluster's default parameters, which nodes check with a guest that is never started.
 
 use crate::rig::{Cluster, require_qemu};
 

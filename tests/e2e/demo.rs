@@ -1,4 +1,4 @@
-//! The demo, as whoever runs it.
+//! Tests of `gantry demo`, run as a user would run it.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
     let mut words: Vec<OsString> = Vec::new();
     let mut program = OsString::from(GANTRY);
     if nix::unistd::geteuid().is_root() {
-        // The build directory may be closed to others.
+        // Other users may not have access to the build directory.
         let copy = place.join("gantry");
         std::fs::copy(GANTRY, &copy).expect("a copy of the program");
         program = copy.into();

@@ -1,4 +1,4 @@
-//! Every byte of a disk survives each operation, and no byte of a former system does.
+//! Tests that operations preserve every byte of a disk, and that a reinstallation wipes old data.
 
 use std::os::unix::fs::FileExt as _;
 

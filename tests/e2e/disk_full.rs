@@ -1,12 +1,12 @@
-//! Disks that take no more: under images, and under the log.
+//! Tests of full file systems under disk images, the Raft log and a backup repository.
 
 use std::io::Write as _;
 use std::path::Path;
 
 use crate::rig::{Cluster, Launch, Program, eventually, is_root, path};
 
-/// How a daemon is started so that a limit on the size of its files is an error to it, as a full
-/// disk is, and not its death: the signal that comes with the error is ignored.
+/// Launch options that ignore `SIGXFSZ`, so that exceeding the file size limit is an I/O error, as
+/// on a full disk, and does not kill the daemon. `extra_args` extends the wrapper command.
 pub(crate) fn limited(more: &[&str]) -> Launch {
     let mut through = vec!["/bin/sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
     through.extend(more);
@@ -34,7 +34,7 @@ fn a_disk_that_cannot_be_written_is_taken_back() {
     let text = refused.failure(1);
     assert!(text.contains("File too large") && text.contains("disk 0"), "{refused}");
     cluster.assert_nothing_left();
-    // What fits is made as ever.
+    // A disk that fits is still created.
     cluster.add("web2.t", &["--no-start"]).success();
 }
 
@@ -66,7 +66,7 @@ fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
     let mut cluster = Cluster::made();
     let disks = cluster.disks();
     std::fs::create_dir_all(&disks).expect("a place to mount on");
-    // Space enough for the check before, but files only for the top, a directory and one disk.
+    // The free space check passes, but there are inodes only for the root, a directory and a disk.
     let mount = format!("mount -t tmpfs -o size=64m,nr_inodes=3 tmpfs {}", disks.display());
     let launch = mounted(&cluster, &mount);
     cluster.start_as(1, &launch);
@@ -85,14 +85,14 @@ fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
     assert_eq!(n_there, 0, "half of an instance was left");
     assert_eq!(cluster.instances(), []);
     cluster.wait_no_locks();
-    // One disk is as much as there is room for: nothing holds it.
+    // The rollback has freed the inodes, so one disk fits.
     add("web2.t", &["0:size=4M"]).success();
 }
 
-/// A daemon with mounts of its own, made by this script.
+/// Launch options that run the daemon in its own mount namespace, which `script` sets up.
 fn mounted(cluster: &Cluster, script: &str) -> Launch {
     let script = format!("{script} && exec \"$@\"");
-    // Whoever is not root is root in a user namespace of their own, if the system lets them.
+    // Without root, become root in a new user namespace if the system allows that.
     let own =
         if is_root() { vec!["--mount"] } else { vec!["--user", "--map-root-user", "--mount"] };
     let mut through = vec!["/usr/bin/unshare"];
@@ -112,7 +112,7 @@ fn copy(cluster: &Cluster, from: &Path, to: &Path) {
     Program::start(&cluster.place, &words, &[], None).finish().success();
 }
 
-/// Writes until the file system takes no more byte.
+/// Writes to `file` until the file system is completely full.
 fn fill(file: &Path) {
     let mut file = std::fs::File::create(file).expect("a file");
     for size in [64 * 1024, 1] {
@@ -142,7 +142,7 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
     eventually("some room is kept", || inside.join("reserve").exists().then_some(()));
     let filler = inside.join("filler");
     fill(&filler);
-    // Long, so that the log is written soon where it has never been.
+    // A long reason makes the log need new blocks soon.
     let reason = "x".repeat(16 * 1024);
     let words = ["debug", "delay", "--submit", "--print-jobid", "--reason", &reason, "0.01"];
     let mut acknowledged = 1;
@@ -165,7 +165,7 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
     acknowledged += 1;
     assert!(filler.exists() && !inside.join("reserve").exists());
 
-    // There is space again, and the next daemon has everything.
+    // Free the space and check that a restarted daemon has all jobs.
     std::fs::remove_file(&filler).expect("the filler");
     let end_well = |cluster: &Cluster| {
         eventually("every job that was acknowledged ends well", || {
@@ -175,7 +175,7 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
                 .then_some(())
         });
     };
-    // A copy of a log that grows would be refused as an older one.
+    // Copy the log only when it has stopped growing. Otherwise the copy is refused as outdated.
     end_well(&cluster);
     copy(&cluster, inside, &log);
     cluster.kill(1);

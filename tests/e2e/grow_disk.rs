@@ -1,17 +1,17 @@
-//! A disk of a running guest grows, from the command down to what the guest sees.
+//! Tests that a running guest sees the new size after `instance grow-disk`.
 
 use crate::console;
 use crate::rig::{Cluster, require_qemu};
 
 const NAME: &str = "web1.t";
 
-/// A guest that says how large its disk is (`hv/guest/sizes.S`).
+/// A guest that prints the size of its disk (`hv/guest/sizes.S`).
 const SIZES_IMAGE: &[u8] = include_bytes!("../../hv/guest/sizes.img");
 
-/// A cluster with that guest, whose disk has 4 MiB.
+/// Returns a cluster that runs this guest on a 4 MiB disk.
 fn cluster_with_guest() -> Cluster {
     let cluster = Cluster::of_one();
-    // Images beside this one are allowed.
+    // This also allows the other images in the same directory.
     let tiny = cluster.image();
     let image = cluster.place.join("sizes.img");
     std::fs::write(&image, SIZES_IMAGE).expect("the image of the guest");
@@ -41,7 +41,7 @@ fn a_running_guest_sees_the_new_size_of_its_disk() {
     console::wait_says(&console, "SECTORS 24576\r");
     assert_eq!(cluster.one_qemu(1), qemu, "it was not restarted");
     assert_eq!(disk_bytes(&cluster), 12 << 20);
-    // The size on record is that on disk: the guest starts on it.
+    // The guest starts again, so the recorded size matches the size on disk.
     cluster
         .gantry(&["instance", "reboot", "-t", "full", "--shutdown-timeout", "0", NAME])
         .success();

@@ -1,4 +1,4 @@
-//! Guests that end by themselves, and guests that outlive their daemon.
+//! Tests of guests that exit or die, and of guests that outlive their daemon.
 
 use crate::console;
 use crate::rig::{Cluster, eventually, require_qemu};
@@ -38,7 +38,7 @@ fn a_guest_that_powers_itself_off_is_down_by_its_user() {
     ended.success();
     assert!(ended.stderr.contains("is not running any more"), "{ended}");
     assert_eq!(cluster.qemus(1), []);
-    // Not for a moment only: it is not taken for a guest that died when nothing is left of it.
+    // The status must persist: once QEMU is gone, the guest must not be mistaken for a crashed one.
     let later = cluster.instances();
     assert_eq!(later, [(NAME.to_owned(), "USER_down".to_owned())]);
     cluster.gantry(&["instance", "startup", NAME]).success();

@@ -1,4 +1,4 @@
-//! Guests that cannot be started or will not stop: what is said, and what is left.
+//! Tests of error messages and cleanup for guests that cannot start or do not stop.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -7,7 +7,7 @@ use crate::rig::{Cluster, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
-/// Lets the first node run guests under this program; gives the parameter that names it.
+/// Allows node 1 to run guests with `program`. Returns the hypervisor parameter that selects it.
 fn allowed(cluster: &Cluster, program: &str) -> String {
     let list = cluster.node(1).state_dir.join("guest-programs");
     let text = format!("/usr/bin/qemu-system-x86_64\n{program}\n");
@@ -15,7 +15,7 @@ fn allowed(cluster: &Cluster, program: &str) -> String {
     format!("kvm:kvm_path={program}")
 }
 
-/// Writes a program that plays QEMU.
+/// Installs a script as a replacement for QEMU. Returns the hypervisor parameter that selects it.
 fn false_qemu(cluster: &Cluster, script: &str) -> String {
     let path = cluster.place.join("qemu.sh");
     std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("the script");
@@ -24,8 +24,8 @@ fn false_qemu(cluster: &Cluster, script: &str) -> String {
     allowed(cluster, &path.to_string_lossy())
 }
 
-/// Row I1: an instance that was made and does not start stays, marked to run. Nothing of a guest
-/// is left, and it can be removed.
+/// As in Ganeti, an instance that was created but fails to start is kept and marked up. No QEMU
+/// process is left, and the instance can be removed.
 fn assert_kept_without_a_guest(cluster: &Cluster) {
     cluster.gantry(&["cluster", "watcher", "pause", "1h"]).success();
     cluster.wait_status(NAME, "ERROR_down");
@@ -34,7 +34,7 @@ fn assert_kept_without_a_guest(cluster: &Cluster) {
     cluster.assert_nothing_left();
 }
 
-/// Its node was asked before anything was made.
+/// The node's check has failed before anything was created.
 fn assert_refused_first(cluster: &Cluster) {
     assert_eq!(cluster.instances(), []);
     cluster.assert_nothing_left();

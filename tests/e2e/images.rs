@@ -1,5 +1,5 @@
-//! The cluster's images between real daemons. `tests/lab/scripts/cloud` boots one, and has the
-//! signatures.
+//! Tests of the cluster's image store with real daemons. `tests/lab/scripts/cloud` boots an image
+//! and covers signatures.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +14,7 @@ const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 /// The SHA-256 of [`image`].
 const CHECKSUM: &str = "1f7f0667ec77efa26668da84b53cee3df8b64dd70902d95d395680b28131a3d4";
 
-/// A boot sector, and zeros.
+/// An image that consists of a boot sector and zeros.
 fn image() -> Vec<u8> {
     let mut bytes = vec![0; 3 << 20];
     bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
@@ -25,7 +25,7 @@ struct Server(TcpListener);
 
 impl Server {
     fn new() -> Self {
-        // Otherwise the test would wait for a request for ever.
+        // Otherwise the test would wait forever for a request.
         assert!(PathBuf::from("/usr/bin/curl").exists(), "install the Debian package curl");
         Self(TcpListener::bind("127.0.0.1:0").expect("binds"))
     }
@@ -45,7 +45,7 @@ impl Server {
     }
 }
 
-/// Submits the download, and returns its job.
+/// Submits the download and returns the job ID.
 fn download(cluster: &Cluster, server: &Server, checksum: &str) -> String {
     let line = format!("image add --submit --print-jobid --checksum {checksum} {}", server.url());
     run(cluster, &line).success().lines().next().expect("an id").to_owned()
@@ -164,7 +164,7 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     let client = server.send(3 << 19);
     let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
     eventually("a report", || info().contains("Downloaded 1 of 3 MiB").then_some(()));
-    // Its answer depends on whether a report comes in between.
+    // The result depends on whether a progress report arrives in between.
     let _answer = run(&cluster, &format!("job cancel {job}"));
     run(&cluster, &format!("job watch {job}")).failure(1);
     assert_eq!(cluster.jobs().last().expect("one").1, "canceled");
@@ -249,7 +249,7 @@ fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
     run(&cluster, "instance add --like web1.t --no-install web2.t").success();
 }
 
-/// Reinstalls an instance whose disk ends in `old`, from a server that sends only this much.
+/// Reinstalls an instance whose disk ends in `old`, from a server that sends only `n_bytes`.
 fn reinstall_from_server(n_bytes: usize) -> (Cluster, Finished) {
     let cluster = Cluster::of_one();
     let server = Server::new();

@@ -1,11 +1,11 @@
-//! Join tokens and the nodes that may see them, with real daemons.
+//! Tests with real daemons of which nodes may see a join token.
 
 use gantry_link::identity::{Door, JoinToken};
 
 use crate::rig::{Cluster, eventually};
 
-/// Somebody leads what is for the master to an ordinary node of the cluster. That one could use the
-/// secret and join in place of the new machine.
+/// An attacker redirects the join request from the master to a regular node. That node could use
+/// the secret to join instead of the new machine.
 #[test]
 fn a_token_is_shown_to_no_node_that_it_does_not_name() {
     let mut cluster = Cluster::of(2);
@@ -37,7 +37,7 @@ fn a_token_is_good_after_the_master_that_has_made_it_is_gone() {
     });
 }
 
-/// An ordinary node could use what is hidden from it.
+/// A change may contain secrets that a regular node must not see.
 #[test]
 fn an_administrators_command_sends_changes_to_master_candidates_only() {
     let cluster = Cluster::of(2);

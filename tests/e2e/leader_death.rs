@@ -1,5 +1,5 @@
-//! `kill -9` of the only daemon under load, at moments chosen by a seed: what was acknowledged is
-//! done, once.
+//! Kills the only daemon under load, at a time chosen by a seed. Every acknowledged job must run
+//! exactly once.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ const N_DELAYS: usize = 50;
 const N_INSTANCES: usize = 5;
 const N_CLIENTS: usize = 4;
 
-/// Numbers that follow from a seed (splitmix64).
+/// A seeded RNG.
 struct Seeded(u64);
 
 impl Seeded {
@@ -24,7 +24,7 @@ impl Seeded {
     }
 }
 
-/// The words of the n-th submission: mostly delays, instances among them.
+/// The arguments of the n-th submission: mostly delays, with some instance creations in between.
 fn words(n: usize) -> Vec<String> {
     let every = (N_DELAYS + N_INSTANCES) / N_INSTANCES;
     let name = format!("web{n}.t");
@@ -37,7 +37,7 @@ fn words(n: usize) -> Vec<String> {
     words.into_iter().map(str::to_owned).collect()
 }
 
-/// The number that a submission printed first.
+/// Parses the job ID in the first line of a submission's output.
 fn number(submitted: &Finished) -> u64 {
     let first = submitted.success().lines().next().unwrap_or_default();
     first.parse().unwrap_or_else(|_| panic!("no job number: {submitted}"))
@@ -51,7 +51,7 @@ fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u6
         }
         let words = words(n);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        // A command that begins while no daemon is there says so, and that nothing was done.
+        // A command that starts while the daemon is down fails without submitting anything.
         let submitted = eventually("a daemon takes the job", || {
             let submitted = cluster.spawn(1, &words).finish();
             (!submitted.stderr.contains("no daemon answers")).then_some(submitted)
@@ -71,7 +71,7 @@ fn killed_under_load(seed: u64) {
         for _ in 0..N_CLIENTS {
             scope.spawn(|| submit_all(&cluster, &next, &acknowledged));
         }
-        // The moment: so many are acknowledged, and the others are somewhere on their way.
+        // Kill the daemon when `n_before` jobs are acknowledged and others are still in flight.
         eventually("some jobs are acknowledged", || {
             (acknowledged.lock().expect("no panic").len() >= n_before).then_some(())
         });

@@ -1,5 +1,5 @@
-//! Snapshots, conversions and moves of a guest that keeps writing, also when a daemon dies on the
-//! way. The guest (`hv/guest/writer.S`) checks every block before it overwrites it.
+//! Tests of snapshots, conversions and moves of a guest that keeps writing, with and without daemon
+//! crashes. The guest (`hv/guest/writer.S`) checks every block before it overwrites it.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -23,7 +23,7 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// It runs on node 2, from the first of two disks.
+/// Starts the writer guest on node 2. It has two disks and boots from the first.
 fn with_writer() -> Cluster {
     require_qemu();
     let cluster = Cluster::of(3);
@@ -36,13 +36,13 @@ fn with_writer() -> Cluster {
     cluster
 }
 
-/// The numbers in the complete lines with this word.
+/// Parses the numbers in all complete lines that start with `prefix`.
 fn numbers(text: &str, word: &str) -> Vec<u64> {
     let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     lines.filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
 }
 
-/// The last block on the first disk of the instance.
+/// The number of the last block that the guest has written to its first disk.
 fn last_block(cluster: &Cluster) -> u64 {
     let ids = run(cluster, "instance list --no-headers -o disk.logical_ids web1.t");
     let path = ids.success().split(['\'', ',']).find(|part| part.starts_with('/'));
@@ -51,7 +51,8 @@ fn last_block(cluster: &Cluster) -> u64 {
     sectors.map(|it| u32::from_le_bytes([it[0], it[1], it[2], it[3]]).into()).max().expect("some")
 }
 
-/// The guest goes through all its blocks, on the disk that the configuration names.
+/// Asserts that the guest cycles through all its blocks on the configured disk. Returns the last
+/// acknowledged block.
 fn assert_writes(cluster: &Cluster) -> u64 {
     let from = last_block(cluster);
     let console = console::open(cluster, 1, "web1.t", "");
@@ -82,12 +83,12 @@ fn listed(cluster: &Cluster, field: &str) -> String {
     run(cluster, &format!("instance list --no-headers -o {field}")).success().trim().to_owned()
 }
 
-/// Runs a command while the daemon of a node dies once, and returns how it has ended.
+/// Runs a command while the daemon of `node` crashes once at a failpoint of a node call.
 fn crash(cluster: &mut Cluster, line: &str, point: (usize, &str, &str)) -> Finished {
     crash_and(cluster, line, point, |_| {})
 }
 
-/// The same, and does something while the daemon is down.
+/// Like [`crash`], but calls `while_down` before it restarts the daemon.
 fn crash_and(
     cluster: &mut Cluster,
     line: &str,
@@ -219,7 +220,7 @@ fn a_running_guest_moves_with_its_disks_and_back() {
     }
 }
 
-/// The connection of the copy dies with either daemon.
+/// A crash of either daemon breaks the connection of the disk copy.
 fn assert_move_is_taken_back(at: (usize, &str, &str)) {
     let mut cluster = with_writer();
     crash(&mut cluster, MOVE, at).failure(1);

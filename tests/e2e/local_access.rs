@@ -1,13 +1,13 @@
-//! Commands on a daemon's own machine: by which right they are answered.
+//! Tests of the permissions of local users and of operator certificates.
 
 use std::os::unix::fs::PermissionsExt;
 
 use crate::rig::{Cluster, Launch, is_root};
 
-/// Somebody with no rights: `nobody` and `nogroup` on Debian.
+/// The ID of an unprivileged user and group: `nobody` and `nogroup` on Debian.
 const NOBODY: u32 = 65_534;
 
-/// Lets others than us pass through the place of a test.
+/// Lets other users traverse the test directory.
 fn open_place(cluster: &Cluster) {
     let mode = PermissionsExt::from_mode(0o711);
     std::fs::set_permissions(cluster.place.path(), mode).expect("our directory");
@@ -29,7 +29,7 @@ fn the_daemons_own_user_needs_no_certificate() {
     cluster.gantry(&["debug", "delay", "0.01"]).success();
     let mode = std::fs::metadata(state_dir).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o700, "no group, nobody else");
-    // From a directory without any: the daemon replaces those that it misses in its own.
+    // Use another directory, because the daemon recreates missing certificates in its own.
     let address = &cluster.node(1).address;
     let none = cluster.place.join("none");
     let none = none.display().to_string();

@@ -1,8 +1,8 @@
-//! Faults with real processes: real `gantry` binaries, real QEMU with the tiny guest, real files.
+//! End-to-end tests with real `gantry` processes, real QEMU with the tiny guest, and real files.
 //!
-//! Every test has a directory and loopback addresses of its own, so that all may run at once.
-//! Whatever a test starts ends with it, guests too. Deliberately absent: what the simulation does
-//! better (many seeds, many nodes, broken networks).
+//! Every test has its own directory and loopback addresses, so all tests can run in parallel. When
+//! a test ends, everything that it started is killed, including guests. Tests with many seeds, many
+//! nodes or unreliable networks belong in the simulation.
 
 mod backup;
 mod certificates;

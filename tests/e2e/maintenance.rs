@@ -1,10 +1,10 @@
-//! `maintain` and `upgrade` take real daemons out of service, and continue after a problem.
+//! Tests that `maintain` and `upgrade` take real daemons out of service and resume after a failure.
 
 use std::os::unix::fs::MetadataExt as _;
 
 use crate::rig::{Cluster, GANTRY, Launch, eventually, path};
 
-/// `shared` can migrate and `local` cannot; both run on node 2.
+/// Starts two instances on node 2: `shared`, which can migrate, and `local`, which cannot.
 fn with_guests(cluster: Cluster) -> Cluster {
     let cluster = cluster.sharing_fakes();
     cluster.line("cluster modify --enabled-hypervisors fake");
@@ -52,7 +52,7 @@ fn each_node_is_empty_while_its_command_runs_and_only_a_failed_one_is_repeated()
     finished.success();
     let log = std::fs::read_to_string(log).expect("written");
     let mut runs: Vec<&str> = log.lines().collect();
-    // The order depends on who is the master.
+    // The order depends on which node is the master.
     runs.sort_unstable();
     assert_eq!(runs, ["node1.t 0", "node2.t 0", "node3.t 0", "node3.t 0"]);
     assert_all_is_as_before(&cluster);
@@ -102,7 +102,7 @@ fn two_clients_at_once_run_the_command_once() {
             .then_some(())
     });
     std::fs::write(go, "").expect("written");
-    // One of them may find that the other has removed the tags.
+    // One client may fail because the other has already removed the tags.
     drop(clients.map(|client| client.finish()));
     assert_eq!(std::fs::read_to_string(log).expect("written"), "ran\n");
 }

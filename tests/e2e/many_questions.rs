@@ -1,4 +1,4 @@
-//! One command asks more at once than an actor answers in one turn.
+//! Tests a client that sends more concurrent requests than an actor handles in one turn.
 
 use futures_util::future::join_all;
 use gantry_client::Client;

@@ -1,31 +1,31 @@
-//! Three real daemons on machines of their own: clients outside reach the master at one address,
-//! whichever machine it is on, and no other machine has that address.
+//! Tests the master IP with three real daemons in network namespaces. External clients reach the
+//! current master at that address, and no other machine has it.
 
 use crate::rig::{Cluster, Machines, eventually};
 
 const N_NODES: usize = 3;
 
-/// In the network of the machines.
+/// An address in the network of the machines.
 const MASTER_IP: &str = "10.77.0.100";
 
-/// The machines that have the address.
+/// The nodes whose interface has the master IP.
 fn holders(cluster: &Cluster) -> Vec<usize> {
     let machines = cluster.machines.as_ref().expect("it has some");
     (1..=N_NODES).filter(|node| machines.has_address(*node, MASTER_IP)).collect()
 }
 
-/// Who is the master, as is said at its address.
+/// Asks the daemon at the master IP for the name of the master.
 fn master_outside(cluster: &Cluster) -> Option<String> {
     let said = cluster.ask_outside(MASTER_IP, &["cluster", "getmaster"]);
     said.is_success().then(|| said.success().trim().to_owned())
 }
 
-/// Waits until one machine alone has the address, and answers there; which it is.
+/// Waits until exactly one node has the master IP and answers there as the master. Returns it.
 fn wait_for_one(cluster: &Cluster) -> usize {
     wait_for_another(cluster, 0)
 }
 
-/// The same, for another machine than `former`.
+/// Like [`wait_for_one`], but the node must not be `former`.
 fn wait_for_another(cluster: &Cluster, former: usize) -> usize {
     eventually("another machine alone has the address", || {
         let [heir] = holders(cluster)[..] else { return None };
@@ -52,19 +52,19 @@ fn the_address_is_where_the_master_is_and_nowhere_else() {
         cluster.gantry(&["cluster", "info"]).success().contains(&shown).then_some(())
     });
 
-    // Nobody is left there who could take it down.
+    // After a kill, no daemon is left on that node to remove the address.
     let first = wait_for_one(&cluster);
     cluster.kill(first);
     let second = wait_for_another(&cluster, first);
     cluster.start(first);
 
-    // Its daemon lives on and hears from nobody that it is deposed.
+    // The daemon keeps running and is not told that it has lost the leadership.
     let machines = cluster.machines.as_ref().expect("it has some");
     machines.cut(second);
     let third = wait_for_another(&cluster, second);
     machines.mend(second);
 
-    // In order, it is gone with the daemon.
+    // A clean shutdown removes the address.
     cluster.stop(third).success();
     assert!(!holders(&cluster).contains(&third));
     wait_for_another(&cluster, third);

@@ -1,4 +1,4 @@
-//! Nodes that come and go, and the end of a cluster.
+//! Tests of adding and removing nodes, and of destroying a cluster.
 
 use crate::rig::{Cluster, Program, eventually};
 
@@ -9,7 +9,7 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
     let n_earlier = cluster.jobs().len();
     let jobs: Vec<Program> =
         (0..4).map(|_| cluster.spawn(1, &["debug", "delay", "-l", "-n", "node2.t", "2"])).collect();
-    // On a busy machine the first may be over when the last begins.
+    // On a busy machine, the first job may end before the last one starts.
     eventually("the jobs have begun", || {
         let has_begun = |(_, status): &(u64, String)| status == "running" || status == "success";
         (cluster.jobs().into_iter().filter(has_begun).count() == n_earlier + 4).then_some(())
@@ -22,7 +22,7 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
     for job in jobs {
         job.finish().success();
     }
-    // It takes part: a job runs on it.
+    // The new node can run a job.
     cluster.gantry(&["debug", "delay", "-n", "node4.t", "0.01"]).success();
 
     cluster.gantry(&["node", "remove", "node4.t"]).success();
@@ -34,7 +34,7 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
     assert!(!aside.is_empty() && aside.iter().all(|dir| !dir.join("node.pem").exists()));
     let names = cluster.gantry(&["node", "list", "--no-headers", "-o", "name"]);
     assert_eq!(names.success().split_whitespace().count(), 3, "{names}");
-    // Its directory is free again.
+    // The state directory can be used again.
     let token = cluster.token_for(joiner);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);

@@ -1,10 +1,10 @@
-//! One cluster takes over the nodes and instances of another.
+//! Tests of `cluster merge`, which takes over the nodes and instances of another cluster.
 
 use std::path::PathBuf;
 
 use crate::rig::{Cluster, Finished, eventually, path, require_qemu};
 
-/// The old cluster has three voters, `east1.t` to `east3.t`, and the plain node `east4.t`.
+/// The old cluster has three voters, `east1.t` to `east3.t`, and the regular node `east4.t`.
 struct Two {
     new: Cluster,
     old: Cluster,
@@ -81,13 +81,13 @@ fn conflicts_are_listed_before_anything_changes() {
     two.old.line("debug delay 0.001");
 }
 
-/// The last node is moved when the old cluster has long lost its majority.
+/// The last node is moved long after the old cluster has lost its quorum.
 #[test]
 #[ignore = "needs QEMU"]
 fn a_merge_continues_after_a_node_was_down() {
     let mut two = Two::new();
     add(&two.old, "-n east3.t web1.t");
-    // It stops the last candidate while the first one joins.
+    // The hook kills the last master candidate while the first one joins.
     let hook = two.new.node(1).state_dir.join("hooks/node-add-pre.d/stop");
     let pid = two.old.daemon_pid(3);
     crate::tools::script(&hook, &format!("[ $GANETI_NODE_NAME != east1.t ] || kill -9 {pid}"));

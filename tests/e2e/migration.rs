@@ -1,4 +1,4 @@
-//! Running guests that move between the nodes of a cluster, over the link between its daemons.
+//! Tests of live migration over the link between the daemons.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -7,8 +7,8 @@ use crate::rig::{Cluster, Finished, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
-/// Three nodes, of which only the first holds the log: the others do not know each other. A guest
-/// runs on the second, with these parameters.
+/// Starts three nodes and a guest with these hypervisor parameters on node 2. Only node 1 is a Raft
+/// member, so the other two do not know each other.
 fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
     let cluster = Cluster::of(3);
     for node in 2..=3 {
@@ -26,8 +26,8 @@ fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
     cluster
 }
 
-/// A QEMU that has no serial port when it takes a guest from another node. It notices when all of
-/// the memory is there.
+/// Writes a QEMU wrapper that omits the serial port for an incoming migration. QEMU only notices
+/// the mismatch after all memory has been transferred.
 fn forgetful_qemu(cluster: &Cluster) -> String {
     let path = cluster.place.join("qemu.sh");
     let script = "#!/bin/sh\n\
@@ -45,7 +45,7 @@ fn migrate(cluster: &Cluster, node: &str) -> Finished {
     cluster.gantry(&["instance", "migrate", "-f", "-n", node, NAME])
 }
 
-/// The guest executes on this node alone, and counts on without a boot.
+/// Asserts that the guest runs on `node` and not on `other`, and that its console still ticks.
 fn assert_runs_on(cluster: &Cluster, node: usize, other: usize) {
     cluster.one_qemu(node);
     eventually("nothing is left on the other node", || {
@@ -86,7 +86,7 @@ fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
     let refused = migrate(&cluster, "node3.t");
     assert!(refused.failure(1).contains("did not arrive"), "{refused}");
     assert_runs_on(&cluster, 2, 3);
-    // Its old node has sent everything, and its QEMU calls that a success.
+    // The source has sent everything, so its QEMU reports success.
     assert!(refused.stdout.contains("* memory transfer complete"), "{refused}");
 }
 
@@ -95,7 +95,7 @@ fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
 #[ignore = "needs QEMU"]
 fn a_migration_ends_with_its_job_and_the_guest_stays() {
     require_qemu();
-    // Memory that is not empty takes longer at 1 MiB per second than anybody needs to cancel.
+    // Non-zero memory at 1 MiB/s leaves enough time to cancel.
     let cluster = with_guest(|cluster| {
         let path = cluster.place.join("memory");
         std::fs::write(&path, vec![0xa5; 15 << 20]).expect("a file");

@@ -1,4 +1,4 @@
-//! Groups, networks, changes of instances and the queue, through the commands and real daemons.
+//! Tests of groups, networks, instance changes and the job queue with real daemons.
 
 use crate::rig::{Cluster, Finished, require_qemu};
 

@@ -1,4 +1,4 @@
-//! A disk is copied to another node, also when one of the two daemons dies on the way.
+//! Tests of copying a disk to another node, with and without a crash of either daemon.
 
 use std::os::unix::fs::FileExt as _;
 
@@ -6,7 +6,7 @@ use crate::rig::{Cluster, Launch};
 
 const MOVE: [&str; 6] = ["instance", "move", "-f", "-n", "node3.t", "web1.t"];
 
-/// `web1.t` is on node 2. Returns what its disk contains: some data, and holes.
+/// Creates `web1.t` on node 2. Returns the cluster and the disk's content: some data and holes.
 fn with_instance() -> (Cluster, Vec<u8>) {
     let cluster = Cluster::of(3);
     cluster.gantry(&["cluster", "modify", "--enabled-hypervisors", "fake,kvm"]).success();
@@ -20,7 +20,7 @@ fn with_instance() -> (Cluster, Vec<u8>) {
     (cluster, std::fs::read(path).expect("reads"))
 }
 
-/// The nodes have the same directory, so the only file in it must be the copy.
+/// The nodes share one directory, so the only file in it must be the copy.
 fn assert_moved(cluster: &Cluster, content: &[u8]) {
     let node = cluster.gantry(&["instance", "list", "--no-headers", "-o", "pnode"]);
     assert_eq!(node.success().trim(), "node3.t");

@@ -1,4 +1,4 @@
-//! OS definitions, with real scripts. `tests/lab/scripts/os` runs those of Debian.
+//! Tests of OS definitions with real scripts. `tests/lab/scripts/os` runs Debian's definitions.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use crate::rig::{Cluster, Finished, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start --no-nics -H fake web1.t";
 
-/// Writes its variables to the disk, between two marks.
+/// A script that writes its environment to the disk, between two markers.
 const RECORD: &str =
     r#"{ echo BEGIN; env; echo END; } | dd of="$DISK_0_PATH" conv=notrunc status=none"#;
 
@@ -144,7 +144,7 @@ fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"hunter2"));
 }
 
-/// Does something while a script runs. Returns why its job has failed.
+/// Calls `interrupt` while the `create` script runs, and returns the job's error message.
 fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let mut cluster = Cluster::of_one();
     let dir = define(&cluster, 1, "exec 9>>runs; flock 9; echo once >&9; sleep 600 & wait");

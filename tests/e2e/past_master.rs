@@ -1,4 +1,4 @@
-//! A real daemon whose master is dead for good: what somebody at its machine can do.
+//! Tests of local overrides (`gantry local`) on a real daemon whose master is down.
 
 use crate::rig::{Cluster, eventually};
 
@@ -31,7 +31,7 @@ fn a_guest_is_stopped_and_started_at_its_machine_and_the_master_hears_of_it() {
     assert_eq!(states(&cluster, 2), "web1.t,running,1");
     let twice = cluster.gantry_on(2, &["local", "start", "--yes-do-it", "web1"]);
     assert!(twice.failure(1).contains("already running here"), "{twice}");
-    // The desk is for this machine alone.
+    // Local commands are only accepted from the same machine.
     let address = cluster.node(2).address.clone();
     let far = cluster.gantry_on(2, &["local", "list", "--endpoint", &address]);
     assert!(far.failure(1).contains("only works with the daemon of this machine"), "{far}");

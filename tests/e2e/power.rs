@@ -1,4 +1,4 @@
-//! The out-of-band helper as a real program, in the cases of Ganeti's own QA.
+//! Tests the out-of-band helper as a real program, with the cases from Ganeti's QA suite.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::rig::Cluster;
 
-/// A helper that notes how it was called, and answers as two files say.
+/// A helper script that records its arguments and reads its output and exit code from two files.
 struct Helper {
     directory: PathBuf,
 }
@@ -44,7 +44,7 @@ fn every_answer_of_a_helper_means_what_it_means_in_ganeti() {
     let node = ["node", "modify", "-f", "--master-capable=no", "--node-parameters", &parameter];
     cluster.gantry(&[&node[..], &["node2.t"]].concat()).success();
     let health = r#"[["temp", "OK"], ["disk0", "CRITICAL"]]"#;
-    // What is written, the exit code, and which of the commands succeed.
+    // The helper's output, its exit code, and the commands that must succeed.
     let cases = [
         ("", 0, &["on", "off", "cycle"][..]),
         (r#"{"powered": true}"#, 0, &["status"]),

@@ -1,4 +1,4 @@
-//! Nodes that come again with `gantry node add --readd`.
+//! Tests of nodes that rejoin the cluster with `gantry node add --readd`.
 
 use std::fs;
 
@@ -41,7 +41,7 @@ fn a_node_that_has_lost_its_log_alone_keeps_its_guests() {
     cluster.wait_status("web1", "running");
     cluster.kill(3);
     fs::remove_dir_all(cluster.node(3).state_dir.join("log")).expect("its log is gone");
-    // It does not vote with what it has forgotten.
+    // A node that has lost its log must not vote.
     let refused = cluster.launch(3, &Launch::default()).finish();
     let text = refused.failure(2);
     assert!(text.contains("the log of node node3.t is gone"), "{text}");

@@ -1,4 +1,4 @@
-//! The day on which most of those that vote are gone.
+//! Tests of recovery after the loss of the Raft quorum or of a node's state.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ fn fake_instance(cluster: &Cluster, name: &str, node: &str) {
     cluster.gantry(&[&["instance", "add"], &fake[..]].concat()).success();
 }
 
-/// A stopped node becomes the only voter.
+/// Makes a stopped node the only voter and starts it.
 fn go_on_alone(cluster: &mut Cluster, node: usize) {
     cluster.gantry_on(node, &["state", "recover", "--yes-do-it"]).success();
     cluster.start(node);
@@ -31,7 +31,7 @@ fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
     let busy = cluster.gantry_on(1, &["state", "recover", "--yes-do-it"]);
     busy.failure(1);
     cluster.kill(1);
-    // Nobody can say yes.
+    // There is no terminal to confirm on.
     cluster.gantry_on(1, &["state", "recover"]).failure(1);
     let recovered = cluster.gantry_on(1, &["state", "recover", "--yes-do-it"]);
     let text = recovered.success();
@@ -43,7 +43,7 @@ fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
     cluster.wait_status("web1", "running");
     cluster.gantry(&["instance", "reboot", "web1"]).success();
 
-    // Two old voters are a majority of what the cluster was.
+    // The two old voters are a majority of the old membership.
     for node in [2, 3] {
         cluster.launch_again(node);
     }
@@ -55,7 +55,7 @@ fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
     assert_eq!(voters(&cluster), ["node1.t"]);
     cluster.gantry(&["debug", "delay", "-n", "node3.t", "0.01"]).success();
 
-    // They are taken again.
+    // They can become voters again.
     for node in ["node2.t", "node3.t"] {
         cluster.gantry(&["node", "modify", "--master-candidate", "yes", node]).success();
     }
@@ -74,14 +74,14 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
     assert!(exported.success().contains("gantry state 1: cluster cluster.t"), "{exported}");
     let state_dir = cluster.node(1).state_dir.clone();
     let uuid = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
-    // Nobody takes a living cluster over by trying out a backup.
+    // Trying out a backup must not take over a running cluster.
     let elsewhere = cluster.place.join("elsewhere");
     let words = ["state", "import", "--node-name", "node1.t", "--cluster-key", path(&key)];
     let words = [&words[..], &[path(&saved), "--state-dir", path(&elsewhere)]].concat();
     let refused = cluster.run(&words);
     assert!(refused.failure(1).contains("the cluster is alive: node node1.t answers"), "{refused}");
     cluster.kill(1);
-    // A stopped node's own log gives the same.
+    // The state can also be exported from the log of a stopped node.
     let offline = cluster.place.join("offline");
     cluster.gantry_on(1, &["state", "export", path(&offline)]).success();
     assert!(fs::metadata(&offline).expect("a file").len() > 1000);
@@ -93,16 +93,16 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
     cluster.gantry_on(1, &import).success();
     cluster.start(1);
     assert_eq!(cluster.json(&["cluster", "info"])["cluster"]["uuid"], uuid);
-    // Whoever was a candidate has the old key.
+    // The former master candidates have the old key, so it must be rotated.
     let old = fs::read(&key).expect("the copy");
     eventually("there is another key", || {
         let new = fs::read(state_dir.join("cluster.key")).expect("a key");
         (new != old).then_some(())
     });
-    // Its guests went with the disk, and start again when somebody has looked.
+    // The guests were lost with the disk. They start again once the operator resumes the watcher.
     cluster.gantry(&["cluster", "watcher", "continue"]).success();
     cluster.wait_status("web1", "running");
-    // It can certify again.
+    // The cluster can issue certificates again.
     let joiner = cluster.add_place_for_node();
     let token = cluster.token_for(joiner);
     cluster.join(joiner, &token).success();
@@ -110,7 +110,7 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
     cluster.wait_for_reports();
 }
 
-/// The new master must not take its old log for the present one.
+/// The new master must not mistake the voter's old log for the current one.
 #[test]
 fn an_old_voter_that_is_wanted_again_at_once_gets_the_new_log() {
     let mut cluster = Cluster::of_voters(3);
@@ -142,7 +142,7 @@ fn an_only_node_goes_on_with_an_older_log_when_somebody_accepts_the_loss() {
     cluster.stop(1).success();
     let older = fs::read(&log).expect("it was used");
     cluster.start(1);
-    // Nothing of this is done on the node.
+    // This change involves no node call.
     cluster.gantry(&["cluster", "add-tags", "later"]).success();
     cluster.stop(1).success();
     fs::write(&log, older).expect("an older copy");
@@ -157,7 +157,7 @@ fn an_only_node_goes_on_with_an_older_log_when_somebody_accepts_the_loss() {
         cluster.json(&["cluster", "info"])["cluster"]["tags"].as_array().map(Vec::len),
         Some(0)
     );
-    // It lacks nothing more.
+    // There is nothing left to recover.
     cluster.stop(1).success();
     cluster.gantry_on(1, &["state", "recover", "--yes-do-it"]).failure(1);
 }
@@ -175,7 +175,7 @@ fn an_only_node_goes_on_without_its_journal() {
     cluster.gantry(&["debug", "delay", "-n", "node1.t", "0.01"]).success();
 }
 
-/// Two old voters that return together are a majority of what the cluster was.
+/// Two old voters that return together are a majority of the old membership.
 #[test]
 fn an_old_voter_that_is_wanted_again_before_it_returns_gets_the_new_log() {
     let mut cluster = Cluster::of_voters(3);
@@ -196,7 +196,7 @@ fn an_old_voter_that_is_wanted_again_before_it_returns_gets_the_new_log() {
     eventually("all vote again", || (voters() == Some(3)).then_some(()));
 }
 
-/// The old master is the only voter of its log, and hears of nobody else.
+/// The old master is the only voter in its own log, so no Raft peer contacts it.
 #[test]
 fn the_master_of_an_earlier_recovery_gives_way_to_that_of_a_later_one() {
     let mut cluster = Cluster::of_voters(3);

@@ -1,4 +1,4 @@
-//! What operators do wrong, and what they are told.
+//! Tests of the error messages for common operator mistakes.
 
 use crate::rig::{Cluster, Launch, Place, eventually, now_us};
 
@@ -47,7 +47,7 @@ fn the_token_of_another_cluster_is_refused_as_that() {
     let refused = new.join(2, &token);
     let text = refused.failure(1);
     assert!(text.contains("authority") || text.contains("another cluster"), "{refused}");
-    // And one that was cut while it was copied.
+    // A token that was truncated while it was copied.
     let cut = new.join(2, &token[..token.len() - 2]);
     let text = cut.failure(1);
     assert!(text.contains("incomplete or mistyped"), "{cut}");
@@ -60,7 +60,7 @@ fn a_second_daemon_of_a_directory_is_refused() {
     let text = second.failure(1);
     assert!(text.contains("another daemon uses"), "{second}");
     assert!(text.contains("Hint:"), "{second}");
-    // The first is not disturbed.
+    // The first daemon is not affected.
     cluster.gantry(&["debug", "delay", "0.01"]).success();
 }
 

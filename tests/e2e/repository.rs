@@ -1,5 +1,5 @@
-//! Backups between real daemons. `tests/lab/scripts/backups` has a Linux guest;
-//! `tests/lab/scripts/s3` a bucket.
+//! Tests of backup repositories with real daemons. `tests/lab/scripts/backups` uses a Linux guest,
+//! and `tests/lab/scripts/s3` uses a bucket.
 
 use std::os::unix::fs::FileExt as _;
 
@@ -19,7 +19,7 @@ fn write(cluster: &Cluster, text: &str) -> Vec<u8> {
     content(cluster, "web1.t")
 }
 
-/// With the repository `main`, and the stopped instance `web1.t`.
+/// Returns a cluster with the repository `main` and the stopped instance `web1.t`.
 pub(crate) fn with_instance(n_nodes: usize) -> Cluster {
     let cluster = Cluster::of(n_nodes);
     add_repository(&cluster, "main", &cluster.place.join("main"));

@@ -1,4 +1,4 @@
-//! What a restore or an import may change, and whom it believes.
+//! Tests of what a restore or an import may change, and which input it trusts.
 
 use crate::backup::{content, disk_of, run};
 use crate::repository::{add_repository, back_up, with_instance};

@@ -1,4 +1,5 @@
-//! Any node answers questions about any other, and the master's commands act on all.
+//! Tests that every node answers queries about other nodes, and that the master's commands reach
+//! all nodes.
 
 use crate::console;
 use crate::rig::{Cluster, require_qemu};
@@ -17,7 +18,7 @@ fn a_guest_is_reached_through_whichever_node_is_asked() {
 
     let through_master = console::open(&cluster, 1, "web1.t", "");
     console::wait_says(&through_master, "TICK ");
-    // Root of a node that is no master candidate has no right to what guests of others say.
+    // Root on a node that is not a master candidate may not read the consoles of other nodes.
     let refused = cluster.gantry_at(3, &["instance", "console", "web1.t"]);
     assert!(refused.failure(1).contains("read-console"), "{refused}");
 

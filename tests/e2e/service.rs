@@ -1,10 +1,10 @@
-//! The daemon under a service manager that speaks systemd's protocol.
+//! Tests of the daemon as a service: systemd notifications, `gantry doctor` and metrics.
 
 use std::os::unix::net::UnixDatagram;
 
 use crate::rig::{Cluster, Launch, PATIENCE};
 
-/// A service manager: what the daemon tells it.
+/// A fake service manager that receives the daemon's `sd_notify` messages.
 struct Manager {
     socket: UnixDatagram,
 }
@@ -17,7 +17,7 @@ impl Manager {
         (Self { socket }, path.display().to_string())
     }
 
-    /// The next message that has this line; those before it pass.
+    /// Returns the next message that contains `line`, and discards earlier messages.
     fn hears(&self, line: &str) -> String {
         loop {
             let mut buffer = [0; 4096];
@@ -61,7 +61,7 @@ fn the_doctor_of_a_running_node_finds_its_daemon() {
     for check in asked {
         assert_eq!(verdict(&seen.stdout, check), "ok", "{check}: {seen}");
     }
-    // Of the daemon, which has the limits of this test, and not of the command.
+    // The report shows the resource limits of the daemon, not those of the command.
     assert!(seen.stdout.contains("of the daemon"), "{seen}");
     cluster.stop(1).success();
     let seen = cluster.run(&words);
@@ -69,7 +69,7 @@ fn the_doctor_of_a_running_node_finds_its_daemon() {
     assert_eq!(seen.code(), Some(1), "{seen}");
 }
 
-/// What one question over HTTP is answered with.
+/// Sends an HTTP GET request and returns the raw response.
 fn get(address: &str, path: &str) -> String {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).expect("it listens");
@@ -83,7 +83,7 @@ fn get(address: &str, path: &str) -> String {
 #[test]
 fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
     let mut cluster = Cluster::made();
-    // The address of the node is nobody else's; with another protocol the same port is free.
+    // The node's address is reserved for this test, and its port is free for TCP.
     let address = cluster.node(1).address.clone();
     let args = vec!["--metrics".to_owned(), address.clone()];
     cluster.start_as(1, &Launch { args, ..Launch::default() });

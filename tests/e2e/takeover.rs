@@ -1,5 +1,5 @@
-//! Three real daemons that vote: `kill -9` of the one that leads. Which one that is, is asked: on a
-//! busy machine another may lead than the first.
+//! Tests of master failover among three real voters. The tests look up the master, because on a
+//! busy machine it is not always the first node.
 
 use crate::rig::{Cluster, eventually};
 
@@ -12,7 +12,7 @@ fn another_daemon_takes_over_and_goes_on_with_the_jobs() {
     cluster.gantry(&add).success();
     let old = cluster.agreed_master([1, 2]);
     let stay = cluster.all_but(old);
-    // Submitted at a node that stays; it waits for the end through the change of leader.
+    // The client talks to a surviving node and keeps waiting across the change of master.
     let waits = cluster.spawn_on(stay[0], &["debug", "delay", "3"]);
     eventually("the job runs", || {
         let running = |(_, status): &(u64, String)| status == "running";
@@ -21,11 +21,11 @@ fn another_daemon_takes_over_and_goes_on_with_the_jobs() {
     cluster.kill(old);
     waits.finish().success();
     assert_ne!(cluster.agreed_master([stay[0], stay[1]]), old);
-    // What the first one had acknowledged is there, and the cluster takes work.
+    // The old master's changes are preserved, and the cluster accepts new jobs.
     let list = cluster.gantry_on(stay[1], &["instance", "list", "--no-headers", "-o", "name"]);
     assert_eq!(list.success().trim(), "web1.t");
     cluster.gantry_on(stay[1], &["debug", "delay", "0.1"]).success();
-    // The old one comes back as a follower.
+    // The old master rejoins as a follower.
     cluster.start(old);
     cluster.agreed_master([old, stay[0]]);
 }
@@ -45,7 +45,7 @@ fn the_old_master_is_taken_out_of_use_and_comes_back() {
     let old = cluster.agreed_master([1, 2]);
     let [heir, third] = cluster.all_but(old)[..] else { panic!("three nodes") };
     let waits = cluster.spawn_on(third, &["debug", "delay", "2"]);
-    // On the node that is to be the master, as in Ganeti.
+    // As in Ganeti, the command runs on the future master.
     let said = cluster.gantry_on(heir, &["cluster", "master-failover"]);
     assert_eq!(said.success().trim(), format!("node{heir}.t is now the master."));
     waits.finish().success();
@@ -53,7 +53,7 @@ fn the_old_master_is_taken_out_of_use_and_comes_back() {
     let master = cluster.agreed_master([heir, third]);
     let refused = cluster.gantry_on(master, &["cluster", "master-failover"]);
     assert!(refused.failure(1).contains("is already the master"), "{refused}");
-    // When the command ends the node may be switched off: it has no vote.
+    // When the command ends, the node has lost its vote and may be switched off.
     let name = cluster.node(old).name.clone();
     let modified = cluster.gantry_on(third, &["node", "modify", "--offline", "yes", &name]);
     let changes = " - master_candidate -> False\n - offline -> True\n";
@@ -83,7 +83,8 @@ fn a_node_whose_journal_is_still_open_when_it_starts_anew_starts_a_moment_later(
     let node = cluster.all_but(cluster.agreed_master([1, 2]))[0];
     let name = cluster.node(node).name.as_str();
     cluster.gantry(&["node", "modify", "--master-candidate", "no", name]).success();
-    // It starts anew to hold the log again. Whoever waits for its journal has it first.
+    // The node restarts to become a Raft member again. The thread below already waits for the
+    // journal's lock, so it gets the lock before the restarted node does.
     let journal = cluster.node(node).state_dir.join("agent.redb");
     let journal = std::fs::File::options().read(true).write(true).open(journal).expect("opens");
     let holder = std::thread::spawn(move || {

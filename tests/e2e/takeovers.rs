@@ -1,8 +1,8 @@
-//! Takeovers by the dozen: five daemons on machines of their own, real guests on two of them, jobs
-//! without pause, and a master that is killed, stopped, or cut off.
+//! Repeated master takeovers under load: five daemons in network namespaces, real guests on two of
+//! them, a constant stream of jobs, and a master that is killed, stopped or partitioned.
 //!
-//! Each happens once in an ordinary run; `GANTRY_TAKEOVERS=20` has each happen twenty times. What
-//! was measured is printed in any case.
+//! Each failure happens once by default, or twenty times with `GANTRY_TAKEOVERS=20`. The
+//! measurements are always printed.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -16,21 +16,21 @@ use crate::rig::{Cluster, Machines, eventually, now_us, require_qemu, say};
 
 const N_NODES: usize = 5;
 
-/// Where the guests are.
+/// The nodes that run the guests.
 const HOMES: [usize; 2] = [4, 5];
 
-/// Clients that submit, each at a node that stays.
+/// The number of clients that submit jobs, each to a surviving node.
 const CLIENTS: usize = 2;
 
-/// Jobs that are acknowledged before the master goes, and after another one leads.
+/// The number of jobs to acknowledge before the master fails, and again after the takeover.
 const JOBS_AROUND: usize = 10;
 
-/// Half of the takeovers are over within this.
+/// The limit for the median duration of a takeover.
 const MEDIAN_MAX: Duration = Duration::from_secs(2);
 
 const SUBMIT: [&str; 5] = ["debug", "delay", "--submit", "--print-jobid", "0.001"];
 
-/// What happens to the master.
+/// How the master fails.
 #[derive(Clone, Copy, Debug)]
 enum Trouble {
     Killed,
@@ -38,7 +38,7 @@ enum Trouble {
     CutOff,
 }
 
-/// When jobs were acknowledged, in microseconds, and which.
+/// The time in microseconds and the job ID of each acknowledgment.
 type Acks = Mutex<Vec<(u64, u64)>>;
 
 fn submit(cluster: &Cluster, at: usize, ends: &AtomicBool, acks: &Acks) {
@@ -54,7 +54,8 @@ fn signal(cluster: &Cluster, node: usize, signal: Signal) {
     kill(Pid::from_raw(pid), signal).expect("our daemon");
 }
 
-/// Lets it happen once; how long nothing was acknowledged, and what was.
+/// Makes the master fail once. Returns the longest gap between two acknowledgments, and the
+/// acknowledged jobs.
 fn take_over(cluster: &mut Cluster, trouble: Trouble) -> (Duration, BTreeSet<u64>) {
     let old = cluster.agreed_master([1, 2]);
     let stay = cluster.all_but(old);

@@ -1,4 +1,4 @@
-//! The administrator's tools against real daemons.
+//! Tests of the administrator's tools against real daemons.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
@@ -65,7 +65,8 @@ fn burnin_refuses_a_name_that_is_in_use() {
     cluster.wait_status("web1.t", "running");
 }
 
-/// Of each instance that stops its name, whether it restarts automatically, and its new node.
+/// For each instance that stops if `nodes` fail: its name, whether it restarts automatically, and
+/// its new node.
 fn fates(cluster: &Cluster, nodes: &[&str]) -> Vec<Value> {
     let result = cluster.json(&[&["simulate"], nodes].concat());
     let stopped = result["forecast"]["stopped"].as_array().expect("a list");
@@ -80,7 +81,7 @@ fn a_forecast_follows_the_storage_the_voters_and_the_settings() {
     cluster.line(&format!(
         "cluster modify --enabled-disk-templates {templates} --ipolicy-disk-templates {templates}"
     ));
-    // Like a guest of another cluster, it votes and hosts nothing.
+    // This node votes but hosts nothing, as if it were a guest of another cluster.
     cluster.line("node modify -f --vm-capable no node3.t");
     add(&cluster, "-t fake -s 4M -n node1.t local");
     add(&cluster, "-t fake-mirrored -s 4M -n node1.t:node2.t mirrored");

@@ -1,8 +1,8 @@
-//! One command is one trace, from the command line down to the monitor of a guest.
+//! Tests that one trace ID follows a command from the command line down to the guest's QMP monitor.
 
 use crate::rig::{Cluster, Finished, Launch, require_qemu};
 
-/// The trace that a command with `-d` said it has.
+/// Parses the trace ID that a command with `-d` has printed.
 fn trace_of(ran: &Finished) -> String {
     let (_, rest) = ran.stderr.split_once("trace=").unwrap_or_else(|| panic!("no trace: {ran}"));
     let trace: String = rest.chars().take_while(|c| c.is_ascii_hexdigit() || *c == '-').collect();

@@ -1,8 +1,8 @@
-//! Real faults are found, and repaired by doing what the message says or by `harep`.
+//! Tests that `cluster verify` finds real faults, and that its advice or `harep` repairs them.
 
 use crate::rig::{Cluster, eventually};
 
-/// Runs the command that the finding with this code names last; afterwards all is well.
+/// Runs the last command that the finding with this code suggests, and verifies the cluster again.
 fn follow_advice(cluster: &Cluster, code: &str) {
     let live = cluster.gantry(&["cluster", "verify", "--live", "--error-codes"]);
     assert_eq!(live.code(), Some(1), "{}", live.stdout);

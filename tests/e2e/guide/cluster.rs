@@ -1,4 +1,4 @@
-//! "Cluster operations" and "Tags handling".
+//! Tests for the sections "Cluster operations" and "Tags handling" of Ganeti's admin guide.
 
 use super::Shell;
 use crate::rig::Cluster;
@@ -25,7 +25,7 @@ fn a_file_is_copied_and_a_command_runs_on_every_node() {
     let shell = Shell::new(Cluster::of(2));
     let file = shell.cluster.place.join("motd");
     std::fs::write(&file, "hello\n").expect("written");
-    // Both nodes have this file system, so each finds the file in place.
+    // The nodes share one file system, so the file already exists on both.
     let copied = shell.ok(&format!("gnt-cluster copyfile --json {}", file.display()));
     assert!(copied.contains("node1.t") && copied.contains("node2.t"), "{copied}");
     let said = shell.ok(&format!("gnt-cluster command ls -l {}", file.display()));

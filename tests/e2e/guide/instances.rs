@@ -1,4 +1,5 @@
-//! "Instance management", "Instance HA features" and "Hypervisor Configuration".
+//! Tests for the sections "Instance management", "Instance HA features" and "Hypervisor
+//! Configuration" of Ganeti's admin guide.
 
 use serde_json::json;
 
@@ -65,7 +66,7 @@ fn a_failover_goes_to_the_node_that_is_named_or_chosen() {
 
 const SMALL: &str = "-B memory=32 --no-nics";
 
-/// `instance1` is a real guest on node 1 that every node can run.
+/// Adds `instance1`, a real guest on node 1 that can move to any node.
 pub(super) fn with_guest(cluster: Cluster) -> Shell {
     let shell = Shell::new(cluster);
     let image = shell.cluster.image();

@@ -1,9 +1,8 @@
-//! The example commands of Ganeti's administrator's guide, typed into a shell on real daemons.
+//! Runs the example commands of Ganeti's administrator's guide in a shell against real daemons.
 //!
-//! The commands keep the guide's form. Where it has a placeholder, they use what this machine can
-//! run: the OS `noop`, and `sharedfile` for disks that two nodes reach.
-//!
-//! Deliberately absent: examples that need LVM or DRBD, which `tests/lab` runs.
+//! The commands keep the guide's form. Placeholders are replaced with values that work on any
+//! machine: the OS `noop`, and `sharedfile` for disks that two nodes need. The examples that need
+//! LVM or DRBD run in `tests/lab`.
 
 mod cluster;
 mod instances;
@@ -14,7 +13,7 @@ use std::ffi::OsString;
 
 use crate::rig::{Cluster, Finished, GANTRY, Program, path};
 
-/// A cluster with the links `gnt-*` in its path, and an operator who answers yes.
+/// A shell for a cluster, with the `gnt-*` links in its `PATH` and "y" on its standard input.
 struct Shell {
     cluster: Cluster,
 }
@@ -33,7 +32,8 @@ impl Shell {
         shell
     }
 
-    /// The output of a command that asks first, which it does only on a terminal.
+    /// Runs a command that asks for confirmation and returns its output. Commands only ask on a
+    /// terminal, which `script` provides.
     fn confirmed(&self, line: &str) -> String {
         self.ok(&format!("script --quiet --return --command '{line}' /dev/null"))
     }
@@ -48,22 +48,22 @@ impl Shell {
         Program::start(place, &words, &env, Some(&place.join("yes"))).finish()
     }
 
-    /// The output of a command that must succeed.
+    /// Runs a command that must succeed, and returns its stdout.
     fn ok(&self, line: &str) -> String {
         self.run_on(1, line).success().trim_end().to_owned()
     }
 
-    /// The message of a command that must fail.
+    /// Runs a command that must fail, and returns its stderr.
     fn refused(&self, line: &str) -> String {
         self.run_on(1, line).failure(1).to_owned()
     }
 
-    /// Fields of all objects, one line for each.
+    /// Lists these fields of all objects of a kind, one line per object.
     fn list(&self, noun: &str, fields: &str) -> String {
         self.ok(&format!("gnt-{noun} list --no-headers --separator=' ' -o {fields}"))
     }
 
-    /// `instance1` runs on node 1, and every node reaches its disk.
+    /// Starts `instance1` on node 1, with a disk that every node can reach.
     fn with_instance(cluster: Cluster) -> Self {
         let shell = Self::new(cluster);
         shell.ok("gnt-instance add -n node1 -o noop --no-install -t sharedfile -s 4M instance1");

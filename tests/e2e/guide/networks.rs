@@ -1,11 +1,11 @@
-//! "Network Management".
+//! Tests for the section "Network Management" of Ganeti's admin guide.
 
 use super::Shell;
 use crate::rig::Cluster;
 
 const NIC: &str = "nic.ip/1,nic.mode/1,nic.link/1,nic.network.name/1";
 
-/// The network `test` is connected to both groups, and `instance1` has a second interface in it.
+/// Connects the network `test` to both groups and gives `instance1` a second NIC in it.
 fn with_interface() -> Shell {
     let shell = Shell::with_instance(Cluster::of_one());
     shell.ok("gnt-group add nodegroup1");

@@ -1,10 +1,10 @@
-//! "Node operations".
+//! Tests for the section "Node operations" of Ganeti's admin guide.
 
 use super::Shell;
 use super::instances::with_guest;
 use crate::rig::{Cluster, eventually, require_qemu};
 
-/// Does on the new machine what `gnt-node add` has printed.
+/// Joins the new node with the token that `gnt-node add` has printed.
 fn join(shell: &mut Shell, node: usize, printed: &str) {
     let token = printed.split_whitespace().find(|word| word.starts_with("gantry-join"));
     shell.cluster.join(node, token.expect("a token")).success();
@@ -58,7 +58,7 @@ fn a_node_takes_each_role() {
     }
 }
 
-/// The log of the daemon shows whether the restart for a role is over or still to come.
+/// A role change restarts the node. The daemon's log shows whether that has already happened.
 #[test]
 fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
     let shell = Shell::new(Cluster::of(2));

@@ -1,4 +1,4 @@
-//! A cluster of real daemons, and the questions that tests ask of it.
+//! A cluster of real daemons, with helpers to run commands and query its state.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -13,24 +13,24 @@ use super::place::Place;
 use super::program::{Finished, GANTRY, Program};
 use super::waiting::eventually;
 
-/// Where the guest keeps how often it was booted: in the second sector of its disk.
+/// The byte offset of the guest's boot counter: the second sector of its disk.
 const BOOT_COUNTER_AT: usize = 512;
 
-/// How a daemon is started.
+/// Options for starting a daemon.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Launch {
-    /// Programs that start it, such as `prlimit --fsize=1`.
+    /// A command that wraps the daemon, such as `prlimit --fsize=1`.
     pub(crate) through: Vec<String>,
-    /// More arguments of the daemon.
+    /// Extra arguments for the daemon.
     pub(crate) args: Vec<String>,
-    /// Another file of the program.
+    /// An executable to run instead of the one under test.
     pub(crate) program: Option<PathBuf>,
-    /// More environment.
+    /// Extra environment variables.
     pub(crate) env: Vec<(&'static str, String)>,
 }
 
 impl Launch {
-    /// It kills itself at this point of this node call.
+    /// Makes the daemon kill itself at this failpoint of this node call.
     pub(crate) fn crash_at(call: &str, at: &str) -> Self {
         Self { env: vec![("GANTRY_CRASH_AT", format!("{call}:{at}"))], ..Self::default() }
     }
@@ -43,21 +43,21 @@ pub(crate) struct Node {
     pub(crate) daemon: Option<Program>,
 }
 
-/// Nodes are counted from 1, as in their names.
+/// A cluster of real daemons. Nodes are numbered from 1, as in their names.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    /// The names of its nodes begin with this.
+    /// The prefix of the node names.
     pub(crate) stem: &'static str,
-    /// How many of them are to hold the log.
+    /// The number of nodes that should be Raft members.
     pub(crate) pool: usize,
-    /// The last but one to go: ends what is left.
+    /// Dropped after the nodes and before the machines. Kills all remaining processes.
     pub(crate) place: Place,
-    /// Where each node has a network of its own.
+    /// Set if each node has its own network namespace.
     pub(crate) machines: Option<Machines>,
 }
 
 impl Cluster {
-    /// A cluster of one node; its daemon does not run yet.
+    /// Initializes a single-node cluster without starting its daemon.
     pub(crate) fn made() -> Self {
         Self::made_in(Place::new())
     }
@@ -73,12 +73,13 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster of so many nodes, all of which vote; running.
+    /// Starts a cluster of `n_nodes` nodes, all of which are voters.
     pub(crate) fn of_voters(n_nodes: usize) -> Self {
         Self::of_voters_on(None, n_nodes)
     }
 
-    /// The same, on machines of their own; commands reach a node through its socket only.
+    /// Like [`Self::of_voters`], optionally in network namespaces. Commands can then reach a node
+    /// only through its Unix socket.
     pub(crate) fn of_voters_on(machines: Option<Machines>, n_nodes: usize) -> Self {
         let mut cluster = Self::made_with(Place::new(), n_nodes, machines);
         cluster.start(1);
@@ -91,21 +92,22 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster of one node, running.
+    /// Starts a single-node cluster.
     pub(crate) fn of_one() -> Self {
         let mut cluster = Self::made();
         cluster.start(1);
         cluster
     }
 
-    /// A cluster of so many nodes, running.
+    /// Starts a cluster of `n_nodes` nodes in which only the first is a Raft member.
     pub(crate) fn of(n_nodes: usize) -> Self {
         let mut cluster = Self::of_one();
         cluster.add_nodes(n_nodes);
         cluster
     }
 
-    /// A running cluster whose nodes have other names than usual; the first `pool` hold the log.
+    /// Starts a cluster whose node names start with `prefix`. The first `n_members` nodes are Raft
+    /// members.
     pub(crate) fn named(stem: &'static str, pool: usize, n_nodes: usize) -> Self {
         let mut cluster =
             Self { nodes: Vec::new(), stem, place: Place::new(), pool, machines: None };
@@ -116,8 +118,8 @@ impl Cluster {
         cluster
     }
 
-    /// Puts the fake guests and disks of all nodes into one world, in which they can move. There
-    /// must be none yet.
+    /// Makes all nodes share one fake backend, so that fake guests and disks can move between them.
+    /// No guest or disk may exist yet.
     pub(crate) fn sharing_fakes(self) -> Self {
         for node in &self.nodes[1..] {
             let own = node.state_dir.join("fake");
@@ -127,7 +129,7 @@ impl Cluster {
         self
     }
 
-    /// Until there are so many.
+    /// Adds and starts the nodes 2 to `n_nodes`.
     fn add_nodes(&mut self, n_nodes: usize) {
         for node in 2..=n_nodes {
             self.add_place_for_node();
@@ -138,7 +140,7 @@ impl Cluster {
         self.wait_for_reports();
     }
 
-    /// The directory and the address of one more node.
+    /// Allocates a directory and an address for another node, and returns its number.
     pub(crate) fn add_place_for_node(&mut self) -> usize {
         let number = self.nodes.len() + 1;
         let own = self.machines.as_ref().map(|machines| machines.address(number));
@@ -177,14 +179,14 @@ impl Cluster {
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
              max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12",
-            // A guest that ends by itself is not a failed one.
+            // A guest that powers itself off does not count as failed.
             "-H",
             "kvm:user_shutdown=true",
             "--user-shutdown",
             "yes",
             "--shared-file-storage-dir",
             path(&shared),
-            // Whatever this host's resolver says of the name.
+            // Do not depend on how this host resolves the cluster name.
             "--master-ip",
             "none",
             "cluster.t",
@@ -196,12 +198,12 @@ impl Cluster {
         &self.nodes[node - 1]
     }
 
-    /// Where the disks of template file are.
+    /// The storage directory of the disk template `file`.
     pub(crate) fn disks(&self) -> PathBuf {
         self.place.join("disks")
     }
 
-    /// Where the disks of template sharedfile are.
+    /// The storage directory of the disk template `sharedfile`.
     pub(crate) fn shared_disks(&self) -> PathBuf {
         self.place.join("shared")
     }
@@ -213,7 +215,7 @@ impl Cluster {
 
     pub(crate) fn start_as(&mut self, node: usize, launch: &Launch) {
         let endpoint = self.node(node).state_dir.join("endpoint");
-        // The old daemon's is no sign of the new one.
+        // The old daemon's endpoint file would look as if the new daemon were ready.
         drop(std::fs::remove_file(&endpoint));
         let mut daemon = self.launch(node, launch);
         eventually(&format!("daemon of node {node} answers"), || {
@@ -225,8 +227,7 @@ impl Cluster {
         self.nodes[node - 1].daemon = Some(daemon);
     }
 
-    /// Starts a daemon, and no more.
-    /// Starts the daemon of a node, and waits for nothing.
+    /// Starts the daemon of a node without waiting for it to answer.
     pub(crate) fn launch_again(&mut self, node: usize) {
         let daemon = self.launch(node, &Launch::default());
         self.nodes[node - 1].daemon = Some(daemon);
@@ -242,7 +243,8 @@ impl Cluster {
         Program::start(&self.place, &words, &launch.env, None)
     }
 
-    /// What starts a program on the machine of a node; nothing where all are on this one.
+    /// The command prefix that runs a program in a node's network namespace. Empty if the cluster
+    /// has no namespaces.
     fn through(&self, node: usize) -> Vec<OsString> {
         let through = self.machines.as_ref().map(|machines| machines.through(node));
         through.unwrap_or_default().into_iter().map(OsString::from).collect()
@@ -256,22 +258,22 @@ impl Cluster {
         self.node(node).daemon.as_ref().expect("its daemon runs").pid()
     }
 
-    /// `kill -9` of a daemon.
+    /// Kills a daemon with `SIGKILL`.
     pub(crate) fn kill(&mut self, node: usize) {
         self.nodes[node - 1].daemon.take().expect("its daemon runs").kill();
     }
 
-    /// Stops a daemon in order.
+    /// Stops a daemon gracefully with `SIGTERM`.
     pub(crate) fn stop(&mut self, node: usize) -> Finished {
         self.nodes[node - 1].daemon.take().expect("its daemon runs").terminate()
     }
 
-    /// Whether a daemon has ended by itself.
+    /// Whether a daemon has exited on its own.
     pub(crate) fn has_ended(&mut self, node: usize) -> bool {
         self.daemon(node).ended().is_some()
     }
 
-    /// Waits until a daemon ends by itself.
+    /// Waits until a daemon exits on its own.
     pub(crate) fn wait_end(&mut self, node: usize) -> Finished {
         let what = format!("the end of the daemon of node {node}");
         let ended = eventually(&what, || self.daemon(node).ended());
@@ -279,7 +281,7 @@ impl Cluster {
         ended
     }
 
-    /// Waits until every node has told what it has.
+    /// Waits until every node has reported its resources to the master.
     pub(crate) fn wait_for_reports(&self) {
         let n_nodes = self.nodes.len();
         eventually("all nodes have reported", || {
@@ -296,27 +298,27 @@ impl Cluster {
         Program::start(&self.place, &words, &[], None).finish()
     }
 
-    /// Runs a command with the first node's credentials, asked of the first node.
+    /// Runs a command against the first node, with that node's credentials.
     pub(crate) fn gantry(&self, words: &[&str]) -> Finished {
         self.spawn(1, words).finish()
     }
 
-    /// The output of a command line without quotes, which must succeed.
+    /// Runs a command line that must succeed, and returns its stdout. Quoting is not supported.
     pub(crate) fn line(&self, line: &str) -> String {
         self.gantry(&line.split(' ').collect::<Vec<_>>()).success().to_owned()
     }
 
-    /// The same, asked of another node.
+    /// Runs a command against `node`, with the first node's credentials.
     pub(crate) fn gantry_at(&self, node: usize, words: &[&str]) -> Finished {
         self.spawn(node, words).finish()
     }
 
-    /// Runs a command on another node, with what that node has.
+    /// Runs a command on `node`, with that node's own state directory and credentials.
     pub(crate) fn gantry_on(&self, node: usize, words: &[&str]) -> Finished {
         self.spawn_on(node, words).finish()
     }
 
-    /// Starts a command on another node, with what that node has.
+    /// Like [`Self::gantry_on`], but does not wait for the command.
     pub(crate) fn spawn_on(&self, node: usize, words: &[&str]) -> Program {
         let state_dir = ["--state-dir", path(&self.node(node).state_dir)];
         let all = [&[GANTRY], words, &state_dir].concat();
@@ -324,7 +326,7 @@ impl Cluster {
         Program::start(&self.place, &all, &[], None)
     }
 
-    /// Starts a command.
+    /// Like [`Self::gantry_at`], but does not wait for the command.
     pub(crate) fn spawn(&self, node: usize, words: &[&str]) -> Program {
         self.spawn_with(node, words, None)
     }
@@ -340,7 +342,7 @@ impl Cluster {
         Program::start(&self.place, &all, &[], stdin)
     }
 
-    /// Runs a command on a machine that is no node, asked of whoever has this address.
+    /// Runs a command outside the nodes' namespaces, against the daemon that has this IP address.
     pub(crate) fn ask_outside(&self, address: &str, words: &[&str]) -> Finished {
         let endpoint = Machines::endpoint_at(address);
         let state_dir = &self.node(1).state_dir;
@@ -361,7 +363,7 @@ impl Cluster {
         Program::start(&self.place, &all, &[], None).finish()
     }
 
-    /// The document that a command prints, which must succeed.
+    /// Runs a command with `--json` and parses its output. The command must succeed.
     pub(crate) fn json(&self, words: &[&str]) -> Value {
         let mut all = words.to_vec();
         all.push("--json");
@@ -388,7 +390,7 @@ impl Cluster {
         Program::start(&self.place, &all, &[], None).finish()
     }
 
-    /// The image of the tiny guest, as a file.
+    /// Writes the image of the tiny guest, allows it on all nodes, and returns its path.
     pub(crate) fn image(&self) -> String {
         let image = self.place.join("tiny.img");
         if !image.exists() {
@@ -402,7 +404,7 @@ impl Cluster {
         path(&image).to_owned()
     }
 
-    /// The words that create a real instance with one file disk.
+    /// The arguments that create a real instance with one file disk.
     pub(crate) fn add_words(&self, node: usize, name: &str, more: &[&str]) -> Vec<String> {
         self.sized_words(node, name, "4M", more)
     }
@@ -417,8 +419,7 @@ impl Cluster {
         words.into_iter().map(str::to_owned).collect()
     }
 
-    /// The words that create a fake instance with one fake disk on the first node of a cluster of
-    /// one.
+    /// The arguments that create a fake instance with one fake disk on the first node.
     pub(crate) fn fake_words(name: &str) -> Vec<&str> {
         let place = ["instance", "add", "-n", "node1.t", "--no-nics"];
         let parts = ["-H", "fake", "-t", "fake", "-s", "4M", "-o", "noop", name];
@@ -430,14 +431,14 @@ impl Cluster {
         self.add_sized(name, "4M", more)
     }
 
-    /// The same with a disk of this size.
+    /// Creates a real instance with a disk of this size.
     pub(crate) fn add_sized(&self, name: &str, size: &str, more: &[&str]) -> Finished {
         let words = self.sized_words(1, name, size, more);
         self.gantry(&words.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// The number of the node that leads, as another one sees it. On a busy machine that may be
-    /// another one than a moment ago.
+    /// The number of the master according to `observer`. On a busy machine, the master can change
+    /// at any time.
     pub(crate) fn master(&self, at: usize) -> usize {
         let said = self.gantry_on(at, &["cluster", "getmaster"]);
         let name = said.success().trim();
@@ -450,7 +451,7 @@ impl Cluster {
         (1..=self.nodes.len()).filter(|other| *other != node).collect()
     }
 
-    /// Waits until two nodes agree on who leads; who does.
+    /// Waits until two nodes agree on the master, and returns its number.
     pub(crate) fn agreed_master(&self, [one, other]: [usize; 2]) -> usize {
         eventually(&format!("nodes {one} and {other} agree on the master"), || {
             let master = self.master(one);
@@ -458,7 +459,7 @@ impl Cluster {
         })
     }
 
-    /// Names and states of all instances.
+    /// The name and status of every instance.
     pub(crate) fn instances(&self) -> Vec<(String, String)> {
         let words = ["instance", "list", "--no-headers", "--separator", ",", "-o", "name,status"];
         let listed = self.gantry(&words);
@@ -466,13 +467,13 @@ impl Cluster {
         rows.map(|(name, status)| (name.to_owned(), status.to_owned())).collect()
     }
 
-    /// Waits until the only instance has this state.
+    /// Waits until the only instance has this status.
     pub(crate) fn wait_status(&self, name: &str, status: &str) {
         let wanted = vec![(name.to_owned(), status.to_owned())];
         eventually(&format!("{name} is {status}"), || (self.instances() == wanted).then_some(()));
     }
 
-    /// Numbers and states of all jobs, in order.
+    /// The ID and status of every job, in order.
     pub(crate) fn jobs(&self) -> Vec<(u64, String)> {
         let words = ["job", "list", "--no-headers", "--separator", ",", "-o", "id,status"];
         let listed = self.gantry(&words);
@@ -480,13 +481,13 @@ impl Cluster {
         rows.map(|(id, status)| (id.parse().expect("a number"), status.to_owned())).collect()
     }
 
-    /// Everything about a job.
+    /// The JSON output of `job info` for a job.
     pub(crate) fn job(&self, id: u64) -> Value {
         let jobs = self.json(&["job", "info", &id.to_string()]);
         jobs[0].clone()
     }
 
-    /// Waits until nobody holds a lock.
+    /// Waits until no lock is held.
     pub(crate) fn wait_no_locks(&self) {
         eventually("no lock is held", || {
             let locks = self.gantry(&["debug", "locks", "--no-headers"]);
@@ -494,7 +495,7 @@ impl Cluster {
         });
     }
 
-    /// Every QEMU of a node's guests. While one daemonizes itself it is several.
+    /// The QEMU processes of a node's guests. A QEMU has several processes while it daemonizes.
     pub(crate) fn qemus(&self, node: usize) -> Vec<ProcessIdentity> {
         let run = self.node(node).state_dir.join("run").join("kvm");
         let mut found = Vec::new();
@@ -505,7 +506,7 @@ impl Cluster {
         found
     }
 
-    /// The QEMU of the only guest of a node.
+    /// Waits until a node has exactly one QEMU process, and returns it.
     pub(crate) fn one_qemu(&self, node: usize) -> ProcessIdentity {
         let what = format!("one qemu on node {node}");
         eventually(&what, || match self.qemus(node).as_slice() {
@@ -514,7 +515,7 @@ impl Cluster {
         })
     }
 
-    /// Every file below the directory of disks.
+    /// All files below the storage directory of the disk template `file`.
     pub(crate) fn disk_files(&self) -> BTreeSet<PathBuf> {
         let mut open = vec![self.disks()];
         let mut files = BTreeSet::new();
@@ -540,7 +541,7 @@ impl Cluster {
         u32::from_le_bytes(counter.try_into().expect("four bytes"))
     }
 
-    /// Nothing of an instance is left: not in the configuration, on disk, or as a process.
+    /// Asserts that no instance, disk file, QEMU process on node 1 or lock is left.
     pub(crate) fn assert_nothing_left(&self) {
         assert_eq!(self.instances(), []);
         assert_eq!(self.disk_files(), BTreeSet::new());
@@ -549,7 +550,7 @@ impl Cluster {
     }
 }
 
-/// A path of ours as text.
+/// Converts a test path to a string.
 pub(crate) fn path(path: &Path) -> &str {
     path.to_str().expect("our paths are text")
 }

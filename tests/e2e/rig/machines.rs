@@ -1,7 +1,8 @@
-//! Machines of their own, as far as the network goes: a namespace for each node, with an interface
-//! that can be switched off, and one more with the switch between them.
+//! Network namespaces that act as separate machines: one for each node, with an interface that can
+//! be set down, and one for the bridge that connects them.
 //!
-//! Nothing of it is seen outside: the namespaces have names of this process, and go with the value.
+//! The host's network is not affected. The namespaces are named after this process and are deleted
+//! on drop.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,24 +11,24 @@ use super::place::Place;
 use super::program::{Finished, Program};
 use super::{is_root, say};
 
-/// Where Debian has iproute2.
+/// The path of `ip` on Debian.
 const IP: &str = "/usr/sbin/ip";
 
-/// The port of every daemon; they differ by address.
+/// All daemons use this port, each on its own address.
 const PORT: u16 = 1811;
 
 /// The interface of a node in its namespace.
 const INTERFACE: &str = "eth0";
 
-/// Networks made by this process.
+/// The number of networks that this process has created.
 static NETWORKS: AtomicU32 = AtomicU32::new(0);
 
-/// Nodes are counted from 1; 0 is the switch.
+/// A set of network namespaces. Nodes are numbered from 1; number 0 is the switch.
 pub(crate) struct Machines {
-    /// What their names begin with.
+    /// The prefix of the namespace names.
     prefix: String,
     n_nodes: usize,
-    /// For the output of `ip`.
+    /// Holds the output files of `ip`.
     place: Place,
 }
 
@@ -61,34 +62,34 @@ impl Machines {
         self.mend(node);
     }
 
-    /// Switches the interface of a node off: what it sends is refused by its own kernel.
+    /// Sets the interface of a node down, so that its own kernel rejects what it sends.
     pub(crate) fn cut(&self, node: usize) {
         self.change(&["-n", &self.name(node), "link", "set", INTERFACE, "down"]);
     }
 
-    /// Switches it on again.
+    /// Sets the interface of a node up.
     pub(crate) fn mend(&self, node: usize) {
         self.change(&["-n", &self.name(node), "link", "set", INTERFACE, "up"]);
     }
 
-    /// Whether the machine of a node has an address.
+    /// Whether the namespace of a node has this IP address.
     pub(crate) fn has_address(&self, node: usize, address: &str) -> bool {
         let shown = self.ip(&["-n", &self.name(node), "-o", "address", "show", "to", address]);
         !shown.success().trim().is_empty()
     }
 
-    /// Where the daemon of a node listens.
+    /// The endpoint on which the daemon of a node listens.
     pub(super) fn address(&self, node: usize) -> String {
         assert!((1..=self.n_nodes).contains(&node), "node {node} has no machine");
         format!("10.77.0.{node}:{PORT}")
     }
 
-    /// Where a daemon listens that is reached at this address.
+    /// The endpoint of the daemon at this IP address.
     pub(super) fn endpoint_at(address: &str) -> String {
         format!("{address}:{PORT}")
     }
 
-    /// What starts a program on the machine of a node, or beside them all: 0.
+    /// The command prefix that runs a program in the namespace of a node, or of the switch for 0.
     pub(super) fn through(&self, node: usize) -> Vec<String> {
         [IP, "netns", "exec", &self.name(node)].map(str::to_owned).to_vec()
     }

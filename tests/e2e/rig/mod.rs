@@ -1,4 +1,4 @@
-//! What the tests stand on: a place, programs in it, and a cluster made of them.
+//! The fixture of the end-to-end tests: a test directory, programs, and a cluster of daemons.
 
 mod cluster;
 mod machines;
@@ -15,7 +15,7 @@ pub(crate) use place::Place;
 pub(crate) use program::{Finished, GANTRY, Program};
 pub(crate) use waiting::{PATIENCE, eventually, now_us};
 
-/// Where Debian has it.
+/// The path of QEMU on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 
 /// Fails the test at once if QEMU is missing.
@@ -23,13 +23,13 @@ pub(crate) fn require_qemu() {
     assert!(Path::new(QEMU).exists(), "install the Debian package qemu-system-x86");
 }
 
-/// Whether we may do what only root may.
+/// Whether the test runs as root.
 pub(crate) fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }
 
-/// Past the capture of output, which would keep it from those who look at a run that succeeds.
+/// Prints a line to stderr. Bypasses output capture, so that it also shows in a successful run.
 pub(crate) fn say(text: &str) {
-    // Without standard error there is nobody to tell.
+    // If stderr is closed, the error cannot be reported anywhere.
     drop(writeln!(std::io::stderr(), "{text}"));
 }

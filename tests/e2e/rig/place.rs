@@ -1,4 +1,4 @@
-//! The place of a test: a short directory, loopback addresses, and the end of all that ran there.
+//! The temporary directory of a test, its loopback addresses, and the cleanup of its processes.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,26 +9,26 @@ use tempfile::TempDir;
 use super::say;
 use super::waiting::pause;
 
-/// The port of every daemon; they differ by address.
+/// All daemons use this port, each on its own address.
 const PORT: u16 = 1811;
 
-/// Looks for processes that remain, before giving up: two minutes, for a machine that is busy.
+/// How often the cleanup checks for remaining processes: two minutes in total, for busy machines.
 const LOOKS_MAX: u32 = 6000;
 
-/// Addresses given out by this process.
+/// The number of addresses that this process has allocated.
 static ADDRESSES: AtomicU32 = AtomicU32::new(0);
 
-/// Files that clients and daemons write, in this process.
+/// The number of output files that this process has allocated.
 static FILES: AtomicU32 = AtomicU32::new(0);
 
-/// A directory of a test. When it goes, everything goes that was started with it in its arguments.
+/// The directory of a test. Dropping it kills every process that has its path in an argument.
 pub(crate) struct Place {
     directory: TempDir,
 }
 
 impl Place {
     pub(crate) fn new() -> Self {
-        // Short: paths of sockets are limited.
+        // Keep the path short, because the length of socket paths is limited.
         let directory = tempfile::Builder::new().prefix("gt-").tempdir_in("/tmp");
         Self { directory: directory.expect("a temporary directory") }
     }
@@ -41,13 +41,13 @@ impl Place {
         self.path().join(name)
     }
 
-    /// A file that nobody has used.
+    /// Returns an unused file path.
     pub(super) fn fresh_file(&self, stem: &str) -> PathBuf {
         self.join(&format!("{stem}.{}", FILES.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// Everything of 127.0.0.0/8 is this machine. An address is nobody else's as long as this
-    /// process lives, which a port that was free a moment ago is not.
+    /// Allocates an endpoint in 127.0.0.0/8. The address is derived from the PID, so it stays
+    /// reserved while this process lives. A free port could be taken by another process.
     #[expect(clippy::unused_self, reason = "addresses are had by those who have a place")]
     pub(crate) fn address(&self) -> String {
         let us = std::process::id();
@@ -65,7 +65,7 @@ impl Place {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
                 continue;
             };
-            // The identity first: if the number passes on after that, the signal goes nowhere.
+            // Read the identity first, so that no signal is sent if the PID is reused afterwards.
             let Ok(Some(identity)) = ProcessIdentity::of(pid) else { continue };
             let args = command_line(pid).ok().flatten().unwrap_or_default();
             if pid != std::process::id() && args.iter().any(|arg| arg.contains(&directory)) {

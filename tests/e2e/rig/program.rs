@@ -1,4 +1,4 @@
-//! A program that a test runs.
+//! Child processes that a test starts, and their output.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -16,7 +16,7 @@ use super::waiting::eventually;
 /// The binary under test.
 pub(crate) const GANTRY: &str = env!("CARGO_BIN_EXE_gantry");
 
-/// A program with its output in files. It ends with this value.
+/// A child process whose output goes to files. Dropping it kills the process.
 pub(crate) struct Program {
     child: Child,
     line: String,
@@ -24,7 +24,7 @@ pub(crate) struct Program {
     stderr: PathBuf,
 }
 
-/// How a program ended.
+/// The exit status and output of a program.
 #[derive(Clone, Debug)]
 pub(crate) struct Finished {
     line: String,
@@ -34,7 +34,8 @@ pub(crate) struct Finished {
 }
 
 impl Program {
-    /// Starts it with nothing in its environment but what is given, and `stdin` as its input.
+    /// Starts a program. Its environment contains only `PATH`, `LC_ALL` and `env`. It reads its
+    /// input from the file `stdin`, if there is one.
     pub(crate) fn start(
         place: &Place,
         words: &[OsString],
@@ -76,7 +77,7 @@ impl Program {
         read(&self.stderr)
     }
 
-    /// How it ended, if it did.
+    /// Returns the output if the program has exited.
     pub(crate) fn ended(&mut self) -> Option<Finished> {
         let status = self.child.try_wait().expect("our child")?;
         Some(Finished {
@@ -87,20 +88,20 @@ impl Program {
         })
     }
 
-    /// Waits for its end.
+    /// Waits until the program exits.
     pub(crate) fn finish(mut self) -> Finished {
         let line = self.line.clone();
         eventually(&format!("the end of {line}"), || self.ended())
     }
 
-    /// `kill -9`, and its corpse is taken away.
+    /// Kills the program with `SIGKILL` and reaps it.
     pub(crate) fn kill(&mut self) {
-        // Whoever has ended already needs no signal.
+        // It does not matter if the program has already exited.
         drop(self.child.kill());
         self.child.wait().expect("our child");
     }
 
-    /// Asks it to end and waits.
+    /// Sends `SIGTERM` and waits until the program exits.
     pub(crate) fn terminate(self) -> Finished {
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a pid"));
         kill(pid, Signal::SIGTERM).expect("our child");
@@ -130,13 +131,13 @@ impl Finished {
         self.status.signal()
     }
 
-    /// Standard output, of a program that must have succeeded.
+    /// Asserts that the program has succeeded, and returns its stdout.
     pub(crate) fn success(&self) -> &str {
         assert_eq!(self.code(), Some(0), "{self}");
         &self.stdout
     }
 
-    /// What it said, for a program that must have failed with this code.
+    /// Asserts that the program has exited with `code`, and returns its stderr.
     pub(crate) fn failure(&self, code: i32) -> &str {
         assert_eq!(self.code(), Some(code), "{self}");
         &self.stderr

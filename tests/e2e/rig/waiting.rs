@@ -1,17 +1,16 @@
-//! Waiting for conditions: never for a time, always with a deadline.
+//! Polling for conditions with a deadline, which tests use instead of fixed sleeps.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long anything may take here. Long, because two cores do everything at once; only a test that
-/// fails waits for it.
+/// The timeout of every wait. It is long because all tests may share two cores, and only a failing
+/// test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 
-/// The time between two looks.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Looks until `look` finds something.
+/// Polls until `poll` returns a value. Panics with `description` after [`PATIENCE`].
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -28,7 +27,7 @@ pub(super) fn pause() {
     std::thread::sleep(POLL);
 }
 
-/// Wall-clock time in microseconds, as tokens and jobs have it.
+/// Wall-clock time in microseconds since the Unix epoch, as in tokens and jobs.
 #[expect(clippy::disallowed_methods, reason = "compared with what daemons took from their clocks")]
 pub(crate) fn now_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
