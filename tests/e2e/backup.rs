@@ -30,8 +30,8 @@ fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
 }
 
 pub(crate) fn disk_of(cluster: &Cluster, instance: &str) -> PathBuf {
-    let mut all = cluster.disk_files().into_iter();
-    all.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
+    let mut files = cluster.disk_files().into_iter();
+    files.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
 }
 
 pub(crate) fn content(cluster: &Cluster, instance: &str) -> Vec<u8> {
@@ -59,7 +59,7 @@ fn exports(cluster: &Cluster, node: usize) -> PathBuf {
 
 // covers: S72 S75 S76 S77 C1 C3 C4 C5 O60 O61 O104 X57 X203
 #[test]
-fn a_disk_and_its_parameters_travel_between_nodes() {
+fn export_and_import_keep_the_disk_and_the_parameters() {
     let cluster = Cluster::of(2);
     let data = add(&cluster, "--no-install -B vcpus=3 --tags a,b");
     run(&cluster, "backup export -n node1.t web1.t").success();
@@ -72,8 +72,8 @@ fn a_disk_and_its_parameters_travel_between_nodes() {
         run(&cluster, &format!("{import} {options}")).success();
         assert!(content(&cluster, name) == data, "{name}");
     }
-    let shown = "instance list --no-headers --separator=: -o status,be/vcpus,be/maxmem,tags web2.t";
-    assert_eq!(run(&cluster, shown).success(), "running:3:256:a,b\n");
+    let list = "instance list --no-headers --separator=: -o status,be/vcpus,be/maxmem,tags web2.t";
+    assert_eq!(run(&cluster, list).success(), "running:3:256:a,b\n");
     run(&cluster, "backup remove web1.t").success();
     assert_eq!(listed(&cluster), "");
 }
@@ -97,8 +97,8 @@ fn the_scripts_of_the_os_write_and_read_the_dump() {
     define(&cluster, 2, export, import);
     let data = add(&cluster, "-o tiny --no-nics");
     run(&cluster, "backup export -n node2.t --remove-instance -f web1.t").success();
-    let said = run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
-    assert!(said.success().contains("from web1.t to web2.t"));
+    let imported = run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
+    assert!(imported.success().contains("from web1.t to web2.t"));
     assert!(content(&cluster, "web2.t") == data && cluster.disk_files().len() == 1);
 }
 
@@ -140,7 +140,7 @@ fn a_failed_import_leaves_no_instance() {
     let import = || run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
     assert!(import().failure(1).contains("did not read the whole dump"));
     let files = std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
-    let mut dumps = files.map(|it| it.path()).filter(|it| it.extension().is_none());
+    let mut dumps = files.map(|entry| entry.path()).filter(|path| path.extension().is_none());
     let dump = dumps.next().expect("one");
     let small =
         run(&cluster, "backup import -t file -s 4M --ignore-ipolicy --src-dir web1.t web2.t");
@@ -167,13 +167,13 @@ fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let os = cluster.node(1).state_dir.join("os/tiny");
     eventually("the script runs", || os.join("half").exists().then_some(()));
     interrupt(&mut cluster);
-    let why = client.finish().failure(1).to_owned();
+    let message = client.finish().failure(1).to_owned();
     assert_eq!((listed(&cluster).as_str(), cluster.instances().len()), ("node2.t:web1.t\n", 1));
     let mut files =
         std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
-    assert!(files.any(|file| std::fs::read(file.path()).is_ok_and(|it| it == b"first\n")));
+    assert!(files.any(|file| std::fs::read(file.path()).is_ok_and(|bytes| bytes == b"first\n")));
     assert!(!exports(&cluster, 2).join(".new/web1.t").exists());
-    why
+    message
 }
 
 fn end_script(cluster: &Cluster, code: &str) {
@@ -188,11 +188,11 @@ fn an_export_whose_script_fails_leaves_the_previous_one() {
 
 #[test]
 fn an_export_that_is_canceled_leaves_the_previous_one() {
-    let why = interrupted_by(|cluster| {
+    let message = interrupted_by(|cluster| {
         let job = cluster.jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
-    assert!(why.contains("canceled"), "{why}");
+    assert!(message.contains("canceled"), "{message}");
 }
 
 #[test]
@@ -232,8 +232,8 @@ fn an_instance_moves_to_another_cluster() {
     run(&old, "instance startup web1.t").success();
     move_to(&old, &new, "--dest-primary-node node2.t --compress gzip web1").success();
     assert!(content(&new, "web1.t") == data);
-    let shown = "instance list --no-headers --separator=: -o status,be/vcpus,os,pnode";
-    assert_eq!(run(&new, shown).success(), "running:3:tiny:node2.t\n");
+    let list = "instance list --no-headers --separator=: -o status,be/vcpus,os,pnode";
+    assert_eq!(run(&new, list).success(), "running:3:tiny:node2.t\n");
     assert!(old.instances().is_empty() && old.disk_files().is_empty());
     run(&new, "backup export --raw --include-private --long-sleep -n node1.t web1.t").success();
     let config = std::fs::read_to_string(exports(&new, 1).join("web1.t/config.ini"));
@@ -241,8 +241,9 @@ fn an_instance_moves_to_another_cluster() {
     for cluster in [&old, &new] {
         let jobs = cluster.jobs().into_iter().map(|(id, _)| cluster.job(id).to_string());
         let secret = r#""secret":""#;
-        let shown: String = jobs.collect::<String>().replace(&format!("{secret}<redacted>"), "");
-        assert!(!shown.contains(secret) && !shown.contains("sesame"), "{shown}");
+        let job_details: String =
+            jobs.collect::<String>().replace(&format!("{secret}<redacted>"), "");
+        assert!(!job_details.contains(secret) && !job_details.contains("sesame"), "{job_details}");
     }
 }
 
@@ -272,7 +273,7 @@ fn an_instance_whose_copy_fails_runs_again() {
 
 #[test]
 #[ignore = "needs qemu-img"]
-fn an_export_returns_from_an_ova() {
+fn an_export_survives_a_round_trip_through_an_ova() {
     let cluster = Cluster::of_one();
     let data = add(&cluster, "--no-install -B vcpus=3");
     run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();

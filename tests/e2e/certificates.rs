@@ -16,14 +16,14 @@ fn names(cluster: &Cluster, node: usize) -> usize {
 
 /// Whether the certificate chain in `file` contains the CA certificate. Equal certificates have
 /// equal PEM text.
-fn is_of(file: &Path, authority: &str) -> bool {
+fn is_of(file: &Path, ca: &str) -> bool {
     let text = std::fs::read_to_string(file).expect("a certificate");
-    text.contains(authority.trim())
+    text.contains(ca.trim())
 }
 
 // covers: C27 O16 K14 P65
 #[test]
-fn a_new_authority_reaches_also_a_node_that_was_off() {
+fn ca_rotation_reaches_a_node_that_was_down() {
     let mut cluster = Cluster::of(3);
     let old = authority_of(&cluster);
     let state_dir = cluster.node(1).state_dir.clone();
@@ -51,9 +51,9 @@ fn a_new_authority_reaches_also_a_node_that_was_off() {
     let stolen = stolen.to_str().expect("text").to_owned();
     for node in [1, 2] {
         let endpoint = cluster.node(node).address.clone();
-        let words = ["node", "list", "--state-dir", &stolen, "--endpoint", &endpoint];
-        eventually(&format!("node {node} refuses it"), || {
-            (!cluster.run(&words).is_success()).then_some(())
+        let args = ["node", "list", "--state-dir", &stolen, "--endpoint", &endpoint];
+        eventually(&format!("node {node} rejects the old certificate"), || {
+            (!cluster.run(&args).is_success()).then_some(())
         });
     }
     let again = cluster.gantry(&["cluster", "renew-crypto", "--new-cluster-certificate", "-f"]);
@@ -62,10 +62,10 @@ fn a_new_authority_reaches_also_a_node_that_was_off() {
     cluster.start(3);
     cluster.wait_for_reports();
     let file = cluster.node(3).state_dir.join("node.pem");
-    assert!(is_of(&file, &new), "it has renewed by itself");
+    assert!(is_of(&file, &new), "the node has renewed its certificate");
     assert_eq!(names(&cluster, 3), 3);
     // No node needs the old CA any more, so another rotation is possible.
-    eventually("the old authority is gone", || {
+    eventually("the old CA is gone", || {
         let again = cluster.gantry(&["cluster", "renew-crypto", "--new-cluster-certificate", "-f"]);
         again.is_success().then_some(())
     });
@@ -77,15 +77,15 @@ fn a_new_authority_reaches_also_a_node_that_was_off() {
 
 // covers: C27 O16
 #[test]
-fn node_certificates_alone_are_renewed_under_running_daemons() {
+fn node_certificates_are_renewed_without_a_restart_or_a_new_ca() {
     let cluster = Cluster::of(2);
     let files = [1, 2].map(|node| cluster.node(node).state_dir.join("node.pem"));
     let read = || files.clone().map(|file| std::fs::read(file).expect("a certificate"));
     let before = read();
-    let authority = authority_of(&cluster);
+    let ca = authority_of(&cluster);
     cluster.gantry(&["cluster", "renew-crypto", "--new-node-certificates", "-f"]).success();
     let after = read();
     assert!(before.iter().zip(&after).all(|(before, after)| before != after));
-    assert_eq!(authority_of(&cluster), authority);
+    assert_eq!(authority_of(&cluster), ca);
     assert_eq!([names(&cluster, 1), names(&cluster, 2)], [2, 2]);
 }

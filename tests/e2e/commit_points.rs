@@ -24,26 +24,26 @@ enum Ended {
 }
 
 /// Runs a command while the daemon is set to crash, and restarts the daemon.
-fn run(cluster: &mut Cluster, words: &[&str]) -> Ended {
-    let mut client = cluster.spawn(1, words);
+fn run(cluster: &mut Cluster, args: &[&str]) -> Ended {
+    let mut client = cluster.spawn(1, args);
     let first = eventually("the daemon or the command ends", || {
         let died = cluster.has_ended(1);
-        let told = client.ended();
-        (died || told.is_some()).then_some((died, told))
+        let output = client.ended();
+        (died || output.is_some()).then_some((died, output))
     });
     match first {
         // The guest's status change is committed shortly after the command ends. That commit could
         // still crash the daemon during the checks, so restart it without the failpoint.
-        (false, Some(told)) => {
+        (false, Some(output)) => {
             cluster.kill(1);
             cluster.start(1);
-            Ended::Lived(told)
+            Ended::Lived(output)
         }
-        (_, told) => {
+        (_, output) => {
             let dead = cluster.wait_end(1);
             assert_eq!(dead.signal(), Some(9), "it should have killed itself: {dead}");
             cluster.start(1);
-            Ended::Crashed(told.unwrap_or_else(|| wait(client)))
+            Ended::Crashed(output.unwrap_or_else(|| wait(client)))
         }
     }
 }
@@ -53,16 +53,16 @@ fn wait(client: Program) -> Finished {
 }
 
 /// Asserts that the command added exactly one job, which succeeded once, and that no lock is held.
-fn assert_one_good_job(cluster: &Cluster, n_before: usize, told: &Finished) {
-    let words = ["job", "list", "--no-headers", "--separator=|", "-o", "id,status,end_ts"];
-    let jobs = || cluster.gantry(&words).success().lines().map(str::to_owned).collect::<Vec<_>>();
+fn assert_one_good_job(cluster: &Cluster, n_before: usize, output: &Finished) {
+    let args = ["job", "list", "--no-headers", "--separator=|", "-o", "id,status,end_ts"];
+    let jobs = || cluster.gantry(&args).success().lines().map(str::to_owned).collect::<Vec<_>>();
     let ended = jobs();
-    assert_eq!(ended.len(), n_before + 1, "one command is one job: {ended:?}\n{told}");
+    assert_eq!(ended.len(), n_before + 1, "one command is one job: {ended:?}\n{output}");
     let last = ended.last().expect("a job");
-    assert!(last.contains("|success|["), "{last}\n{told}");
-    told.success();
+    assert!(last.contains("|success|["), "{last}\n{output}");
+    output.success();
     cluster.wait_no_locks();
-    assert_eq!(jobs(), ended, "it ended once");
+    assert_eq!(jobs(), ended, "the job ended only once");
 }
 
 /// Asserts that the fake backends have no violations and these numbers of disks and running guests.
@@ -71,11 +71,11 @@ fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let disks = FakeStore::in_directory(&directory.join("disks"), Arc::new(Pool));
-        let disks = disks.expect("the world of disks");
+        let disks = disks.expect("the fake storage");
         assert_eq!(disks.violations().await.expect("readable"), Vec::<String>::new());
         assert_eq!(disks.disks().await.expect("readable").len(), n_disks);
         let guests = FakeWorld::in_directory(&directory.join("guests"), Arc::new(Pool));
-        let guests = guests.expect("the world of guests");
+        let guests = guests.expect("the fake hypervisor");
         assert_eq!(guests.violations().await.expect("readable"), Vec::<String>::new());
         assert_eq!(guests.running().await.expect("readable").len(), n_running);
     });
@@ -84,8 +84,8 @@ fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
 /// Crashes the daemon at each commit of a command in turn. `prepare` creates what the command needs
 /// and cleans up after the previous round; `check` verifies the result of the command.
 fn at_every_commit(
-    moment: &str,
-    words: &[&str],
+    when: &str,
+    args: &[&str],
     prepare: impl Fn(&Cluster),
     check: impl Fn(&Cluster),
 ) {
@@ -94,21 +94,21 @@ fn at_every_commit(
         prepare(&cluster);
         let n_before = cluster.jobs().len();
         cluster.kill(1);
-        cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{moment}")));
-        let ended = run(&mut cluster, words);
-        match &ended {
-            Ended::Crashed(told) | Ended::Lived(told) => {
-                assert_one_good_job(&cluster, n_before, told);
+        cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{when}")));
+        let outcome = run(&mut cluster, args);
+        match &outcome {
+            Ended::Crashed(output) | Ended::Lived(output) => {
+                assert_one_good_job(&cluster, n_before, output);
             }
         }
         check(&cluster);
-        if let Ended::Lived(_) = ended {
+        if let Ended::Lived(_) = outcome {
             // The submission, the steps and the end are commits. With fewer, nothing was tested.
-            assert!(number > 3, "only {} commits were met", number - 1);
+            assert!(number > 3, "only {} commits were reached", number - 1);
             return;
         }
     }
-    panic!("{words:?} has more than {COMMITS_MAX} commits");
+    panic!("{args:?} has more than {COMMITS_MAX} commits");
 }
 
 fn remove_if_there(cluster: &Cluster) {
@@ -118,99 +118,99 @@ fn remove_if_there(cluster: &Cluster) {
     assert_worlds(cluster, 0, 0);
 }
 
-fn creating(moment: &str) {
-    at_every_commit(moment, &Cluster::fake_words(NAME), remove_if_there, |cluster| {
+fn creating(when: &str) {
+    at_every_commit(when, &Cluster::fake_words(NAME), remove_if_there, |cluster| {
         cluster.wait_status(NAME, "running");
         assert_worlds(cluster, 1, 1);
     });
 }
 
-fn starting(moment: &str) {
-    let stopped = |cluster: &Cluster| {
+fn starting(when: &str) {
+    let prepare = |cluster: &Cluster| {
         if cluster.instances().is_empty() {
-            let mut words = Cluster::fake_words(NAME);
-            words.push("--no-start");
-            cluster.gantry(&words).success();
+            let mut args = Cluster::fake_words(NAME);
+            args.push("--no-start");
+            cluster.gantry(&args).success();
         } else {
             cluster.gantry(&["instance", "shutdown", "--timeout", "0", NAME]).success();
         }
         assert_worlds(cluster, 1, 0);
     };
-    at_every_commit(moment, &["instance", "startup", NAME], stopped, |cluster| {
+    at_every_commit(when, &["instance", "startup", NAME], prepare, |cluster| {
         cluster.wait_status(NAME, "running");
         assert_worlds(cluster, 1, 1);
     });
 }
 
-fn removing(moment: &str) {
-    let running = |cluster: &Cluster| {
+fn removing(when: &str) {
+    let prepare = |cluster: &Cluster| {
         cluster.gantry(&Cluster::fake_words(NAME)).success();
         assert_worlds(cluster, 1, 1);
     };
-    let words = ["instance", "remove", "-f", "--shutdown-timeout", "1", NAME];
-    at_every_commit(moment, &words, running, |cluster| {
+    let args = ["instance", "remove", "-f", "--shutdown-timeout", "1", NAME];
+    at_every_commit(when, &args, prepare, |cluster| {
         assert_eq!(cluster.instances(), []);
         assert_worlds(cluster, 0, 0);
     });
 }
 
 #[test]
-fn creating_dies_before_every_commit() {
+fn create_survives_a_crash_before_every_commit() {
     creating("before");
 }
 
 #[test]
-fn creating_dies_after_every_commit() {
+fn create_survives_a_crash_after_every_commit() {
     creating("after");
 }
 
 #[test]
-fn starting_dies_before_every_commit() {
+fn startup_survives_a_crash_before_every_commit() {
     starting("before");
 }
 
 #[test]
-fn starting_dies_after_every_commit() {
+fn startup_survives_a_crash_after_every_commit() {
     starting("after");
 }
 
 #[test]
-fn removing_dies_before_every_commit() {
+fn remove_survives_a_crash_before_every_commit() {
     removing("before");
 }
 
 #[test]
-fn removing_dies_after_every_commit() {
+fn remove_survives_a_crash_after_every_commit() {
     removing("after");
 }
 
 /// Crashes while creating a real guest. The guest counts its boots on its disk, so a second boot
 /// would be noticed.
-fn a_real_guest_at(number: u64, moment: &str) {
+fn a_real_guest_at(number: u64, when: &str) {
     require_qemu();
     let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{moment}")));
-    let words = cluster.add_words(1, NAME, &[]);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match run(&mut cluster, &words) {
-        Ended::Crashed(told) => assert_one_good_job(&cluster, 0, &told),
-        Ended::Lived(told) => panic!("no commit {number}: {told}"),
+    cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{when}")));
+    let args = cluster.add_words(1, NAME, &[]);
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    match run(&mut cluster, &args) {
+        Ended::Crashed(output) => assert_one_good_job(&cluster, 0, &output),
+        Ended::Lived(output) => panic!("no commit {number}: {output}"),
     }
     cluster.wait_status(NAME, "running");
     cluster.one_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
-    assert_eq!(cluster.n_boots(), 1, "it was booted again");
+    assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
     assert_eq!(cluster.disk_files().len(), 1, "{:?}", cluster.disk_files());
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_real_guest_survives_a_death_before_the_third_commit() {
+fn a_real_guest_survives_a_crash_before_the_third_commit() {
     a_real_guest_at(3, "before");
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_real_guest_survives_a_death_after_the_sixth_commit() {
+fn a_real_guest_survives_a_crash_after_the_sixth_commit() {
     a_real_guest_at(6, "after");
 }

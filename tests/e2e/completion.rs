@@ -30,65 +30,66 @@ fn cluster() -> (Cluster, String) {
     for name in ["gantry", "gnt-instance", "gnt-job"] {
         symlink(GANTRY, bin.join(name)).expect("our directory");
     }
-    let search = format!("{}:/usr/bin:/bin", path(&bin));
-    (cluster, search)
+    let search_path = format!("{}:/usr/bin:/bin", path(&bin));
+    (cluster, search_path)
 }
 
 /// Asserts that the shell printed the expected completions, in any order.
-fn check(shell: &str, answered: &str) {
-    let mut lines = answered.lines();
+fn check(shell: &str, stdout: &str) {
+    let mut lines = stdout.lines();
     for (line, expected) in EXPECTED {
         let answer = lines.next().and_then(|answer| answer.strip_prefix(line)?.strip_prefix('>'));
-        let answer = answer.unwrap_or_else(|| panic!("{shell} says nothing of {line}: {answered}"));
-        let mut found: Vec<&str> = answer.split_whitespace().collect();
-        found.sort_unstable();
-        assert_eq!(&found, expected, "{shell}: {line}");
+        let answer =
+            answer.unwrap_or_else(|| panic!("{shell} has no completions for {line}: {stdout}"));
+        let mut completions: Vec<&str> = answer.split_whitespace().collect();
+        completions.sort_unstable();
+        assert_eq!(&completions, expected, "{shell}: {line}");
     }
 }
 
 /// Runs a script from `tests/e2e/shells` against a cluster with two instances. Returns its stdout.
-fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> String {
+fn in_shell(shell: &str, script: &str, shell_args: &[&str], script_args: &[&str]) -> String {
     let program = format!("/usr/bin/{shell}");
     assert!(Path::new(&program).exists(), "install the Debian package {shell}");
-    let (cluster, search) = cluster();
+    let (cluster, search_path) = cluster();
     let file = cluster.place.join(script);
     let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/e2e/shells");
     std::fs::copy(Path::new(scripts).join(script), &file).expect("our script");
-    let mut words: Vec<OsString> = vec![program.into()];
-    words.extend(before.iter().map(OsString::from));
-    words.push(file.into());
-    words.extend(after.iter().map(OsString::from));
+    let mut args: Vec<OsString> = vec![program.into()];
+    args.extend(shell_args.iter().map(OsString::from));
+    args.push(file.into());
+    args.extend(script_args.iter().map(OsString::from));
     let env = [
         ("GANTRY_STATE_DIR", path(&cluster.node(1).state_dir).to_owned()),
         ("HOME", path(cluster.place.path()).to_owned()),
         ("TERM", "dumb".to_owned()),
-        ("PATH", search),
+        ("PATH", search_path),
     ];
-    let ran = Program::start(&cluster.place, &words, &env, None).finish();
-    ran.success().to_owned()
+    let output = Program::start(&cluster.place, &args, &env, None).finish();
+    output.success().to_owned()
 }
 
-fn ask(shell: &str, script: &str, before: &[&str]) {
+fn ask(shell: &str, script: &str, shell_args: &[&str]) {
     let lines: Vec<&str> = EXPECTED.iter().map(|(line, _)| *line).collect();
-    check(shell, &in_shell(shell, script, before, &lines));
+    check(shell, &in_shell(shell, script, shell_args, &lines));
 }
 
 // covers: C217
 #[test]
-fn bash_offers_what_may_come_next() {
+fn completion_works_in_bash() {
     ask("bash", "ask.bash", &["--norc"]);
 }
 
 // covers: C217
 #[test]
 #[ignore = "needs fish"]
-fn fish_offers_what_may_come_next() {
+fn completion_works_in_fish() {
     ask("fish", "ask.fish", &["--no-config"]);
 }
 
 // covers: C217
 #[test]
 #[ignore = "needs zsh"]
-fn zsh_offers_what_may_come_next() {
+fn completion_works_in_zsh() {
     ask("zsh", "ask.zsh", &["-f"]);
 }

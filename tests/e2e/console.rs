@@ -4,14 +4,14 @@ use crate::rig::{Cluster, Program, eventually};
 
 /// Opens the console through `node`, types `keys` and keeps reading.
 pub(crate) fn open(cluster: &Cluster, node: usize, name: &str, keys: &str) -> Program {
-    let typed = cluster.place.join(&format!("keys-{node}-{keys}"));
-    std::fs::write(&typed, keys).expect("the keys");
-    cluster.spawn_with(node, &["instance", "console", name], Some(&typed))
+    let input = cluster.place.join(&format!("keys-{node}-{keys}"));
+    std::fs::write(&input, keys).expect("the keys");
+    cluster.spawn_with(node, &["instance", "console", name], Some(&input))
 }
 
 /// Waits until the guest has printed `expected`.
-pub(crate) fn wait_says(console: &Program, wanted: &str) {
-    eventually(&format!("the console says {wanted:?}"), || {
-        console.stdout().contains(wanted).then_some(())
+pub(crate) fn wait_says(console: &Program, expected: &str) {
+    eventually(&format!("the console prints {expected:?}"), || {
+        console.stdout().contains(expected).then_some(())
     });
 }

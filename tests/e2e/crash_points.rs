@@ -6,22 +6,22 @@ use crate::rig::{Cluster, Launch, eventually, require_qemu};
 const NAME: &str = "web1.t";
 
 /// Runs a command during which the daemon crashes and is restarted.
-fn crash(cluster: &mut Cluster, words: &[&str]) {
+fn crash(cluster: &mut Cluster, args: &[&str]) {
     let n_jobs = cluster.jobs().len();
-    let client = cluster.spawn(1, words);
+    let client = cluster.spawn(1, args);
     let dead = cluster.wait_end(1);
     assert_eq!(dead.signal(), Some(9), "it should have killed itself: {dead}");
     cluster.start(1);
 
-    let told = client.finish();
+    let output = client.finish();
     let jobs = cluster.jobs();
     assert_eq!(jobs.len(), n_jobs + 1, "one command is one job: {jobs:?}");
     let (id, status) = jobs.last().expect("a job");
-    assert_eq!(status, "success", "{}\n{told}", cluster.job(*id));
-    told.success();
+    assert_eq!(status, "success", "{}\n{output}", cluster.job(*id));
+    output.success();
     let end = cluster.job(*id)["end_us"].clone();
     cluster.wait_no_locks();
-    assert_eq!(cluster.job(*id)["end_us"], end, "it ended once");
+    assert_eq!(cluster.job(*id)["end_us"], end, "the job ended only once");
     assert!(cluster.qemus(1).len() <= 1, "a guest runs twice");
 }
 
@@ -29,36 +29,36 @@ fn assert_runs_once(cluster: &Cluster) {
     cluster.wait_status(NAME, "running");
     let qemu = cluster.one_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
-    assert_eq!(cluster.n_boots(), 1, "it was booted again");
+    assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
     let files = cluster.disk_files();
     assert_eq!(files.len(), 1, "{files:?}");
     let disk = files.first().expect("one").display().to_string();
-    assert!(disk.ends_with(".file.disk0"), "half-made: {disk}");
-    assert!(qemu.is_alive().expect("/proc"), "it has ended");
+    assert!(disk.ends_with(".file.disk0"), "incomplete disk: {disk}");
+    assert!(qemu.is_alive().expect("/proc"), "QEMU has exited");
 }
 
-fn create(call: &str, at: &str) {
+fn create(call: &str, failpoint: &str) {
     require_qemu();
     let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, at));
-    let words = cluster.add_words(1, NAME, &[]);
-    crash(&mut cluster, &words.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.start_as(1, &Launch::crash_at(call, failpoint));
+    let args = cluster.add_words(1, NAME, &[]);
+    crash(&mut cluster, &args.iter().map(String::as_str).collect::<Vec<_>>());
     assert_runs_once(&cluster);
 }
 
-fn startup(call: &str, at: &str) {
+fn startup(call: &str, failpoint: &str) {
     require_qemu();
     let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, at));
+    cluster.start_as(1, &Launch::crash_at(call, failpoint));
     cluster.add(NAME, &["--no-start"]).success();
     crash(&mut cluster, &["instance", "startup", NAME]);
     assert_runs_once(&cluster);
 }
 
-fn remove(call: &str, at: &str) {
+fn remove(call: &str, failpoint: &str) {
     require_qemu();
     let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, at));
+    cluster.start_as(1, &Launch::crash_at(call, failpoint));
     cluster.add(NAME, &[]).success();
     cluster.one_qemu(1);
     crash(&mut cluster, &["instance", "remove", "-f", "--shutdown-timeout", "5", NAME]);
@@ -66,15 +66,15 @@ fn remove(call: &str, at: &str) {
 }
 
 // covers: I21
-fn grow(call: &str, at: &str) {
+fn grow(call: &str, failpoint: &str) {
     require_qemu();
     let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, at));
+    cluster.start_as(1, &Launch::crash_at(call, failpoint));
     cluster.add(NAME, &[]).success();
     crash(&mut cluster, &["instance", "grow-disk", NAME, "0", "4m"]);
     assert_runs_once(&cluster);
     let disk = cluster.disk_files().pop_last().expect("one");
-    assert_eq!(std::fs::metadata(disk).expect("exists").len(), 8 << 20, "it grew once");
+    assert_eq!(std::fs::metadata(disk).expect("exists").len(), 8 << 20, "the disk grew only once");
 }
 
 /// Defines one test for each failpoint of each node call.

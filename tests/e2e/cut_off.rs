@@ -17,16 +17,21 @@ const JOBS_EACH: usize = 10;
 const SUBMIT: [&str; 5] = ["debug", "delay", "--submit", "--print-jobid", "0.01"];
 
 fn job_of(submitted: &Finished) -> u64 {
-    submitted.success().trim().parse().unwrap_or_else(|_| panic!("no number of a job: {submitted}"))
+    submitted.success().trim().parse().unwrap_or_else(|_| panic!("no job ID: {submitted}"))
 }
 
 /// Submits jobs continuously until `should_stop` is set, and returns the acknowledged job IDs.
-fn submit(cluster: &Cluster, at: usize, end: &AtomicBool, n_told: &AtomicBool) -> Vec<u64> {
+fn submit(
+    cluster: &Cluster,
+    node: usize,
+    should_stop: &AtomicBool,
+    under_way: &AtomicBool,
+) -> Vec<u64> {
     let mut jobs = Vec::new();
-    while !end.load(Ordering::Relaxed) || jobs.len() < JOBS_EACH {
-        jobs.push(job_of(&cluster.spawn_on(at, &SUBMIT).finish()));
+    while !should_stop.load(Ordering::Relaxed) || jobs.len() < JOBS_EACH {
+        jobs.push(job_of(&cluster.spawn_on(node, &SUBMIT).finish()));
         if jobs.len() >= JOBS_EACH {
-            n_told.store(true, Ordering::Relaxed);
+            under_way.store(true, Ordering::Relaxed);
         }
     }
     jobs
@@ -35,52 +40,54 @@ fn submit(cluster: &Cluster, at: usize, end: &AtomicBool, n_told: &AtomicBool) -
 // covers: Q20 C14
 #[test]
 #[ignore = "needs iproute2 and root"]
-fn another_takes_over_and_the_old_leader_follows_when_its_interface_is_back() {
+fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
     let machines = Machines::made(N_NODES);
     let cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     let machines = cluster.machines.as_ref().expect("just made");
-    let old = cluster.agreed_master([1, 2]);
-    let stay = cluster.all_but(old);
+    let old = cluster.agreed_master(1, 2);
+    let others = cluster.all_but(old);
     let before: BTreeSet<u64> = cluster.jobs().into_iter().map(|(job, _)| job).collect();
-    let end = AtomicBool::new(false);
+    let should_stop = AtomicBool::new(false);
     let under_way = AtomicBool::new(false);
 
-    let (told, kept) = std::thread::scope(|scope| {
-        let clients = [stay[0], stay[1]].map(|at| {
+    let (acknowledged, pending) = std::thread::scope(|scope| {
+        let clients = [others[0], others[1]].map(|node| {
             scope.spawn({
                 let cluster = &cluster;
-                let end = &end;
+                let should_stop = &should_stop;
                 let under_way = &under_way;
-                move || submit(cluster, at, end, under_way)
+                move || submit(cluster, node, should_stop, under_way)
             })
         });
         eventually("jobs are submitted", || under_way.load(Ordering::Relaxed).then_some(()));
         machines.cut(old);
         // The old master still accepts the request, but must not acknowledge a job that the other
         // nodes do not know.
-        let kept = cluster.spawn_on(old, &SUBMIT);
-        eventually("another one leads", || (cluster.master(stay[2]) != old).then_some(()));
-        let after = cluster.spawn_on(stay[3], &SUBMIT).finish();
-        end.store(true, Ordering::Relaxed);
-        let mut told: BTreeSet<u64> = clients
+        let pending = cluster.spawn_on(old, &SUBMIT);
+        eventually("another node is the master", || {
+            (cluster.master(others[2]) != old).then_some(())
+        });
+        let after = cluster.spawn_on(others[3], &SUBMIT).finish();
+        should_stop.store(true, Ordering::Relaxed);
+        let mut acknowledged: BTreeSet<u64> = clients
             .into_iter()
             .flat_map(|client| client.join().expect("its submissions are acknowledged"))
             .collect();
-        assert!(told.insert(job_of(&after)), "each job has a number of its own");
-        (told, kept)
+        assert!(acknowledged.insert(job_of(&after)), "each job has its own ID");
+        (acknowledged, pending)
     });
     machines.mend(old);
-    cluster.agreed_master([old, stay[0]]);
+    cluster.agreed_master(old, others[0]);
     // The submission at the old master has waited for the partition to end.
-    let mut told = told;
-    told.insert(job_of(&kept.finish()));
+    let mut acknowledged = acknowledged;
+    acknowledged.insert(job_of(&pending.finish()));
 
     let jobs = eventually("all jobs have ended", || {
         let jobs = cluster.jobs();
         jobs.iter().all(|(_, status)| status == "success").then_some(jobs)
     });
     let after: BTreeSet<u64> = jobs.into_iter().map(|(job, _)| job).collect();
-    assert_eq!(&after - &before, told, "none is lost, none is there twice");
+    assert_eq!(&after - &before, acknowledged, "no job is lost or duplicated");
     eventually("all five vote", || {
         let info = cluster.json(&["cluster", "info"]);
         let voters = info["holders"]["voters"].as_array().expect("a list").len();

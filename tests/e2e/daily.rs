@@ -10,14 +10,14 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
 }
 
 /// Adds and starts a fake instance without disks.
-fn add(cluster: &Cluster, node: usize, name: &str, more: &str) {
-    let words = "instance add -t diskless -H fake --no-nics --no-install -B memory=32";
-    run(cluster, &format!("{words} -n node{node}.t {more}{name}")).success();
+fn add(cluster: &Cluster, node: usize, name: &str, options: &str) {
+    let command = "instance add -t diskless -H fake --no-nics --no-install -B memory=32";
+    run(cluster, &format!("{command} -n node{node}.t {options}{name}")).success();
     run(cluster, &format!("instance startup {name}")).success();
 }
 
-fn list(cluster: &Cluster, more: &str) -> String {
-    let listed = run(cluster, &format!("instance list --no-headers --separator : {more}"));
+fn list(cluster: &Cluster, options: &str) -> String {
+    let listed = run(cluster, &format!("instance list --no-headers --separator : {options}"));
     listed.success().trim().replace('\n', " ")
 }
 
@@ -33,18 +33,21 @@ fn script(file: &Path, text: &str) {
 #[test]
 fn a_command_runs_on_all_nodes_and_the_master_is_last() {
     let cluster = Cluster::of(2);
-    let ran = cluster.gantry(&["cluster", "command", "-M", "echo out; echo err >&2; exit 3"]);
+    let output = cluster.gantry(&["cluster", "command", "-M", "echo out; echo err >&2; exit 3"]);
     let rule = "-".repeat(48);
-    let of = |n| format!("{rule}\nnode{n}.t: out\nnode{n}.t: err\nreturn code = 3\n");
-    assert_eq!(ran.success(), of(2) + &of(1));
+    let node_output = |n| format!("{rule}\nnode{n}.t: out\nnode{n}.t: err\nreturn code = 3\n");
+    assert_eq!(output.success(), node_output(2) + &node_output(1));
     assert_eq!(run(&cluster, "cluster command --failure-only true").success(), "");
-    let late = run(&cluster, "cluster command -n node2 --timeout 1 sleep 600");
-    assert!(late.failure(1).contains("node2.t: the command was killed after 1 s"), "{late}");
+    let timed_out = run(&cluster, "cluster command -n node2 --timeout 1 sleep 600");
+    assert!(
+        timed_out.failure(1).contains("node2.t: the command was killed after 1 s"),
+        "{timed_out}"
+    );
 }
 
 // covers: S164 C17 T41
 #[test]
-fn a_file_of_several_pieces_arrives_whole_and_does_not_replace_itself() {
+fn a_file_of_several_chunks_is_copied_whole_and_does_not_replace_itself() {
     use std::os::unix::fs::MetadataExt as _;
     let cluster = Cluster::of(2);
     let file = cluster.place.join("hosts");
@@ -62,9 +65,9 @@ fn a_file_of_several_pieces_arrives_whole_and_does_not_replace_itself() {
 fn a_restricted_command_runs_only_where_it_is_installed() {
     let cluster = Cluster::of(2);
     script(&cluster.node(2).state_dir.join("restricted-commands/check"), "echo fine");
-    let ran = run(&cluster, "node restricted-command -M check node1 node2");
-    assert!(ran.failure(1).contains("the command failed on node1.t"), "{ran}");
-    assert!(ran.stdout.contains("node2.t: fine\n"), "{ran}");
+    let output = run(&cluster, "node restricted-command -M check node1 node2");
+    assert!(output.failure(1).contains("the command failed on node1.t"), "{output}");
+    assert!(output.stdout.contains("node2.t: fine\n"), "{output}");
 }
 
 // covers: C114
@@ -76,7 +79,7 @@ fn a_daemon_with_its_own_directory_does_not_reset_the_machine() {
 
 // covers: C28 T48
 #[test]
-fn an_emergency_power_off_stops_the_guests_and_brings_the_same_ones_back() {
+fn epo_stops_the_guests_and_restarts_only_those_that_were_running() {
     let cluster = Cluster::of(2);
     let helper = cluster.place.join("oob/helper");
     let calls = cluster.place.join("calls");
@@ -88,14 +91,14 @@ fn an_emergency_power_off_stops_the_guests_and_brings_the_same_ones_back() {
     add(&cluster, 2, "c", "");
     run(&cluster, "instance shutdown c").success();
     run(&cluster, "cluster epo -f --all").success();
-    let status = |wanted: &str| {
-        eventually(wanted, || (list(&cluster, "-o status") == wanted).then_some(()));
+    let wait_for_status = |expected: &str| {
+        eventually(expected, || (list(&cluster, "-o status") == expected).then_some(()));
     };
-    status("ERROR_down ERROR_down ADMIN_down");
+    wait_for_status("ERROR_down ERROR_down ADMIN_down");
     let partly = run(&cluster, "cluster epo -f --on node1");
     assert!(partly.success().contains("The watcher stays paused"), "{partly}");
     run(&cluster, "cluster epo -f --all --on --power-delay 0").success();
-    status("running running ADMIN_down");
+    wait_for_status("running running ADMIN_down");
     let calls = std::fs::read_to_string(calls).expect("called");
     assert_eq!(calls, "power-off node2.t\npower-on node2.t\n", "the master stays on");
 }
@@ -131,21 +134,23 @@ fn instances_are_copied_and_changed_by_tag_and_by_filter() {
 }
 
 #[test]
-fn the_configuration_before_a_change_is_shown_also_after_a_restart() {
+fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
     let mut cluster = Cluster::of_one();
     add(&cluster, 1, "a", "");
     run(&cluster, "instance modify -B vcpus=2 --reason ticket-7 a").success();
     let history = cluster.json(&["history", "a"]);
     let changes =
-        history["events"].as_array().expect("a list").iter().map(|it| &it["what"]["change"]);
-    let change = changes.into_iter().find(|it| it["author"]["reason"] == "ticket-7").expect("one");
+        history["events"].as_array().expect("a list").iter().map(|event| &event["what"]["change"]);
+    let change =
+        changes.into_iter().find(|change| change["author"]["reason"] == "ticket-7").expect("one");
     assert_eq!(change["changes"][0]["field"], "beparams.vcpus");
     run(&cluster, "instance remove -f a").success();
     cluster.kill(1);
     cluster.start(1);
     let revision = change["revision"].as_u64().expect("a number");
-    let at = |revision: u64| list(&cluster, &format!("-o name,be/vcpus,status --at {revision}"));
-    assert_eq!([at(1), at(revision), at(revision + 1)], ["", "a:1:?", "a:2:?"]);
+    let list_at =
+        |revision: u64| list(&cluster, &format!("-o name,be/vcpus,status --at {revision}"));
+    assert_eq!([list_at(1), list_at(revision), list_at(revision + 1)], ["", "a:1:?", "a:2:?"]);
     let info = run(&cluster, &format!("instance info --at {revision} a"));
     assert!(info.success().contains("vcpus") && info.stderr.contains("ticket-7"), "{info}");
     run(&cluster, "instance list --at 999999").failure(1);
@@ -181,8 +186,9 @@ fn the_monitor_shows_jobs_changes_and_guests() {
 fn new_disks_go_to_another_directory_once_the_node_lists_it() {
     let cluster = Cluster::of_one();
     let add = |name: &str| {
-        let words = "instance add -t sharedfile -s 1M -H fake --no-nics --no-install -B memory=32";
-        run(&cluster, &format!("{words} {name}")).success();
+        let command =
+            "instance add -t sharedfile -s 1M -H fake --no-nics --no-install -B memory=32";
+        run(&cluster, &format!("{command} {name}")).success();
     };
     add("old");
     let other = cluster.place.join("other");
@@ -193,8 +199,8 @@ fn new_disks_go_to_another_directory_once_the_node_lists_it() {
     std::fs::write(list, lines).expect("written");
     assert!(run(&cluster, &modify).failure(1).contains(".gantry-cluster is missing"));
     std::fs::create_dir(&other).expect("made");
-    let marks = [&cluster.shared_disks(), &other].map(|dir| dir.join(".gantry-cluster"));
-    std::fs::copy(&marks[0], &marks[1]).expect("copied");
+    let markers = [&cluster.shared_disks(), &other].map(|dir| dir.join(".gantry-cluster"));
+    std::fs::copy(&markers[0], &markers[1]).expect("copied");
     run(&cluster, &modify).success();
     add("new");
     assert!(other.join("new").is_dir() && cluster.shared_disks().join("old").is_dir());
@@ -206,8 +212,8 @@ fn new_disks_go_to_another_directory_once_the_node_lists_it() {
 
 // covers: C219
 #[test]
-fn an_address_at_which_a_machine_answers_is_refused() {
-    let words = "instance add -t diskless -H fake --no-nics --no-install --name-check --ip-check";
-    let refused = run(&Cluster::of_one(), &format!("{words} localhost"));
+fn an_ip_address_that_is_in_use_is_refused() {
+    let command = "instance add -t diskless -H fake --no-nics --no-install --name-check --ip-check";
+    let refused = run(&Cluster::of_one(), &format!("{command} localhost"));
     assert!(refused.failure(1).contains("IP 127.0.0.1 of instance localhost"), "{refused}");
 }

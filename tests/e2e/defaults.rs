@@ -15,9 +15,8 @@ fn a_default_that_an_instance_could_use_is_accepted() {
         "-H kvm:cpu_mask=0:0",
         "-H kvm:security_model=pool --uid-pool 1-20",
     ] {
-        let words: Vec<&str> =
-            ["cluster", "modify"].into_iter().chain(options.split(' ')).collect();
-        let modified = cluster.gantry(&words);
+        let args: Vec<&str> = ["cluster", "modify"].into_iter().chain(options.split(' ')).collect();
+        let modified = cluster.gantry(&args);
         assert!(!modified.success().contains("WARNING"), "{modified}");
     }
 }

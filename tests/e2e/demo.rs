@@ -7,35 +7,35 @@ use crate::rig::{GANTRY, Place, Program, eventually, path};
 
 #[test]
 fn the_demo_runs_to_its_end_as_an_ordinary_user() {
-    let place = Place::new();
+    let test_dir = Place::new();
     let everybody = std::fs::Permissions::from_mode(0o777);
-    std::fs::set_permissions(place.path(), everybody).expect("our directory");
-    let mut words: Vec<OsString> = Vec::new();
+    std::fs::set_permissions(test_dir.path(), everybody).expect("our directory");
+    let mut args: Vec<OsString> = Vec::new();
     let mut program = OsString::from(GANTRY);
     if nix::unistd::geteuid().is_root() {
         // Other users may not have access to the build directory.
-        let copy = place.join("gantry");
+        let copy = test_dir.join("gantry");
         std::fs::copy(GANTRY, &copy).expect("a copy of the program");
         program = copy.into();
         let user = ["/usr/bin/setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"];
-        words.extend(user.map(OsString::from));
+        args.extend(user.map(OsString::from));
     }
-    words.extend([program, "demo".into(), "--directory".into(), place.join("d").into()]);
-    let shown = Program::start(&place, &words, &[], None).finish();
-    let said = shown.success();
-    assert!(said.contains("== Done"), "{shown}");
-    assert_eq!(place.processes(), [], "it leaves processes behind");
+    args.extend([program, "demo".into(), "--directory".into(), test_dir.join("d").into()]);
+    let output = Program::start(&test_dir, &args, &[], None).finish();
+    let stdout = output.success();
+    assert!(stdout.contains("== Done"), "{output}");
+    assert_eq!(test_dir.processes(), [], "the demo leaves processes behind");
 }
 
 #[test]
 #[ignore = "needs curl"]
-fn a_demo_that_is_kept_prints_a_login_and_a_way_to_end_it() {
-    let place = Place::new();
-    let run = |words: &[&str]| {
-        let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        Program::start(&place, &words, &[], None).finish().success().to_owned()
+fn demo_with_keep_prints_a_login_and_a_command_to_stop_it() {
+    let test_dir = Place::new();
+    let run = |args: &[&str]| {
+        let args: Vec<OsString> = args.iter().map(OsString::from).collect();
+        Program::start(&test_dir, &args, &[], None).finish().success().to_owned()
     };
-    let output = run(&[GANTRY, "demo", "--keep", "--directory", path(&place.join("d"))]);
+    let output = run(&[GANTRY, "demo", "--keep", "--directory", path(&test_dir.join("d"))]);
     let value =
         |label: &str| output.lines().find_map(|line| line.strip_prefix(label)).expect(label).trim();
     let login = format!("{}:{}", value("User:"), value("Password:"));
@@ -47,16 +47,18 @@ fn a_demo_that_is_kept_prints_a_login_and_a_way_to_end_it() {
 
     // `rm` may meet a daemon that is still removing its own files.
     run(&["/bin/sh", "-c", &format!("{}; true", value("End it:"))]);
-    eventually("nothing of it runs", || place.processes().is_empty().then_some(()));
+    eventually("all processes of the demo have exited", || {
+        test_dir.processes().is_empty().then_some(())
+    });
 }
 
 #[test]
-fn a_directory_that_others_can_change_or_have_filled_is_refused() {
-    let place = Place::new();
-    let directory = place.join("d");
-    let words = [GANTRY, "demo", "--directory", path(&directory)].map(OsString::from);
+fn a_directory_that_is_writable_by_others_or_not_empty_is_refused() {
+    let test_dir = Place::new();
+    let directory = test_dir.join("d");
+    let args = [GANTRY, "demo", "--directory", path(&directory)].map(OsString::from);
     let assert_refused = |reason: &str| {
-        let refused = Program::start(&place, &words, &[], None).finish();
+        let refused = Program::start(&test_dir, &args, &[], None).finish();
         assert!(!refused.is_success() && refused.to_string().contains(reason), "{refused}");
     };
     std::fs::create_dir(&directory).expect("created");

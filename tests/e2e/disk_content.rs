@@ -11,9 +11,11 @@ use crate::rig::{Cluster, GANTRY, path};
 #[test]
 fn random_operations_keep_every_byte() {
     let cluster = Cluster::of(2);
-    let place = cluster.place.join("main");
-    cluster
-        .line(&format!("repository add --keep-last 1 --key-file {0}.key main {0}", path(&place)));
+    let repository = cluster.place.join("main");
+    cluster.line(&format!(
+        "repository add --keep-last 1 --key-file {0}.key main {0}",
+        path(&repository)
+    ));
     let programs = format!("PATH={}:/usr/bin:/bin", GANTRY.trim_end_matches("/gantry"));
     let state = format!("GANTRY_STATE_DIR={}", path(&cluster.node(1).state_dir));
     let shell = Shell::new("host", &["env", &programs, &state, "bash", "-c"]);

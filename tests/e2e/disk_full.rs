@@ -7,26 +7,26 @@ use crate::rig::{Cluster, Launch, Program, eventually, is_root, path};
 
 /// Launch options that ignore `SIGXFSZ`, so that exceeding the file size limit is an I/O error, as
 /// on a full disk, and does not kill the daemon. `extra_args` extends the wrapper command.
-pub(crate) fn limited(more: &[&str]) -> Launch {
-    let mut through = vec!["/bin/sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
-    through.extend(more);
-    Launch { through: through.into_iter().map(str::to_owned).collect(), ..Launch::default() }
+pub(crate) fn limited(extra_args: &[&str]) -> Launch {
+    let mut wrapper = vec!["/bin/sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
+    wrapper.extend(extra_args);
+    Launch { through: wrapper.into_iter().map(str::to_owned).collect(), ..Launch::default() }
 }
 
 fn limit_files(cluster: &Cluster, pid: u32, bytes: &str) {
-    let words = [
+    let args = [
         "/usr/bin/prlimit".to_owned(),
         "--pid".to_owned(),
         pid.to_string(),
         format!("--fsize={bytes}:unlimited"),
     ];
-    let words: Vec<_> = words.iter().map(Into::into).collect();
-    Program::start(&cluster.place, &words, &[], None).finish().success();
+    let args: Vec<_> = args.iter().map(Into::into).collect();
+    Program::start(&cluster.place, &args, &[], None).finish().success();
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_disk_that_cannot_be_written_is_taken_back() {
+fn a_disk_that_cannot_be_written_is_rolled_back() {
     let mut cluster = Cluster::made();
     // Enough for the log, too little for the image.
     cluster.start_as(1, &limited(&["/usr/bin/prlimit", "--fsize=33554432"]));
@@ -40,49 +40,49 @@ fn a_disk_that_cannot_be_written_is_taken_back() {
 
 #[test]
 #[ignore = "needs root or user namespaces"]
-fn a_file_system_without_space_refuses_and_keeps_nothing() {
+fn a_full_file_system_refuses_an_instance_and_nothing_is_left() {
     let mut cluster = Cluster::made();
     let disks = cluster.disks();
-    std::fs::create_dir_all(&disks).expect("a place to mount on");
+    std::fs::create_dir_all(&disks).expect("a mount point");
     let mount = format!("mount -t tmpfs -o size=12m tmpfs {}", disks.display());
     let launch = mounted(&cluster, &mount);
     cluster.start_as(1, &launch);
-    let fill = |name: &str| cluster.add_sized(name, "8M", &["--no-start"]);
-    fill("web1.t").success();
-    let refused = fill("web2.t");
+    let add = |name: &str| cluster.add_sized(name, "8M", &["--no-start"]);
+    add("web1.t").success();
+    let refused = add("web2.t");
     let text = refused.failure(1);
     assert!(text.contains("not enough space") && text.contains("needed 8 MiB"), "{refused}");
     assert_eq!(cluster.instances().len(), 1);
     let inside = format!("/proc/{}/root{}", cluster.daemon_pid(1), disks.display());
-    let n_there = std::fs::read_dir(&inside).expect("the daemon's view").count();
-    assert_eq!(n_there, 1, "only the first instance has a directory");
+    let n_entries = std::fs::read_dir(&inside).expect("the daemon's view").count();
+    assert_eq!(n_entries, 1, "only the first instance has a directory");
     cluster.gantry(&["instance", "remove", "-f", "web1.t"]).success();
-    fill("web2.t").success();
+    add("web2.t").success();
 }
 
 #[test]
 #[ignore = "needs root or user namespaces"]
-fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
+fn disks_are_rolled_back_if_the_file_system_fills_up_during_creation() {
     let mut cluster = Cluster::made();
     let disks = cluster.disks();
-    std::fs::create_dir_all(&disks).expect("a place to mount on");
+    std::fs::create_dir_all(&disks).expect("a mount point");
     // The free space check passes, but there are inodes only for the root, a directory and a disk.
     let mount = format!("mount -t tmpfs -o size=64m,nr_inodes=3 tmpfs {}", disks.display());
     let launch = mounted(&cluster, &mount);
     cluster.start_as(1, &launch);
     let add = |name: &str, disks: &[&str]| {
-        let mut words = vec!["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file"];
-        words.extend(["--no-start", "--no-install", "-o", "noop"]);
-        words.extend(disks.iter().flat_map(|disk| ["--disk", disk]));
-        words.push(name);
-        cluster.gantry(&words)
+        let mut args = vec!["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file"];
+        args.extend(["--no-start", "--no-install", "-o", "noop"]);
+        args.extend(disks.iter().flat_map(|disk| ["--disk", disk]));
+        args.push(name);
+        cluster.gantry(&args)
     };
     let refused = add("web1.t", &["0:size=4M", "1:size=4M"]);
     let text = refused.failure(1);
     assert!(text.contains("No space left on device") && text.contains("disk 1"), "{refused}");
     let inside = format!("/proc/{}/root{}", cluster.daemon_pid(1), disks.display());
-    let n_there = std::fs::read_dir(inside).expect("the daemon's view").count();
-    assert_eq!(n_there, 0, "half of an instance was left");
+    let n_entries = std::fs::read_dir(inside).expect("the daemon's view").count();
+    assert_eq!(n_entries, 0, "half of an instance was left");
     assert_eq!(cluster.instances(), []);
     cluster.wait_no_locks();
     // The rollback has freed the inodes, so one disk fits.
@@ -93,23 +93,23 @@ fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
 fn mounted(cluster: &Cluster, script: &str) -> Launch {
     let script = format!("{script} && exec \"$@\"");
     // Without root, become root in a new user namespace if the system allows that.
-    let own =
+    let namespaces =
         if is_root() { vec!["--mount"] } else { vec!["--user", "--map-root-user", "--mount"] };
-    let mut through = vec!["/usr/bin/unshare"];
-    through.extend(own);
-    through.extend(["/bin/sh", "-c", &script, "sh"]);
-    let through: Vec<String> = through.into_iter().map(str::to_owned).collect();
-    let mut words: Vec<_> = through.iter().map(Into::into).collect();
-    words.push("/bin/true".into());
-    let tried = Program::start(&cluster.place, &words, &[], None).finish();
-    assert!(tried.is_success(), "nothing can be mounted here: {tried}");
-    Launch { through, ..Launch::default() }
+    let mut wrapper = vec!["/usr/bin/unshare"];
+    wrapper.extend(namespaces);
+    wrapper.extend(["/bin/sh", "-c", &script, "sh"]);
+    let wrapper: Vec<String> = wrapper.into_iter().map(str::to_owned).collect();
+    let mut args: Vec<_> = wrapper.iter().map(Into::into).collect();
+    args.push("/bin/true".into());
+    let probe = Program::start(&cluster.place, &args, &[], None).finish();
+    assert!(probe.is_success(), "nothing can be mounted here: {probe}");
+    Launch { through: wrapper, ..Launch::default() }
 }
 
 fn copy(cluster: &Cluster, from: &Path, to: &Path) {
-    let words = ["/bin/cp", "-a", &format!("{}/.", from.display()), path(to)];
-    let words: Vec<_> = words.iter().map(Into::into).collect();
-    Program::start(&cluster.place, &words, &[], None).finish().success();
+    let args = ["/bin/cp", "-a", &format!("{}/.", from.display()), path(to)];
+    let args: Vec<_> = args.iter().map(Into::into).collect();
+    Program::start(&cluster.place, &args, &[], None).finish().success();
 }
 
 /// Writes to `file` until the file system is completely full.
@@ -122,16 +122,16 @@ fn fill(file: &Path) {
 
 #[test]
 #[ignore = "needs root or user namespaces"]
-fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
+fn a_log_on_a_full_file_system_continues_with_its_reserve_and_loses_no_job() {
     let mut cluster = Cluster::made();
     let log = cluster.node(1).state_dir.join("log");
-    let aside = cluster.place.join("log-before");
+    let log_copy = cluster.place.join("log-before");
     let log_text = log.display();
-    std::fs::create_dir_all(&aside).expect("a place beside it");
-    copy(&cluster, &log, &aside);
+    std::fs::create_dir_all(&log_copy).expect("a directory for the copy");
+    copy(&cluster, &log, &log_copy);
     let script = format!(
         "mount -t tmpfs -o size=12m tmpfs {log_text} && cp -a {}/. {log_text}/",
-        aside.display()
+        log_copy.display()
     );
     let launch = mounted(&cluster, &script);
     cluster.start_as(1, &launch);
@@ -139,53 +139,54 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
 
     let inside = format!("/proc/{}/root{log_text}", cluster.daemon_pid(1));
     let inside = Path::new(&inside);
-    eventually("some room is kept", || inside.join("reserve").exists().then_some(()));
+    eventually("the reserve file exists", || inside.join("reserve").exists().then_some(()));
     let filler = inside.join("filler");
     fill(&filler);
     // A long reason makes the log need new blocks soon.
     let reason = "x".repeat(16 * 1024);
-    let words = ["debug", "delay", "--submit", "--print-jobid", "--reason", &reason, "0.01"];
-    let mut acknowledged = 1;
-    let mut refused = 0;
-    let first = loop {
-        let submitted = cluster.gantry(&words);
+    let args = ["debug", "delay", "--submit", "--print-jobid", "--reason", &reason, "0.01"];
+    let mut n_acknowledged = 1;
+    let mut n_refused = 0;
+    let first_failure = loop {
+        let submitted = cluster.gantry(&args);
         if submitted.code() != Some(0) {
             break submitted;
         }
-        acknowledged += 1;
-        assert!(acknowledged < 500, "the log never needed space");
+        n_acknowledged += 1;
+        assert!(n_acknowledged < 500, "the log never needed space");
     };
-    let text = first.failure(1);
-    assert!(text.contains("No space left on device"), "the reason is not said: {first}");
-    assert_eq!(first.stdout, "", "a number was given for what is not on disk");
-    eventually("the same daemon takes jobs again", || {
-        refused += 1;
-        (cluster.gantry(&words).code() == Some(0)).then_some(())
+    let text = first_failure.failure(1);
+    assert!(text.contains("No space left on device"), "the reason is missing: {first_failure}");
+    assert_eq!(first_failure.stdout, "", "a job that is not on disk got an ID");
+    eventually("the same daemon accepts jobs again", || {
+        n_refused += 1;
+        (cluster.gantry(&args).code() == Some(0)).then_some(())
     });
-    acknowledged += 1;
+    n_acknowledged += 1;
     assert!(filler.exists() && !inside.join("reserve").exists());
 
     // Free the space and check that a restarted daemon has all jobs.
     std::fs::remove_file(&filler).expect("the filler");
-    let end_well = |cluster: &Cluster| {
-        eventually("every job that was acknowledged ends well", || {
+    let wait_for_success = |cluster: &Cluster| {
+        eventually("every job that was acknowledged succeeds", || {
             let jobs = cluster.jobs();
-            let n_good = jobs.iter().filter(|(_, status)| status == "success").count();
-            (jobs.len() == n_good && (acknowledged..=acknowledged + refused).contains(&n_good))
-                .then_some(())
+            let n_successful = jobs.iter().filter(|(_, status)| status == "success").count();
+            (jobs.len() == n_successful
+                && (n_acknowledged..=n_acknowledged + n_refused).contains(&n_successful))
+            .then_some(())
         });
     };
     // Copy the log only when it has stopped growing. Otherwise the copy is refused as outdated.
-    end_well(&cluster);
+    wait_for_success(&cluster);
     copy(&cluster, inside, &log);
     cluster.kill(1);
     cluster.start(1);
-    end_well(&cluster);
+    wait_for_success(&cluster);
     cluster.wait_no_locks();
 }
 
 #[test]
-fn a_log_that_cannot_grow_for_a_while_refuses_jobs_and_then_takes_them_again() {
+fn a_log_that_temporarily_cannot_grow_refuses_jobs_and_then_accepts_them_again() {
     let mut cluster = Cluster::made();
     cluster.start_as(1, &limited(&[]));
     for _ in 0..3 {
@@ -195,11 +196,11 @@ fn a_log_that_cannot_grow_for_a_while_refuses_jobs_and_then_takes_them_again() {
     limit_files(&cluster, cluster.daemon_pid(1), "1");
     let refused = cluster.gantry(&["debug", "delay", "--submit", "--print-jobid", "0.01"]);
     let text = refused.failure(1);
-    assert!(text.contains("File too large"), "the reason is not said: {refused}");
-    assert_eq!(refused.stdout, "", "a number was given for what is not on disk");
+    assert!(text.contains("File too large"), "the reason is missing: {refused}");
+    assert_eq!(refused.stdout, "", "a job that is not on disk got an ID");
 
     limit_files(&cluster, cluster.daemon_pid(1), "unlimited");
-    eventually("the same daemon takes jobs again", || {
+    eventually("the same daemon accepts jobs again", || {
         (cluster.gantry(&["debug", "delay", "0.01"]).code() == Some(0)).then_some(())
     });
     assert_eq!(cluster.jobs()[..before.len()], before[..]);
@@ -210,17 +211,20 @@ fn a_log_that_cannot_grow_for_a_while_refuses_jobs_and_then_takes_them_again() {
 #[ignore = "needs root or user namespaces"]
 fn a_full_repository_can_be_pruned() {
     let mut cluster = Cluster::made();
-    let place = cluster.place.join("main");
-    std::fs::create_dir(&place).expect("a place to mount on");
-    let launch = mounted(&cluster, &format!("mount -t tmpfs -o size=8m tmpfs {}", path(&place)));
+    let mount_point = cluster.place.join("main");
+    std::fs::create_dir(&mount_point).expect("a mount point");
+    let launch =
+        mounted(&cluster, &format!("mount -t tmpfs -o size=8m tmpfs {}", path(&mount_point)));
     cluster.start_as(1, &launch);
-    cluster
-        .line(&format!("repository add --keep-last 1 --key-file {0}.key main {0}/r", path(&place)));
+    cluster.line(&format!(
+        "repository add --keep-last 1 --key-file {0}.key main {0}/r",
+        path(&mount_point)
+    ));
     cluster.add("web1.t", &["--no-start", "-H", "fake"]).success();
     for text in ["first", "second"] {
         crate::repository::back_up(&cluster, text);
     }
-    let filler = format!("/proc/{}/root{}/filler", cluster.daemon_pid(1), path(&place));
+    let filler = format!("/proc/{}/root{}/filler", cluster.daemon_pid(1), path(&mount_point));
     std::fs::write(filler, vec![1; 8 << 20]).expect_err("it is full");
 
     cluster.line("backup prune -f");

@@ -16,9 +16,9 @@ fn cluster_with_guest() -> Cluster {
     let image = cluster.place.join("sizes.img");
     std::fs::write(&image, SIZES_IMAGE).expect("the image of the guest");
     let image = format!("os-image={}", tiny.replace("tiny.img", "sizes.img"));
-    let words = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];
-    let more = ["-B", "maxmem=32,minmem=32", "-O", &image, NAME];
-    cluster.gantry(&[&words[..], &more[..]].concat()).success();
+    let args = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];
+    let extra_args = ["-B", "maxmem=32,minmem=32", "-O", &image, NAME];
+    cluster.gantry(&[&args[..], &extra_args[..]].concat()).success();
     cluster
 }
 
@@ -39,7 +39,7 @@ fn a_running_guest_sees_the_new_size_of_its_disk() {
     let qemu = cluster.one_qemu(1);
     cluster.gantry(&["instance", "grow-disk", NAME, "0", "8m"]).success();
     console::wait_says(&console, "SECTORS 24576\r");
-    assert_eq!(cluster.one_qemu(1), qemu, "it was not restarted");
+    assert_eq!(cluster.one_qemu(1), qemu, "the guest was not restarted");
     assert_eq!(disk_bytes(&cluster), 12 << 20);
     // The guest starts again, so the recorded size matches the size on disk.
     cluster

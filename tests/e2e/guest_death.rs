@@ -29,7 +29,7 @@ fn a_killed_qemu_is_noticed_and_started_again() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_that_powers_itself_off_is_down_by_its_user() {
+fn a_guest_that_powers_itself_off_is_user_down() {
     require_qemu();
     let cluster = cluster_with_guest();
     let console = console::open(&cluster, 1, NAME, "q");
@@ -47,7 +47,7 @@ fn a_guest_that_powers_itself_off_is_down_by_its_user() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_goes_on_without_its_daemon() {
+fn a_guest_keeps_running_without_its_daemon() {
     require_qemu();
     let mut cluster = cluster_with_guest();
     let before = cluster.one_qemu(1);
@@ -64,7 +64,7 @@ fn a_guest_goes_on_without_its_daemon() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_that_dies_while_its_daemon_is_dead_is_seen_afterwards() {
+fn a_guest_that_dies_while_its_daemon_is_down_is_restarted_afterwards() {
     require_qemu();
     let mut cluster = cluster_with_guest();
     let guest = cluster.one_qemu(1);

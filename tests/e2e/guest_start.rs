@@ -43,7 +43,7 @@ fn assert_refused_first(cluster: &Cluster) {
 // covers: I1
 #[test]
 #[ignore = "needs QEMU"]
-fn a_missing_qemu_is_said_with_the_package_that_has_it() {
+fn the_error_for_a_missing_qemu_names_the_package() {
     let cluster = Cluster::of_one();
     let refused = cluster.add(NAME, &["-H", &allowed(&cluster, "/nonexistent")]);
     let text = refused.failure(1);
@@ -55,7 +55,7 @@ fn a_missing_qemu_is_said_with_the_package_that_has_it() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_qemu_that_does_not_run_at_all_is_quoted() {
+fn the_error_quotes_a_qemu_that_does_not_run_at_all() {
     let cluster = Cluster::of_one();
     let qemu = false_qemu(&cluster, "echo 'no such luck' >&2; exit 1");
     let refused = cluster.add(NAME, &["-H", &qemu]);
@@ -66,7 +66,7 @@ fn a_qemu_that_does_not_run_at_all_is_quoted() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_qemu_that_dies_at_the_start_of_a_guest_is_quoted() {
+fn the_error_quotes_a_qemu_that_dies_when_a_guest_starts() {
     let cluster = Cluster::of_one();
     let script = "case \"$1\" in --version) echo 'QEMU emulator version 7.2.0';; \
                   -name) echo 'could not set up the machine' >&2; exit 1;; esac";
@@ -79,7 +79,7 @@ fn a_qemu_that_dies_at_the_start_of_a_guest_is_quoted() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_that_ignores_the_power_button_is_killed_and_that_is_said() {
+fn a_guest_that_ignores_the_power_button_is_killed_with_a_message() {
     require_qemu();
     let cluster = Cluster::of_one();
     cluster.add(NAME, &[]).success();
@@ -87,8 +87,8 @@ fn a_guest_that_ignores_the_power_button_is_killed_and_that_is_said() {
     let console = console::open(&cluster, 1, NAME, "i");
     console::wait_says(&console, "IGNORE 1");
     let stopped = cluster.gantry(&["instance", "shutdown", "--timeout", "1", NAME]);
-    let said = stopped.success();
-    assert!(said.contains("killed"), "{stopped}");
+    let stdout = stopped.success();
+    assert!(stdout.contains("killed"), "{stopped}");
     cluster.wait_status(NAME, "ADMIN_down");
     assert_eq!(cluster.qemus(1), []);
 }
@@ -96,7 +96,7 @@ fn a_guest_that_ignores_the_power_button_is_killed_and_that_is_said() {
 // covers: C76 H53 H134
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_that_a_reset_would_end_runs_again_after_a_reboot() {
+fn a_guest_with_reboot_behavior_exit_runs_again_after_a_reboot() {
     require_qemu();
     let cluster = Cluster::of_one();
     cluster.add(NAME, &["-H", "kvm:reboot_behavior=exit"]).success();
@@ -112,9 +112,9 @@ fn a_guest_that_a_reset_would_end_runs_again_after_a_reboot() {
 #[ignore = "needs QEMU"]
 fn a_guest_gets_no_file_that_the_node_does_not_allow() {
     let cluster = Cluster::of_one();
-    let words = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];
-    let more = ["-B", "maxmem=32,minmem=32", "-O", "os-image=/etc/hostname", NAME];
-    let refused = cluster.gantry(&[&words[..], &more[..]].concat());
+    let args = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];
+    let extra_args = ["-B", "maxmem=32,minmem=32", "-O", "os-image=/etc/hostname", NAME];
+    let refused = cluster.gantry(&[&args[..], &extra_args[..]].concat());
     let text = refused.failure(1);
     assert!(text.contains("/etc/hostname") && text.contains("image-paths"), "{refused}");
     assert_eq!(cluster.instances(), []);

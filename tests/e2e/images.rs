@@ -61,8 +61,8 @@ fn with_image(n_nodes: usize) -> Cluster {
 }
 
 fn stored(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
-    let all = std::fs::read_dir(cluster.node(node).state_dir.join("image-store"));
-    all.into_iter().flatten().map(|it| it.expect("listed").path()).collect()
+    let entries = std::fs::read_dir(cluster.node(node).state_dir.join("image-store"));
+    entries.into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }
 
 fn listed(cluster: &Cluster) -> String {
@@ -90,7 +90,7 @@ fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
 
 #[test]
 #[ignore = "needs curl"]
-fn one_command_fetches_a_published_image_and_only_the_first_one_does() {
+fn a_published_image_is_downloaded_only_for_the_first_instance() {
     let cluster = Cluster::of(1);
     let mirror = "--image-mirror";
     let name = "debian-13-generic-amd64.qcow2";
@@ -131,7 +131,7 @@ fn a_compressed_qcow2_image_is_converted() {
     let pack = r#"qemu-img convert -f raw -O qcow2 "$0" "$0.qcow2" && xz "$0.qcow2""#;
     #[expect(clippy::disallowed_methods, reason = "a test's own tool")]
     let packed = std::process::Command::new("sh").args(["-c", pack]).arg(&raw).status();
-    assert!(packed.is_ok_and(|it| it.success()));
+    assert!(packed.is_ok_and(|status| status.success()));
     let paths = cluster.node(1).state_dir.join("image-paths");
     std::fs::write(paths, cluster.place.join("").display().to_string()).expect("written");
     run(&cluster, &format!("image add {}.qcow2.xz", raw.display())).success();
@@ -141,16 +141,19 @@ fn a_compressed_qcow2_image_is_converted() {
 
 #[test]
 #[ignore = "needs curl"]
-fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
+fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
     let cluster = Cluster::of(1);
     let server = Server::new();
     let wrong = "0".repeat(64);
-    for (checksum, n_bytes, why) in
+    for (checksum, n_bytes, message) in
         [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "curl: (18)")]
     {
         let job = download(&cluster, &server, checksum);
         server.send(n_bytes);
-        assert!(run(&cluster, &format!("job watch {job}")).failure(1).contains(why), "{why}");
+        assert!(
+            run(&cluster, &format!("job watch {job}")).failure(1).contains(message),
+            "{message}"
+        );
         assert_eq!((listed(&cluster), stored(&cluster, 1)), (String::new(), Vec::new()));
     }
 }
@@ -191,7 +194,7 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
 
 #[test]
 #[ignore = "needs curl"]
-fn a_download_begins_again_after_the_death_of_its_daemon() {
+fn a_download_restarts_after_a_crash_of_its_daemon() {
     let mut cluster = Cluster::of(1);
     let server = Server::new();
     let job = download(&cluster, &server, CHECKSUM);
@@ -209,7 +212,9 @@ fn a_damaged_copy_does_not_spread() {
     let cluster = with_image(3);
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
     let on_third = format!("{ADD} -o image:tiny -n node3.t web2.t");
-    [1, 2].iter().for_each(|node| write_at(&stored(&cluster, *node)[0], b"x", 0));
+    for node in [1, 2] {
+        write_at(&stored(&cluster, node)[0], b"x", 0);
+    }
     assert!(run(&cluster, &on_third).failure(1).contains("the checksum differs"));
     assert_eq!(stored(&cluster, 3), [] as [PathBuf; 0]);
     write_at(&stored(&cluster, 2)[0], &[0], 0);
@@ -218,7 +223,7 @@ fn a_damaged_copy_does_not_spread() {
 }
 
 #[test]
-fn a_template_is_copied_as_it_is_whatever_its_first_bytes_say() {
+fn a_template_is_copied_verbatim_even_if_it_looks_like_qcow2() {
     let cluster = Cluster::of(1);
     run(&cluster, &format!("{ADD} --no-install -n node1.t web1.t")).success();
     write_at(&disk_of(&cluster, "web1.t"), b"QFI\xfb", 0);
@@ -235,8 +240,8 @@ fn a_cloud_guest_is_exported_and_imported_without_its_image() {
     run(&cluster, "image remove -f tiny").success();
     run(&cluster, "backup export -n node1.t web1.t").success();
     run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t").success();
-    let shown = run(&cluster, "instance list --no-headers -o os,osparams web2.t");
-    assert!(["image:tiny", "admin"].iter().all(|it| shown.success().contains(it)));
+    let output = run(&cluster, "instance list --no-headers -o os,osparams web2.t");
+    assert!(["image:tiny", "admin"].iter().all(|text| output.success().contains(text)));
     assert!(content(&cluster, "web2.t").starts_with(&image()));
 }
 

@@ -7,33 +7,33 @@ use crate::rig::{Cluster, eventually};
 /// An attacker redirects the join request from the master to a regular node. That node could use
 /// the secret to join instead of the new machine.
 #[test]
-fn a_token_is_shown_to_no_node_that_it_does_not_name() {
+fn a_token_is_only_sent_to_the_nodes_that_it_names() {
     let mut cluster = Cluster::of(2);
     let joiner = cluster.add_place_for_node();
     let text = cluster.token_for(joiner);
     let token: JoinToken = text.parse().expect("a token");
     let addr = cluster.node(2).address.parse().expect("an address");
-    let doors = token.doors.iter().map(|door| Door { addr, ..*door }).collect();
-    let misled = JoinToken::new(token.authority, *token.secret(), doors).expect("a token");
-    let refused = cluster.join(joiner, &misled.to_string());
+    let endpoints = token.doors.iter().map(|endpoint| Door { addr, ..*endpoint }).collect();
+    let redirected = JoinToken::new(token.authority, *token.secret(), endpoints).expect("a token");
+    let refused = cluster.join(joiner, &redirected.to_string());
     assert!(refused.failure(1).contains("expected node"), "{refused}");
     cluster.join(joiner, &text).success();
 }
 
 #[test]
-fn a_token_is_good_after_the_master_that_has_made_it_is_gone() {
+fn a_token_stays_valid_after_the_master_that_issued_it_dies() {
     let mut cluster = Cluster::of_voters(3);
-    let old = cluster.agreed_master([1, 2]);
-    let stay = cluster.all_but(old);
+    let old = cluster.agreed_master(1, 2);
+    let others = cluster.all_but(old);
     let joiner = cluster.add_place_for_node();
     let token = cluster.token_for(joiner);
     cluster.kill(old);
-    assert_ne!(cluster.agreed_master([stay[0], stay[1]]), old);
+    assert_ne!(cluster.agreed_master(others[0], others[1]), old);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
-    eventually("it has reported", || {
+    eventually("the new node has reported", || {
         let list = ["node", "list", "--no-headers", "-o", "mtotal", "node4.t"];
-        (cluster.gantry_on(stay[0], &list).success().trim() != "?").then_some(())
+        (cluster.gantry_on(others[0], &list).success().trim() != "?").then_some(())
     });
 }
 

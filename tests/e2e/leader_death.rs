@@ -26,21 +26,21 @@ impl Seeded {
 
 /// The arguments of the n-th submission: mostly delays, with some instance creations in between.
 fn words(n: usize) -> Vec<String> {
-    let every = (N_DELAYS + N_INSTANCES) / N_INSTANCES;
+    let period = (N_DELAYS + N_INSTANCES) / N_INSTANCES;
     let name = format!("web{n}.t");
-    let mut words = match n % every {
+    let mut args = match n % period {
         0 => Cluster::fake_words(&name),
         remainder if remainder % 3 == 0 => vec!["debug", "delay", "-n", "node1.t", "0.05"],
         _ => vec!["debug", "delay", "0.1"],
     };
-    words.extend(["--submit", "--print-jobid"]);
-    words.into_iter().map(str::to_owned).collect()
+    args.extend(["--submit", "--print-jobid"]);
+    args.into_iter().map(str::to_owned).collect()
 }
 
 /// Parses the job ID in the first line of a submission's output.
 fn number(submitted: &Finished) -> u64 {
     let first = submitted.success().lines().next().unwrap_or_default();
-    first.parse().unwrap_or_else(|_| panic!("no job number: {submitted}"))
+    first.parse().unwrap_or_else(|_| panic!("no job ID: {submitted}"))
 }
 
 fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u64>>) {
@@ -49,11 +49,11 @@ fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u6
         if n >= N_DELAYS + N_INSTANCES {
             return;
         }
-        let words = words(n);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let args = words(n);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
         // A command that starts while the daemon is down fails without submitting anything.
-        let submitted = eventually("a daemon takes the job", || {
-            let submitted = cluster.spawn(1, &words).finish();
+        let submitted = eventually("a daemon accepts the job", || {
+            let submitted = cluster.spawn(1, &args).finish();
             (!submitted.stderr.contains("no daemon answers")).then_some(submitted)
         });
         acknowledged.lock().expect("no panic").push(number(&submitted));
@@ -61,8 +61,8 @@ fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u6
 }
 
 fn killed_under_load(seed: u64) {
-    let mut random = Seeded(seed);
-    let n_before = usize::try_from(random.below(40)).expect("small") + 8;
+    let mut rng = Seeded(seed);
+    let n_before = usize::try_from(rng.below(40)).expect("small") + 8;
     let mut cluster = Cluster::of_one();
     let mut daemon = cluster.nodes[0].daemon.take().expect("it runs");
     let acknowledged = Mutex::new(Vec::new());
@@ -82,14 +82,14 @@ fn killed_under_load(seed: u64) {
 
     let acknowledged = acknowledged.into_inner().expect("no panic");
     let expected: BTreeSet<u64> = acknowledged.iter().copied().collect();
-    assert_eq!(expected.len(), N_DELAYS + N_INSTANCES, "seed {seed}: a number was given twice");
+    assert_eq!(expected.len(), N_DELAYS + N_INSTANCES, "seed {seed}: a job ID was used twice");
     let is_final = |status: &str| ["success", "error", "canceled"].contains(&status);
     let jobs = eventually("every job ends", || {
         let jobs = cluster.jobs();
         jobs.iter().all(|(_, status)| is_final(status)).then_some(jobs)
     });
-    let there: BTreeSet<u64> = jobs.iter().map(|(id, _)| *id).collect();
-    assert_eq!(there, expected, "seed {seed}: each submission is one job, and none is lost");
+    let actual: BTreeSet<u64> = jobs.iter().map(|(id, _)| *id).collect();
+    assert_eq!(actual, expected, "seed {seed}: each submission is one job, and none is lost");
     let failed: Vec<_> = jobs.iter().filter(|(_, status)| status != "success").collect();
     assert!(failed.is_empty(), "seed {seed}: {failed:?}");
     eventually("all instances run", || {

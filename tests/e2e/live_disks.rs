@@ -37,9 +37,9 @@ fn with_writer() -> Cluster {
 }
 
 /// Parses the numbers in all complete lines that start with `prefix`.
-fn numbers(text: &str, word: &str) -> Vec<u64> {
+fn numbers(text: &str, prefix: &str) -> Vec<u64> {
     let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    lines.filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
+    lines.filter_map(|line| line.strip_prefix(prefix)?.trim().parse().ok()).collect()
 }
 
 /// The number of the last block that the guest has written to its first disk.
@@ -48,7 +48,10 @@ fn last_block(cluster: &Cluster) -> u64 {
     let path = ids.success().split(['\'', ',']).find(|part| part.starts_with('/'));
     let bytes = std::fs::read(path.expect("a path")).expect("the disk");
     let sectors = bytes.chunks(512).skip(1);
-    sectors.map(|it| u32::from_le_bytes([it[0], it[1], it[2], it[3]]).into()).max().expect("some")
+    sectors
+        .map(|sector| u32::from_le_bytes([sector[0], sector[1], sector[2], sector[3]]).into())
+        .max()
+        .expect("some")
 }
 
 /// Asserts that the guest cycles through all its blocks on the configured disk. Returns the last
@@ -57,9 +60,9 @@ fn assert_writes(cluster: &Cluster) -> u64 {
     let from = last_block(cluster);
     let console = console::open(cluster, 1, "web1.t", "");
     let last = eventually("the guest has checked all blocks", || {
-        let said = console.stdout();
-        assert!(!said.contains("LOST"), "{said}");
-        numbers(&said, "ACK").pop().filter(|last| *last > from + BLOCKS)
+        let stdout = console.stdout();
+        assert!(!stdout.contains("LOST"), "{stdout}");
+        numbers(&stdout, "ACK").pop().filter(|last| *last > from + BLOCKS)
     });
     assert!(last_block(cluster) >= last);
     last
@@ -84,30 +87,32 @@ fn listed(cluster: &Cluster, field: &str) -> String {
 }
 
 /// Runs a command while the daemon of `node` crashes once at a failpoint of a node call.
-fn crash(cluster: &mut Cluster, line: &str, point: (usize, &str, &str)) -> Finished {
-    crash_and(cluster, line, point, |_| {})
+fn crash(cluster: &mut Cluster, line: &str, node: usize, call: &str, failpoint: &str) -> Finished {
+    crash_and(cluster, line, node, call, failpoint, |_| {})
 }
 
 /// Like [`crash`], but calls `while_down` before it restarts the daemon.
 fn crash_and(
     cluster: &mut Cluster,
     line: &str,
-    (node, call, at): (usize, &str, &str),
-    meanwhile: impl FnOnce(&Cluster),
+    node: usize,
+    call: &str,
+    failpoint: &str,
+    while_down: impl FnOnce(&Cluster),
 ) -> Finished {
     cluster.stop(node);
-    cluster.start_as(node, &Launch::crash_at(call, at));
+    cluster.start_as(node, &Launch::crash_at(call, failpoint));
     cluster.wait_for_reports();
     let client = cluster.spawn(1, &line.split(' ').collect::<Vec<_>>());
     assert_eq!(cluster.wait_end(node).signal(), Some(9));
-    meanwhile(cluster);
+    while_down(cluster);
     cluster.start(node);
     client.finish()
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
+fn a_snapshot_of_a_running_guest_is_consistent() {
     let cluster = with_writer();
     let before = last_block(&cluster);
     assert!(run(&cluster, "instance snapshot web1.t").success().contains("snap1"));
@@ -118,10 +123,10 @@ fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
     assert!(run(&cluster, "instance revert-snapshot -f web1.t snap1").failure(1).contains("shut"));
     run(&cluster, "instance shutdown --timeout 0 web1.t").success();
     run(&cluster, "instance revert-snapshot -f web1.t snap1").success();
-    let kept = last_block(&cluster);
-    assert!((before..=after).contains(&kept), "{before} {kept} {after}");
+    let restored = last_block(&cluster);
+    assert!((before..=after).contains(&restored), "{before} {restored} {after}");
     run(&cluster, "instance startup web1.t").success();
-    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), &format!("FOUND {kept}\n"));
+    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), &format!("FOUND {restored}\n"));
     run(&cluster, "instance remove -f --shutdown-timeout 0 web1.t").success();
     cluster.assert_nothing_left();
 }
@@ -130,7 +135,7 @@ fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
 #[ignore = "needs QEMU"]
 fn a_snapshot_whose_result_is_lost_is_taken_again() {
     let mut cluster = with_writer();
-    crash(&mut cluster, "instance snapshot web1.t a", (2, "instance.snapshot", "after-effect"))
+    crash(&mut cluster, "instance snapshot web1.t a", 2, "instance.snapshot", "after-effect")
         .success();
     assert_eq!(cluster.disk_files().len(), 4);
     run(&cluster, "instance remove-snapshot -f web1.t a").success();
@@ -161,7 +166,7 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
 #[ignore = "needs QEMU"]
 fn a_conversion_continues_after_a_crash_of_the_daemon() {
     let mut cluster = with_writer();
-    crash(&mut cluster, CONVERT, (2, "instance.copy-disks", "after-effect")).success();
+    crash(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-effect").success();
     assert_eq!(listed(&cluster, "disk_template"), "sharedfile");
     assert_writes(&cluster);
 }
@@ -175,12 +180,11 @@ fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
         let copy = OpenOptions::new().write(true).open(attached_copy(cluster, 2, &originals));
         copy.and_then(|file| file.write_all_at(&[1], SECOND_DISK_BYTES - 1)).expect("written");
     };
-    let point = (2, "instance.copy-disks", "after-record");
-    let said = crash_and(&mut cluster, CONVERT, point, damage);
+    let output = crash_and(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-record", damage);
     let last_block = SECOND_DISK_BYTES - 4096;
     let expected =
         format!("the copy of disk 1 differs from the original in the block at byte {last_block}");
-    assert!(said.failure(1).contains(&expected), "{}", said.failure(1));
+    assert!(output.failure(1).contains(&expected), "{}", output.failure(1));
     assert_eq!(cluster.disk_files(), originals);
     assert_writes(&cluster);
 }
@@ -199,10 +203,9 @@ fn a_guest_stays_if_the_new_node_does_not_store_what_it_is_sent() {
         std::fs::remove_file(&copy).expect("removed");
         File::create(copy).and_then(|file| file.set_len(SECOND_DISK_BYTES)).expect("created");
     };
-    let point = (2, "instance.copy-disks", "before-intent");
-    let said = crash_and(&mut cluster, MOVE, point, replace);
+    let output = crash_and(&mut cluster, MOVE, 2, "instance.copy-disks", "before-intent", replace);
     let expected = "the copy of disk 1 differs from the original in the block at byte 1048576";
-    assert!(said.failure(1).contains(expected), "{}", said.failure(1));
+    assert!(output.failure(1).contains(expected), "{}", output.failure(1));
     assert_eq!((cluster.disk_files(), cluster.qemus(3).len()), (originals, 0));
     assert_writes(&cluster);
 }
@@ -221,9 +224,9 @@ fn a_running_guest_moves_with_its_disks_and_back() {
 }
 
 /// A crash of either daemon breaks the connection of the disk copy.
-fn assert_move_is_taken_back(at: (usize, &str, &str)) {
+fn assert_move_is_taken_back(node: usize, call: &str, failpoint: &str) {
     let mut cluster = with_writer();
-    crash(&mut cluster, MOVE, at).failure(1);
+    crash(&mut cluster, MOVE, node, call, failpoint).failure(1);
     assert_eq!(listed(&cluster, "pnode"), "node2.t");
     assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
     assert_writes(&cluster);
@@ -235,20 +238,20 @@ fn assert_move_is_taken_back(at: (usize, &str, &str)) {
 #[test]
 #[ignore = "needs QEMU"]
 fn a_guest_stays_if_its_copies_break_before_its_memory_is_sent() {
-    assert_move_is_taken_back((2, "instance.migrate", "before-intent"));
+    assert_move_is_taken_back(2, "instance.migrate", "before-intent");
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_stays_if_the_new_node_forgets_it() {
-    assert_move_is_taken_back((3, "instance.accept", "after-record"));
+fn a_guest_stays_if_the_new_node_crashes_after_accepting_it() {
+    assert_move_is_taken_back(3, "instance.accept", "after-record");
 }
 
 #[test]
 #[ignore = "needs QEMU"]
 fn a_guest_that_belongs_to_the_new_node_continues_there_after_a_crash() {
     let mut cluster = with_writer();
-    crash(&mut cluster, MOVE, (3, "instance.resume", "after-intent")).success();
+    crash(&mut cluster, MOVE, 3, "instance.resume", "after-intent").success();
     assert_eq!(listed(&cluster, "pnode"), "node3.t");
     assert_writes(&cluster);
 }

@@ -28,34 +28,34 @@ fn the_daemons_own_user_needs_no_certificate() {
     }
     cluster.gantry(&["debug", "delay", "0.01"]).success();
     let mode = std::fs::metadata(state_dir).expect("there").permissions().mode();
-    assert_eq!(mode & 0o777, 0o700, "no group, nobody else");
+    assert_eq!(mode & 0o777, 0o700, "only the owner has access");
     // Use another directory, because the daemon recreates missing certificates in its own.
     let address = &cluster.node(1).address;
-    let none = cluster.place.join("none");
-    let none = none.display().to_string();
-    cluster.run(&["node", "list", "--state-dir", &none, "--endpoint", address]).failure(5);
+    let empty_dir = cluster.place.join("none");
+    let empty_dir = empty_dir.display().to_string();
+    cluster.run(&["node", "list", "--state-dir", &empty_dir, "--endpoint", address]).failure(5);
 }
 
 // covers: C210
 #[test]
 #[ignore = "needs root"]
-fn a_member_of_the_readers_group_looks_and_changes_nothing() {
+fn a_member_of_the_reader_group_has_read_only_access() {
     assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
     cluster.start_as(1, &groups("gantry-no-such-group", "nogroup"));
-    let seen = cluster.gantry_as(NOBODY, &["node", "list", "--no-headers", "-o", "name"]);
-    assert_eq!(seen.success(), "node1.t\n");
+    let listed = cluster.gantry_as(NOBODY, &["node", "list", "--no-headers", "-o", "name"]);
+    assert_eq!(listed.success(), "node1.t\n");
     let refused = cluster.gantry_as(NOBODY, &["debug", "delay", "0.01"]);
     assert!(refused.failure(1).contains("the role reader does not allow"), "{refused}");
     let read = cluster.gantry_as(NOBODY, &["node", "list", "--endpoint", "127.0.0.1:9"]);
-    assert!(read.failure(1).contains("Permission denied"), "the files are closed to it: {read}");
+    assert!(read.failure(1).contains("Permission denied"), "the reader can open the files: {read}");
 }
 
 // covers: C210
 #[test]
 #[ignore = "needs root"]
-fn a_member_of_the_admins_group_may_do_everything() {
+fn a_member_of_the_admin_group_may_do_everything() {
     assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
@@ -66,7 +66,7 @@ fn a_member_of_the_admins_group_may_do_everything() {
 // covers: C210 C213
 #[test]
 #[ignore = "needs root"]
-fn others_are_told_what_they_lack() {
+fn other_users_are_told_which_group_they_need() {
     assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
@@ -79,7 +79,7 @@ fn others_are_told_what_they_lack() {
 }
 
 #[test]
-fn a_certificate_for_a_reader_lets_it_look_from_afar_until_the_authority_is_replaced() {
+fn a_reader_certificate_allows_remote_queries_until_the_ca_is_replaced() {
     let cluster = Cluster::of_one();
     let out = cluster.place.join("reader");
     let address = cluster.node(1).address.clone();
@@ -90,42 +90,50 @@ fn a_certificate_for_a_reader_lets_it_look_from_afar_until_the_authority_is_repl
         let mode = std::fs::metadata(out.join(file)).expect("written").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{file}");
     }
-    let far = |words: &[&str]| {
-        let mut all = words.to_vec();
-        all.extend(["--state-dir", &dir, "--endpoint", &address]);
-        cluster.run(&all)
+    let run_remotely = |args: &[&str]| {
+        let mut all_args = args.to_vec();
+        all_args.extend(["--state-dir", &dir, "--endpoint", &address]);
+        cluster.run(&all_args)
     };
-    far(&["node", "list"]).success();
-    let refused = far(&["debug", "delay", "0.01"]);
+    run_remotely(&["node", "list"]).success();
+    let refused = run_remotely(&["debug", "delay", "0.01"]);
     assert!(refused.failure(1).contains("the role reader does not allow"), "{refused}");
-    let own = format!("{dir}-of-its-own");
-    let another = far(&["cluster", "issue-certificate", "--role", "admin", "--out", &own, "me"]);
+    let admin_dir = format!("{dir}-of-its-own");
+    let another = run_remotely(&[
+        "cluster",
+        "issue-certificate",
+        "--role",
+        "admin",
+        "--out",
+        &admin_dir,
+        "me",
+    ]);
     assert!(another.failure(1).contains("the role reader does not allow"), "{another}");
     let log = cluster.node(1).daemon.as_ref().expect("it runs").stderr();
-    let told = log.lines().any(|line| {
+    let is_logged = log.lines().any(|line| {
         line.contains("an operator's certificate was issued") && line.contains("monitoring")
     });
-    assert!(told, "{log}");
+    assert!(is_logged, "{log}");
     cluster.gantry(&["cluster", "renew-crypto", "--new-cluster-certificate", "--force"]).success();
-    let stale = far(&["node", "list"]);
+    let stale = run_remotely(&["node", "list"]);
     assert!(!stale.is_success(), "{stale}");
 }
 
 #[test]
-fn a_revoked_certificate_opens_nothing_and_the_others_stay() {
+fn a_revoked_certificate_is_rejected_and_the_others_stay_valid() {
     let cluster = Cluster::of_one();
     let address = cluster.node(1).address.clone();
     let issue = |name: &str| {
         let dir = cluster.place.join(name).display().to_string();
-        let words = ["cluster", "issue-certificate", "--role", "admin", "--out", &dir, name];
-        let id = cluster.json(&words)["id"].as_str().expect("an id").to_owned();
+        let args = ["cluster", "issue-certificate", "--role", "admin", "--out", &dir, name];
+        let id = cluster.json(&args)["id"].as_str().expect("an id").to_owned();
         (dir, id)
     };
     let [(stolen, id), (kept, _)] = ["stolen", "kept"].map(issue);
-    let far = |dir: &str| {
+    let run_remotely = |dir: &str| {
         cluster.run(&["debug", "delay", "0.01", "--state-dir", dir, "--endpoint", &address])
     };
-    far(&stolen).success();
+    run_remotely(&stolen).success();
     let mistyped: String = id.chars().rev().collect::<String>().replace('-', "");
     let unknown = cluster.gantry(&["cluster", "revoke-certificate", &mistyped]);
     assert!(unknown.failure(1).contains("has issued no certificate with id"), "{unknown}");
@@ -133,9 +141,9 @@ fn a_revoked_certificate_opens_nothing_and_the_others_stay() {
     let list =
         cluster.gantry(&["cluster", "list-certificates", "--no-headers", "-o", "holder,revoked"]);
     assert_eq!(list.success(), "stolen Y\nkept   N\n");
-    let refused = far(&stolen);
+    let refused = run_remotely(&stolen);
     assert!(refused.failure(1).contains("your certificate was revoked"), "{refused}");
-    far(&kept).success();
+    run_remotely(&kept).success();
     let node = cluster.json(&["node", "list", "-o", "uuid"]);
     let node = node[0]["uuid"].as_str().expect("an id");
     let refused = cluster.gantry(&["cluster", "revoke-certificate", node]);

@@ -93,12 +93,12 @@ fn two_clients_at_once_run_the_command_once() {
     let go = cluster.place.join("go");
     let command =
         format!("echo ran >>{}; until [ -e {} ]; do sleep 0.1; done", path(&log), path(&go));
-    let words = ["cluster", "maintain", "-f", "-n", "node2.t", "--", &command];
-    let clients = [cluster.spawn(1, &words), cluster.spawn(1, &words)];
+    let args = ["cluster", "maintain", "-f", "-n", "node2.t", "--", &command];
+    let clients = [cluster.spawn(1, &args), cluster.spawn(1, &args)];
     eventually("both wait for the command", || {
         clients
             .iter()
-            .all(|it| it.stdout().contains("Running") || !it.stderr().is_empty())
+            .all(|client| client.stdout().contains("Running") || !client.stderr().is_empty())
             .then_some(())
     });
     std::fs::write(go, "").expect("written");
@@ -134,7 +134,8 @@ fn an_upgrade_restarts_each_daemon_with_the_installed_program_while_a_job_runs()
     let upgraded = cluster.line("cluster upgrade -f");
     for node in 1..=3 {
         let running = std::fs::metadata(format!("/proc/{}/exe", cluster.daemon_pid(node)));
-        let inodes = [running, installed.metadata()].map(|it| it.expect("it exists").ino());
+        let inodes =
+            [running, installed.metadata()].map(|metadata| metadata.expect("it exists").ino());
         assert_eq!(inodes[0], inodes[1], "{upgraded}");
     }
     assert_eq!(cluster.line(&format!("job list --no-headers -o status {job}")).trim(), "running");
@@ -143,7 +144,7 @@ fn an_upgrade_restarts_each_daemon_with_the_installed_program_while_a_job_runs()
 
 // covers: S181 V61
 #[test]
-fn an_offline_former_voter_that_returns_loses_its_guests_if_that_is_wanted() {
+fn maintain_node_health_stops_the_guests_of_an_offline_voter_that_returns() {
     let mut cluster = with_guests(Cluster::of_voters(3));
     cluster.kill(2);
     cluster.line("node modify -f --offline yes --auto-promote node2.t");

@@ -8,7 +8,7 @@ use crate::rig::Cluster;
 const QUESTIONS: usize = 400;
 
 #[test]
-fn an_actor_that_was_asked_a_lot_at_once_answers_all_and_goes_on() {
+fn an_actor_answers_a_burst_of_requests_and_keeps_working() {
     let cluster = Cluster::of_one();
     let state_dir = cluster.node(1).state_dir.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -10,14 +10,14 @@ const MASTER_IP: &str = "10.77.0.100";
 
 /// The nodes whose interface has the master IP.
 fn holders(cluster: &Cluster) -> Vec<usize> {
-    let machines = cluster.machines.as_ref().expect("it has some");
+    let machines = cluster.machines.as_ref().expect("network namespaces");
     (1..=N_NODES).filter(|node| machines.has_address(*node, MASTER_IP)).collect()
 }
 
 /// Asks the daemon at the master IP for the name of the master.
 fn master_outside(cluster: &Cluster) -> Option<String> {
-    let said = cluster.ask_outside(MASTER_IP, &["cluster", "getmaster"]);
-    said.is_success().then(|| said.success().trim().to_owned())
+    let output = cluster.ask_outside(MASTER_IP, &["cluster", "getmaster"]);
+    output.is_success().then(|| output.success().trim().to_owned())
 }
 
 /// Waits until exactly one node has the master IP and answers there as the master. Returns it.
@@ -28,16 +28,16 @@ fn wait_for_one(cluster: &Cluster) -> usize {
 /// Like [`wait_for_one`], but the node must not be `former`.
 fn wait_for_another(cluster: &Cluster, former: usize) -> usize {
     eventually("another machine alone has the address", || {
-        let [heir] = holders(cluster)[..] else { return None };
-        let says = master_outside(cluster)?;
-        (heir != former && says == format!("node{heir}.t")).then_some(heir)
+        let [owner] = holders(cluster)[..] else { return None };
+        let master = master_outside(cluster)?;
+        (owner != former && master == format!("node{owner}.t")).then_some(owner)
     })
 }
 
 // covers: S5 P63 P81 C265 C26 C29 C30
 #[test]
 #[ignore = "needs iproute2 and root"]
-fn the_address_is_where_the_master_is_and_nowhere_else() {
+fn only_the_master_has_the_master_ip() {
     let machines = Machines::made(N_NODES);
     let mut cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     assert_eq!(holders(&cluster), [0; 0]);
@@ -47,9 +47,9 @@ fn the_address_is_where_the_master_is_and_nowhere_else() {
     cluster.gantry(&["cluster", "deactivate-master-ip", "--yes"]).success();
     eventually("nobody has the address", || holders(&cluster).is_empty().then_some(()));
     cluster.gantry(&["cluster", "activate-master-ip"]).success();
-    eventually("it is said where the address is", || {
-        let shown = format!("Master IP: {MASTER_IP} on node{}.t", wait_for_one(&cluster));
-        cluster.gantry(&["cluster", "info"]).success().contains(&shown).then_some(())
+    eventually("cluster info shows the node with the address", || {
+        let expected = format!("Master IP: {MASTER_IP} on node{}.t", wait_for_one(&cluster));
+        cluster.gantry(&["cluster", "info"]).success().contains(&expected).then_some(())
     });
 
     // After a kill, no daemon is left on that node to remove the address.
@@ -59,7 +59,7 @@ fn the_address_is_where_the_master_is_and_nowhere_else() {
     cluster.start(first);
 
     // The daemon keeps running and is not told that it has lost the leadership.
-    let machines = cluster.machines.as_ref().expect("it has some");
+    let machines = cluster.machines.as_ref().expect("network namespaces");
     machines.cut(second);
     let third = wait_for_another(&cluster, second);
     machines.mend(second);

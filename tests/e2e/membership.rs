@@ -28,10 +28,10 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
     cluster.gantry(&["node", "remove", "node4.t"]).success();
     let left = cluster.wait_end(joiner);
     left.success();
-    let aside = std::fs::read_dir(&cluster.node(joiner).state_dir).expect("its directory");
-    let aside = aside.map(|entry| entry.expect("an entry").path());
-    let aside = aside.filter(|path| path.join("node.json").exists()).collect::<Vec<_>>();
-    assert!(!aside.is_empty() && aside.iter().all(|dir| !dir.join("node.pem").exists()));
+    let old_dirs = std::fs::read_dir(&cluster.node(joiner).state_dir).expect("its directory");
+    let old_dirs = old_dirs.map(|entry| entry.expect("an entry").path());
+    let old_dirs = old_dirs.filter(|path| path.join("node.json").exists()).collect::<Vec<_>>();
+    assert!(!old_dirs.is_empty() && old_dirs.iter().all(|dir| !dir.join("node.pem").exists()));
     let names = cluster.gantry(&["node", "list", "--no-headers", "-o", "name"]);
     assert_eq!(names.success().split_whitespace().count(), 3, "{names}");
     // The state directory can be used again.
@@ -43,17 +43,17 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
 
 // covers: D5 S26
 #[test]
-fn a_node_that_leaves_takes_nothing_out_of_a_directory_that_nodes_share() {
+fn a_removed_node_deletes_nothing_from_a_shared_directory() {
     let mut cluster = Cluster::of(2);
     for (instance, node) in [("web1", "node1.t"), ("web2", "node2.t")] {
-        let at = ["-n", node, "--no-start", "--no-install", instance];
+        let options = ["-n", node, "--no-start", "--no-install", instance];
         let add = ["instance", "add", "-t", "sharedfile", "-s", "1M", "-o", "none"];
-        cluster.gantry(&[&add[..], &at[..]].concat()).success();
+        cluster.gantry(&[&add[..], &options[..]].concat()).success();
     }
     let disks = |cluster: &Cluster| {
-        let of =
+        let count =
             |name| std::fs::read_dir(cluster.shared_disks().join(name)).map_or(0, Iterator::count);
-        (of("web1"), of("web2"))
+        (count("web1"), count("web2"))
     };
     assert_eq!(disks(&cluster), (1, 1));
     let template = ["instance", "list", "--no-headers", "-o", "disk_template", "web2"];
@@ -63,12 +63,12 @@ fn a_node_that_leaves_takes_nothing_out_of_a_directory_that_nodes_share() {
     assert_eq!(disks(&cluster), (1, 0));
     cluster.gantry(&["node", "remove", "node2.t"]).success();
     cluster.wait_end(2).success();
-    assert_eq!(disks(&cluster), (1, 0), "the disk of the other node is there");
+    assert_eq!(disks(&cluster), (1, 0), "the disk of the other node still exists");
 }
 
 // covers: C6 C7
 #[test]
-fn after_the_end_of_a_cluster_another_begins_in_its_directory() {
+fn a_new_cluster_can_use_the_directory_of_a_destroyed_one() {
     let mut cluster = Cluster::of_one();
     cluster.gantry(&["debug", "delay", "0.01"]).success();
     let first = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();

@@ -16,8 +16,8 @@ impl Two {
         let new = Cluster::of_one();
         let old = Cluster::named("east", 3, 4);
         for node in &old.nodes {
-            let both = format!("{}\n{}\n", path(&old.disks()), path(&new.disks()));
-            std::fs::write(node.state_dir.join("file-storage-paths"), both).expect("written");
+            let paths = format!("{}\n{}\n", path(&old.disks()), path(&new.disks()));
+            std::fs::write(node.state_dir.join("file-storage-paths"), paths).expect("written");
         }
         old.line(&format!("cluster modify --file-storage-dir {}", path(&new.disks())));
         let certificate = new.place.join("for-east");
@@ -54,64 +54,66 @@ fn add(cluster: &Cluster, options: &str) {
 #[ignore = "needs QEMU"]
 fn a_guest_boots_from_its_disk_in_the_new_cluster() {
     require_qemu();
-    let two = Two::new();
-    let words = two.old.add_words(4, "real.t", &[]);
-    two.old.gantry(&words.iter().map(String::as_str).collect::<Vec<_>>()).success();
-    add(&two.old, "-n east2.t --no-start idle.t");
-    add(&two.new, "-n node1.t own.t");
-    eventually("the guest has booted", || (two.new.n_boots() == 1).then_some(()));
-    two.merge("--groups rename").success();
-    eventually("it has booted again", || (two.new.n_boots() == 2).then_some(()));
+    let clusters = Two::new();
+    let args = clusters.old.add_words(4, "real.t", &[]);
+    clusters.old.gantry(&args.iter().map(String::as_str).collect::<Vec<_>>()).success();
+    add(&clusters.old, "-n east2.t --no-start idle.t");
+    add(&clusters.new, "-n node1.t own.t");
+    eventually("the guest has booted", || (clusters.new.n_boots() == 1).then_some(()));
+    clusters.merge("--groups rename").success();
+    eventually("the guest has booted again", || (clusters.new.n_boots() == 2).then_some(()));
     let expected = [("idle.t", "ADMIN_down"), ("own.t", "running"), ("real.t", "running")];
     let expected = expected.map(|(name, status)| (name.to_owned(), status.to_owned()));
-    eventually("what ran is running", || (two.new.instances() == expected).then_some(()));
-    two.old.one_qemu(4);
-    two.assert_merged();
+    eventually("the instances have their previous status", || {
+        (clusters.new.instances() == expected).then_some(())
+    });
+    clusters.old.one_qemu(4);
+    clusters.assert_merged();
 }
 
 #[test]
 fn conflicts_are_listed_before_anything_changes() {
-    let two = Two::new();
-    add(&two.old, "-n east1.t web1.t");
-    add(&two.new, "-n node1.t web1.t");
-    let refused = two.merge("--restart up");
-    let said = refused.failure(1);
-    assert!(said.contains("instance web1.t") && said.contains("--groups merge"), "{said}");
-    two.old.wait_status("web1.t", "running");
-    two.old.line("debug delay 0.001");
+    let clusters = Two::new();
+    add(&clusters.old, "-n east1.t web1.t");
+    add(&clusters.new, "-n node1.t web1.t");
+    let refused = clusters.merge("--restart up");
+    let stderr = refused.failure(1);
+    assert!(stderr.contains("instance web1.t") && stderr.contains("--groups merge"), "{stderr}");
+    clusters.old.wait_status("web1.t", "running");
+    clusters.old.line("debug delay 0.001");
 }
 
 /// The last node is moved long after the old cluster has lost its quorum.
 #[test]
 #[ignore = "needs QEMU"]
 fn a_merge_continues_after_a_node_was_down() {
-    let mut two = Two::new();
-    add(&two.old, "-n east3.t web1.t");
+    let mut clusters = Two::new();
+    add(&clusters.old, "-n east3.t web1.t");
     // The hook kills the last master candidate while the first one joins.
-    let hook = two.new.node(1).state_dir.join("hooks/node-add-pre.d/stop");
-    let pid = two.old.daemon_pid(3);
+    let hook = clusters.new.node(1).state_dir.join("hooks/node-add-pre.d/stop");
+    let pid = clusters.old.daemon_pid(3);
     crate::tools::script(&hook, &format!("[ $GANETI_NODE_NAME != east1.t ] || kill -9 {pid}"));
-    assert!(two.merge("--groups merge").failure(1).contains("--readd east3.t"));
-    assert!(two.new.gantry(&["cluster", "verify"]).stdout.contains("merge` again"));
-    two.old.wait_end(3);
-    two.old.launch_again(3);
-    let refused = two.old.gantry_on(3, &["local", "list"]);
+    assert!(clusters.merge("--groups merge").failure(1).contains("--readd east3.t"));
+    assert!(clusters.new.gantry(&["cluster", "verify"]).stdout.contains("merge` again"));
+    clusters.old.wait_end(3);
+    clusters.old.launch_again(3);
+    let refused = clusters.old.gantry_on(3, &["local", "list"]);
     assert!(!refused.stdout.contains("running"), "{refused}");
-    two.merge("--groups merge").success();
-    two.new.wait_status("web1.t", "running");
-    two.assert_merged();
+    clusters.merge("--groups merge").success();
+    clusters.new.wait_status("web1.t", "running");
+    clusters.assert_merged();
 }
 
 #[test]
 fn a_conflict_that_arises_during_the_shutdown_leaves_the_old_cluster_in_service() {
-    let two = Two::new();
-    add(&two.old, "-n east1.t web1.t");
-    let hook = two.old.node(1).state_dir.join("hooks/instance-stop-pre.d/add");
-    let new = two.new.node(1);
+    let clusters = Two::new();
+    add(&clusters.old, "-n east1.t web1.t");
+    let hook = clusters.old.node(1).state_dir.join("hooks/instance-stop-pre.d/add");
+    let new = clusters.new.node(1);
     let program = env!("CARGO_BIN_EXE_gantry");
     let add = "instance add -H fake --no-nics -o noop -t diskless -n node1.t web1.t";
     crate::tools::script(&hook, &format!("{program} {add} --state-dir {}", path(&new.state_dir)));
-    assert!(two.merge("--groups merge").failure(1).contains("stays in service"));
-    two.old.wait_status("web1.t", "running");
-    assert_eq!(two.new.line("cluster list-tags"), "");
+    assert!(clusters.merge("--groups merge").failure(1).contains("stays in service"));
+    clusters.old.wait_status("web1.t", "running");
+    assert_eq!(clusters.new.line("cluster list-tags"), "");
 }

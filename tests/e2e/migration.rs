@@ -17,11 +17,11 @@ fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
         std::fs::write(list, text).expect("the list of the node");
     }
     let image = format!("os-image={}", cluster.image());
-    let words = ["instance", "add", "-n", "node2.t", "--no-nics", "-t", "sharedfile", "-s", "4M"];
+    let args = ["instance", "add", "-n", "node2.t", "--no-nics", "-t", "sharedfile", "-s", "4M"];
     let small = ["-B", "maxmem=32,minmem=32", "-O", &image];
     let parameters = parameters(&cluster);
     let hypervisor = ["-H", &parameters];
-    cluster.gantry(&[&words[..], &small, &hypervisor, &[NAME]].concat()).success();
+    cluster.gantry(&[&args[..], &small, &hypervisor, &[NAME]].concat()).success();
     console::wait_says(&console::open(&cluster, 1, NAME, ""), "TICK 1");
     cluster
 }
@@ -68,7 +68,7 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
     assert_runs_on(&cluster, 3, 2);
     let console = console::open(&cluster, 1, NAME, "");
     console::wait_says(&console, "TICK");
-    assert!(!console.stdout().contains("UP"), "it has not booted: {}", console.stdout());
+    assert!(!console.stdout().contains("UP"), "the guest has rebooted: {}", console.stdout());
     eventually("the move is among the events", || {
         let info = cluster.gantry(&["instance", "info", NAME]);
         info.success().contains("moved, now running on node3.t").then_some(())
@@ -80,7 +80,7 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
 // covers: I17
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
+fn a_guest_that_its_new_node_cannot_load_continues_on_the_old_one() {
     require_qemu();
     let cluster = with_guest(|cluster| format!("kvm:kvm_path={}", forgetful_qemu(cluster)));
     let refused = migrate(&cluster, "node3.t");
@@ -93,7 +93,7 @@ fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
 // covers: I17
 #[test]
 #[ignore = "needs QEMU"]
-fn a_migration_ends_with_its_job_and_the_guest_stays() {
+fn canceling_the_job_aborts_the_migration_and_the_guest_stays() {
     require_qemu();
     // Non-zero memory at 1 MiB/s leaves enough time to cancel.
     let cluster = with_guest(|cluster| {
@@ -103,8 +103,8 @@ fn a_migration_ends_with_its_job_and_the_guest_stays() {
         format!("kvm:kvm_extra=-device loader\\,file={path}\\,addr=0x1000000")
     });
     cluster.gantry(&["cluster", "modify", "-H", "kvm:migration_bandwidth=1"]).success();
-    let words = ["instance", "migrate", "-f", "-n", "node3.t", "--submit", NAME];
-    cluster.gantry(&words).success();
+    let args = ["instance", "migrate", "-f", "-n", "node3.t", "--submit", NAME];
+    cluster.gantry(&args).success();
     let (job, _) = cluster.jobs().pop().expect("it was submitted");
     let job_text = job.to_string();
     eventually("its memory is being sent", || {
@@ -142,13 +142,13 @@ fn an_evacuation_waits_for_the_migrations_that_it_submits() {
 // covers: Z24
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_whose_disks_have_come_and_gone_moves_with_them() {
+fn a_guest_migrates_after_disks_were_hotplugged_and_unplugged() {
     require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     for change in ["add:size=2M", "add:size=2M", "1:remove"] {
         let changed = cluster.gantry(&["instance", "modify", "--disk", change, NAME]);
-        let said = changed.success();
-        assert!(!said.contains("restart") && !said.contains("WARNING"), "{changed}");
+        let stdout = changed.success();
+        assert!(!stdout.contains("restart") && !stdout.contains("WARNING"), "{changed}");
     }
     let files = std::fs::read_dir(cluster.shared_disks().join(NAME)).expect("its directory");
     assert_eq!(files.count(), 2, "the file of the removed disk is gone");
@@ -173,7 +173,7 @@ fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_start_without_the_master_has_the_disks_that_were_plugged() {
+fn a_local_start_includes_hotplugged_disks() {
     require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     for change in ["add:size=2M", "add:size=2M", "1:remove"] {
@@ -181,13 +181,13 @@ fn a_start_without_the_master_has_the_disks_that_were_plugged() {
     }
     cluster.gantry_on(2, &["local", "stop", "--force", "--timeout", "0", NAME]).success();
     cluster.gantry_on(2, &["local", "start", "--force", "--yes-do-it", NAME]).success();
-    let words = std::fs::read(format!("/proc/{}/cmdline", cluster.one_qemu(2).pid)).expect("read");
-    assert_eq!(String::from_utf8_lossy(&words).matches("virtio-blk-pci").count(), 2);
+    let args = std::fs::read(format!("/proc/{}/cmdline", cluster.one_qemu(2).pid)).expect("read");
+    assert_eq!(String::from_utf8_lossy(&args).matches("virtio-blk-pci").count(), 2);
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_cloud_guest_takes_its_seed_along_also_after_its_parameters_have_changed() {
+fn a_cloud_guest_migrates_with_its_seed_after_its_parameters_have_changed() {
     require_qemu();
     let cluster = Cluster::of(2);
     cluster.gantry(&["image", "add", &cluster.image()]).success();

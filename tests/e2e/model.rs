@@ -27,12 +27,12 @@ fn an_instance_keeps_its_address_and_gets_the_link_of_its_new_group() {
     ] {
         run(&cluster, line).success();
     }
-    let place = || listed(&cluster, "instance", "pnode,nic.ips,nic.links");
-    assert_eq!(place(), "node1.t|10.0.0.2|br1");
+    let location = || listed(&cluster, "instance", "pnode,nic.ips,nic.links");
+    assert_eq!(location(), "node1.t|10.0.0.2|br1");
     run(&cluster, "instance change-group web1").failure(1);
     run(&cluster, "network connect -N link=br2 net1 rack2").success();
     run(&cluster, "instance change-group web1").success();
-    assert_eq!(place(), "node2.t|10.0.0.2|br2");
+    assert_eq!(location(), "node2.t|10.0.0.2|br2");
     assert_eq!(listed(&cluster, "network", "free_count,inst_list"), "4|web1.t");
     assert_eq!(listed(&cluster, "group", "name,pinst_cnt"), "default|0\nrack2|1");
 }
@@ -61,7 +61,7 @@ fn a_guest_boots_from_its_disk_after_it_was_changed_and_renamed() {
 
 // covers: C24 C41 C46 Q27
 #[test]
-fn a_drained_queue_refuses_jobs_and_a_filter_holds_them_over_a_restart() {
+fn a_drained_queue_refuses_jobs_and_a_filter_holds_them_across_a_restart() {
     let mut cluster = Cluster::of_one();
     run(&cluster, "cluster queue drain").success();
     assert!(run(&cluster, "debug delay 0.001").failure(1).contains("marked for drain"));

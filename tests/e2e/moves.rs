@@ -29,10 +29,10 @@ fn assert_moved(cluster: &Cluster, content: &[u8]) {
     assert!(std::fs::read(files.first().expect("one")).expect("reads") == content);
 }
 
-fn crash(node: usize, call: &str, at: &str) {
+fn crash(node: usize, call: &str, failpoint: &str) {
     let (mut cluster, content) = with_instance();
     cluster.stop(node);
-    cluster.start_as(node, &Launch::crash_at(call, at));
+    cluster.start_as(node, &Launch::crash_at(call, failpoint));
     cluster.wait_for_reports();
     let client = cluster.spawn(1, &MOVE);
     assert_eq!(cluster.wait_end(node).signal(), Some(9));
@@ -50,12 +50,12 @@ fn the_copy_replaces_the_original_and_shows_its_progress() {
 }
 
 #[test]
-fn a_node_that_has_forgotten_its_offer_is_asked_again() {
+fn a_disk_is_offered_again_after_a_crash_of_the_source() {
     crash(2, "disk.offer", "after-record");
 }
 
 #[test]
-fn a_part_is_copied_again_if_its_result_is_lost() {
+fn a_chunk_is_copied_again_if_its_result_is_lost() {
     crash(3, "disk.fetch", "after-effect");
 }
 
@@ -71,9 +71,9 @@ fn a_disk_that_is_missing_does_not_move() {
 #[test]
 fn only_a_lost_disk_is_created_again() {
     let (cluster, _) = with_instance();
-    let words = ["instance", "recreate-disks", "-n", "node3.t", "--disk", "0:size=8M", "web1.t"];
-    assert!(cluster.gantry(&words).failure(1).contains("still exists"));
+    let args = ["instance", "recreate-disks", "-n", "node3.t", "--disk", "0:size=8M", "web1.t"];
+    assert!(cluster.gantry(&args).failure(1).contains("still exists"));
     std::fs::remove_file(cluster.disk_files().pop_first().expect("a disk")).expect("removed");
-    cluster.gantry(&words).success();
+    cluster.gantry(&args).success();
     assert_moved(&cluster, &vec![0; 8 << 20]);
 }

@@ -36,8 +36,8 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn add(cluster: &Cluster, more: &str) -> Finished {
-    run(cluster, &format!("{ADD} {more}"))
+fn add(cluster: &Cluster, options: &str) -> Finished {
+    run(cluster, &format!("{ADD} {options}"))
 }
 
 #[test]
@@ -47,19 +47,19 @@ fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluste
     run(&cluster, "cluster modify --enabled-hypervisors fake,kvm").success();
     run(&cluster, "os modify -H kvm:root_path=/dev/os tiny").success();
     run(&cluster, "os modify -H kvm:root_path=/dev/big tiny+big").success();
-    for more in [
+    for options in [
         " -o other a.t",
         " -o tiny+small b.t",
         " -o tiny+big c.t",
         ":root_path=/dev/own -o tiny+big d.t",
     ] {
-        run(&cluster, &format!("{add}{more}")).success();
+        run(&cluster, &format!("{add}{options}")).success();
     }
-    let listed =
+    let root_paths =
         || run(&cluster, "instance list --no-headers -o hv/root_path").success().replace('\n', " ");
-    assert_eq!(listed(), "/dev/vda1 /dev/os /dev/big /dev/own ");
+    assert_eq!(root_paths(), "/dev/vda1 /dev/os /dev/big /dev/own ");
     run(&cluster, "os modify -H kvm:root_path=default tiny+big").success();
-    assert_eq!(listed(), "/dev/vda1 /dev/os /dev/os /dev/own ");
+    assert_eq!(root_paths(), "/dev/vda1 /dev/os /dev/os /dev/own ");
     assert!(
         run(&cluster, "os modify -H kvm:firmware=uefi,machine_version=q35 tiny")
             .failure(1)
@@ -70,9 +70,9 @@ fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluste
 fn assert_told(cluster: &Cluster, variables: &[&str]) {
     let disk = std::fs::read(cluster.disk_files().first().expect("a disk")).expect("reads");
     let disk = String::from_utf8_lossy(&disk);
-    let told: Vec<_> = disk.lines().take_while(|line| *line != "END").collect();
+    let recorded: Vec<_> = disk.lines().take_while(|line| *line != "END").collect();
     for variable in variables {
-        assert!(told.contains(variable), "no {variable} in {told:#?}");
+        assert!(recorded.contains(variable), "no {variable} in {recorded:#?}");
     }
 }
 
@@ -80,7 +80,8 @@ fn is_in_any_file(dir: &Path, text: &[u8]) -> bool {
     std::fs::read_dir(dir).expect("lists").flatten().any(|entry| match entry.path() {
         path if path.is_dir() => is_in_any_file(&path, text),
         path if !path.is_file() => false,
-        path => std::fs::read(path).is_ok_and(|all| all.windows(text.len()).any(|it| it == text)),
+        path => std::fs::read(path)
+            .is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text)),
     })
 }
 
@@ -109,11 +110,11 @@ fn scripts_install_reinstall_and_rename_with_ganetis_variables() {
 
 // covers: X73 X74 X77 P51
 #[test]
-fn what_the_definition_does_not_accept_is_refused_and_leaves_nothing() {
+fn options_that_the_os_definition_rejects_are_refused_and_leave_nothing() {
     let cluster = Cluster::of_one();
     define(&cluster, 1, "echo no mirror >&2; exit 3");
     run(&cluster, "os modify --blacklisted yes tiny+small").success();
-    for (options, why) in [
+    for (options, message) in [
         ("-o other", "not in the search path"),
         ("-o ../os/tiny+big", "not in the search path"),
         ("-o tiny", "must include a variant"),
@@ -124,7 +125,7 @@ fn what_the_definition_does_not_accept_is_refused_and_leaves_nothing() {
         ("-o tiny+huge --force-variant", "no mirror"),
     ] {
         let refused = add(&cluster, options);
-        assert!(refused.failure(1).contains(why), "{options}: {}", refused.failure(1));
+        assert!(refused.failure(1).contains(message), "{options}: {}", refused.failure(1));
     }
     assert!(cluster.disk_files().is_empty() && cluster.instances().is_empty());
 }
@@ -152,29 +153,29 @@ fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let runs = || std::fs::read_to_string(dir.join("runs")).unwrap_or_default();
     eventually("the script runs", || (runs() == "once\n").then_some(()));
     interrupt(&mut cluster);
-    let why = client.finish().failure(1).to_owned();
+    let message = client.finish().failure(1).to_owned();
     let lock = std::fs::File::open(dir.join("runs")).expect("opens");
-    assert!(lock.try_lock().is_ok(), "all its processes have ended");
+    assert!(lock.try_lock().is_ok(), "all processes of the script have exited");
     assert_eq!((runs().as_str(), cluster.disk_files().len()), ("once\n", 0));
-    why
+    message
 }
 
 #[test]
 fn a_script_dies_with_its_daemon_and_is_not_run_again() {
-    let why = interrupted_by(|cluster| {
+    let message = interrupted_by(|cluster| {
         cluster.kill(1);
         cluster.start(1);
     });
-    assert!(why.contains("was interrupted"), "{why}");
+    assert!(message.contains("was interrupted"), "{message}");
 }
 
 #[test]
 fn a_script_ends_when_its_job_is_canceled() {
-    let why = interrupted_by(|cluster| {
+    let message = interrupted_by(|cluster| {
         let job = cluster.jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
-    assert!(why.contains("canceled"), "{why}");
+    assert!(message.contains("canceled"), "{message}");
 }
 
 // covers: S120 C127 C128 C129 C130 O57 X59 X71
@@ -208,12 +209,12 @@ fn a_scripts_output_reaches_the_log_while_it_runs_and_only_once() {
     std::fs::write(dir.join("go"), "").expect("written");
     let watched = run(&cluster, &format!("job watch {job}"));
     let lines: Vec<_> =
-        watched.success().lines().filter_map(|it| it.split_once("create: ")).collect();
-    assert_eq!(lines.iter().map(|it| it.1).collect::<Vec<_>>(), ["first", "last"]);
+        watched.success().lines().filter_map(|line| line.split_once("create: ")).collect();
+    assert_eq!(lines.iter().map(|(_, text)| *text).collect::<Vec<_>>(), ["first", "last"]);
 }
 
 #[test]
-fn another_os_is_checked_unless_the_change_is_forced() {
+fn an_os_change_is_checked_unless_it_is_forced() {
     let cluster = Cluster::of_one();
     define(&cluster, 1, "");
     add(&cluster, "-o tiny+big").success();
@@ -229,13 +230,13 @@ fn a_private_default_is_shown_by_name_and_excludes_a_public_one() {
     let cluster = Cluster::of_one();
     define(&cluster, 1, "");
     run(&cluster, "os modify --os-parameters-private word=sesame tiny").success();
-    let shown = run(&cluster, "os info tiny");
-    assert!(shown.success().contains("word: <redacted>") && !shown.success().contains("sesame"));
+    let info = run(&cluster, "os info tiny");
+    assert!(info.success().contains("word: <redacted>") && !info.success().contains("sesame"));
     assert!(run(&cluster, "os modify -O word=open tiny+big").failure(1).contains("both"));
 }
 
 #[test]
-fn a_hidden_value_without_its_key_is_not_repeated() {
+fn a_private_value_without_a_key_is_not_echoed() {
     let cluster = Cluster::of_one();
     for command in ["os modify", "instance modify", "instance add -t diskless"] {
         let refused = run(&cluster, &format!("{command} --os-parameters-private sesame web1.t"));
@@ -245,7 +246,7 @@ fn a_hidden_value_without_its_key_is_not_repeated() {
 }
 
 #[test]
-fn an_instance_like_another_one_gets_its_os_installed() {
+fn add_like_installs_the_os_of_the_original() {
     let cluster = Cluster::of_one();
     define(&cluster, 1, "echo installing $INSTANCE_NAME");
     add(&cluster, "-o tiny+big").success();
@@ -260,7 +261,7 @@ fn an_image_with_a_password_in_its_url_is_refused() {
 }
 
 #[test]
-fn an_instance_like_one_from_a_file_gets_that_file() {
+fn add_like_uses_the_image_file_of_the_original() {
     let cluster = Cluster::of_one();
     let dir = cluster.place.join("images");
     let state_dir = &cluster.node(1).state_dir;

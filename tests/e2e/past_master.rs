@@ -10,13 +10,13 @@ fn states(cluster: &Cluster, node: usize) -> String {
 }
 
 #[test]
-fn a_guest_is_stopped_and_started_at_its_machine_and_the_master_hears_of_it() {
+fn a_guest_is_stopped_and_started_locally_and_the_master_learns_of_it() {
     let mut cluster = Cluster::of(2);
-    let words: Vec<&str> = Cluster::fake_words(NAME)
+    let args: Vec<&str> = Cluster::fake_words(NAME)
         .into_iter()
         .map(|word| if word == "node1.t" { "node2.t" } else { word })
         .collect();
-    cluster.gantry(&words).success();
+    cluster.gantry(&args).success();
     let refused = cluster.gantry_on(2, &["local", "stop", NAME]);
     assert!(refused.failure(1).contains("gantry instance shutdown web1.t"), "{refused}");
 
@@ -25,24 +25,24 @@ fn a_guest_is_stopped_and_started_at_its_machine_and_the_master_hears_of_it() {
     let stopped = cluster.gantry_on(2, &["local", "stop", "--timeout", "0", "web1"]);
     assert!(stopped.success().starts_with("Instance web1.t was stopped on node2.t."));
     assert_eq!(states(&cluster, 2), "web1.t,down,1");
-    let unasked = cluster.gantry_on(2, &["local", "start", "web1"]);
-    assert!(unasked.failure(1).contains("Not confirmed"), "{unasked}");
+    let unconfirmed = cluster.gantry_on(2, &["local", "start", "web1"]);
+    assert!(unconfirmed.failure(1).contains("Not confirmed"), "{unconfirmed}");
     cluster.gantry_on(2, &["local", "start", "--yes-do-it", "web1"]).success();
     assert_eq!(states(&cluster, 2), "web1.t,running,1");
     let twice = cluster.gantry_on(2, &["local", "start", "--yes-do-it", "web1"]);
     assert!(twice.failure(1).contains("already running here"), "{twice}");
     // Local commands are only accepted from the same machine.
     let address = cluster.node(2).address.clone();
-    let far = cluster.gantry_on(2, &["local", "list", "--endpoint", &address]);
-    assert!(far.failure(1).contains("only works with the daemon of this machine"), "{far}");
+    let remote = cluster.gantry_on(2, &["local", "list", "--endpoint", &address]);
+    assert!(remote.failure(1).contains("only works with the daemon of this machine"), "{remote}");
 
     cluster.start(1);
-    let done = eventually("the master has heard of it", || {
+    let instances = eventually("the master knows of the local start", || {
         let info = cluster.json(&["instance", "list", "-o", "status,local_act"]);
         let text = info.to_string();
         (text.contains("running") && text.contains("\"start\"")).then_some(info)
     });
-    assert!(done.to_string().contains("node2.t"), "{done}");
+    assert!(instances.to_string().contains("node2.t"), "{instances}");
     let info = cluster.gantry(&["instance", "info", NAME]);
     assert!(info.success().contains("Done without the master: started on node2.t at "), "{info}");
 }

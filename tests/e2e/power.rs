@@ -16,9 +16,10 @@ impl Helper {
         let directory = cluster.node(1).state_dir.join("oob");
         fs::create_dir(&directory).expect("a directory");
         let helper = Self { directory };
-        let at = helper.directory.display();
-        let text =
-            format!("#!/bin/sh\necho \"$@\" > {at}/called\ncat {at}/data\nexit $(cat {at}/code)\n");
+        let dir = helper.directory.display();
+        let text = format!(
+            "#!/bin/sh\necho \"$@\" > {dir}/called\ncat {dir}/data\nexit $(cat {dir}/code)\n"
+        );
         fs::write(helper.directory.join("oob"), text).expect("written");
         let mode = fs::Permissions::from_mode(0o700);
         fs::set_permissions(helper.directory.join("oob"), mode).expect("it may be run");
@@ -37,7 +38,7 @@ impl Helper {
 
 // covers: T69 C115 C124 X201
 #[test]
-fn every_answer_of_a_helper_means_what_it_means_in_ganeti() {
+fn helper_responses_are_interpreted_as_in_ganeti() {
     let cluster = Cluster::of(2);
     let helper = Helper::new(&cluster);
     let parameter = format!("oob_program={}/oob", helper.directory.display());
@@ -52,19 +53,19 @@ fn every_answer_of_a_helper_means_what_it_means_in_ganeti() {
         (health, 1, &[]),
         ("", 1, &[]),
     ];
-    for (data, code, succeed) in cases {
+    for (data, code, successful_verbs) in cases {
         helper.says(data, code);
         for verb in ["on", "off", "cycle", "status", "health"] {
-            let (words, called) = match verb {
+            let (args, expected_call) = match verb {
                 "health" => (vec!["node", "health", "node2.t"], "health node2.t".to_owned()),
                 _ => {
                     (vec!["node", "power", "-f", verb, "node2.t"], format!("power-{verb} node2.t"))
                 }
             };
-            let ended = cluster.gantry(&words);
-            assert_eq!(helper.called(), called);
-            let succeeds = succeed.contains(&verb);
-            assert_eq!(ended.code(), Some(i32::from(!succeeds)), "{ended}");
+            let output = cluster.gantry(&args);
+            assert_eq!(helper.called(), expected_call);
+            let succeeds = successful_verbs.contains(&verb);
+            assert_eq!(output.code(), Some(i32::from(!succeeds)), "{output}");
             if verb == "off" {
                 let online = ["node", "modify", "-f", "-O", "no", "node2.t"];
                 if succeeds {

@@ -22,7 +22,7 @@ fn comes_again(cluster: &mut Cluster, node: usize) {
 
 // covers: C106 S139 T66
 #[test]
-fn a_voter_without_its_directory_comes_again_and_votes() {
+fn a_voter_without_its_directory_is_readded_and_votes() {
     let mut cluster = Cluster::of_voters(3);
     cluster.kill(3);
     fs::remove_dir_all(&cluster.node(3).state_dir).expect("its disk is gone");
@@ -34,7 +34,7 @@ fn a_voter_without_its_directory_comes_again_and_votes() {
 
 // covers: C106 S139
 #[test]
-fn a_node_that_has_lost_its_log_alone_keeps_its_guests() {
+fn a_node_that_has_lost_only_its_log_keeps_its_guests() {
     let mut cluster = Cluster::of_voters(3);
     let fake = ["-H", "fake", "-t", "diskless", "-o", "noop", "--no-nics", "-n", "node3.t"];
     cluster.gantry(&[&["instance", "add"], &fake[..], &["web1"]].concat()).success();
@@ -55,7 +55,7 @@ fn a_node_that_has_lost_its_log_alone_keeps_its_guests() {
 
 // covers: C106
 #[test]
-fn a_node_with_an_emptied_log_or_journal_does_nothing_before_it_comes_again() {
+fn a_node_with_an_emptied_log_or_journal_does_not_start_until_it_is_readded() {
     let mut cluster = Cluster::of_voters(3);
     cluster.kill(3);
     let state_dir = cluster.node(3).state_dir.clone();
@@ -63,14 +63,14 @@ fn a_node_with_an_emptied_log_or_journal_does_nothing_before_it_comes_again() {
         ("log/raft.redb", "it is empty, although this node has used it"),
         ("agent.redb", "the journal of node node3.t is gone"),
     ];
-    for (file, why) in files {
+    for (file, message) in files {
         let path = state_dir.join(file);
-        let kept = fs::read(&path).expect("it was used");
+        let original = fs::read(&path).expect("it was used");
         fs::write(&path, b"").expect("emptied");
         let refused = cluster.launch(3, &Launch::default()).finish();
         let text = refused.failure(2);
-        assert!(text.contains(why) && text.contains("gantry node add --readd"), "{text}");
-        fs::write(&path, kept).expect("as it was");
+        assert!(text.contains(message) && text.contains("gantry node add --readd"), "{text}");
+        fs::write(&path, original).expect("as it was");
     }
     for (file, _) in files {
         fs::write(state_dir.join(file), b"").expect("emptied");
@@ -82,7 +82,7 @@ fn a_node_with_an_emptied_log_or_journal_does_nothing_before_it_comes_again() {
 
 // covers: C106
 #[test]
-fn a_node_with_a_damaged_journal_comes_again_with_a_new_one() {
+fn a_node_with_a_damaged_journal_is_readded_with_a_new_one() {
     let mut cluster = Cluster::of(2);
     for damage in [|bytes: &mut Vec<u8>| bytes.truncate(9_000), |bytes: &mut Vec<u8>| bytes.fill(0)]
     {
@@ -123,7 +123,7 @@ fn a_node_that_was_removed_while_it_was_off_destroys_its_keys_when_it_is_back() 
 
 // covers: C106
 #[test]
-fn a_directory_of_a_node_takes_no_other_node() {
+fn a_node_directory_cannot_be_used_for_another_node() {
     let mut cluster = Cluster::of(2);
     cluster.stop(2).success();
     let token = cluster.token_for_name("node7.t");

@@ -22,7 +22,7 @@ fn voters(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
+fn one_of_three_voters_recovers_and_returning_old_voters_do_no_harm() {
     let mut cluster = Cluster::of_voters(3);
     fake_instance(&cluster, "web1", "node1.t");
     let before = cluster.jobs().len();
@@ -50,7 +50,7 @@ fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
     cluster.wait_for_reports();
     for node in [2, 3] {
         let log = cluster.node(node).state_dir.join("log");
-        eventually("an old voter puts its log away", || (!log.exists()).then_some(()));
+        eventually("an old voter sets its log aside", || (!log.exists()).then_some(()));
     }
     assert_eq!(voters(&cluster), ["node1.t"]);
     cluster.gantry(&["debug", "delay", "-n", "node3.t", "0.01"]).success();
@@ -65,7 +65,7 @@ fn one_of_three_goes_on_alone_and_an_old_voter_that_comes_back_does_no_harm() {
 }
 
 #[test]
-fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
+fn a_state_export_restores_the_cluster_on_an_empty_machine() {
     let mut cluster = Cluster::of_one();
     fake_instance(&cluster, "web1", "node1.t");
     let saved = cluster.place.join("saved");
@@ -76,9 +76,9 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
     let uuid = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
     // Trying out a backup must not take over a running cluster.
     let elsewhere = cluster.place.join("elsewhere");
-    let words = ["state", "import", "--node-name", "node1.t", "--cluster-key", path(&key)];
-    let words = [&words[..], &[path(&saved), "--state-dir", path(&elsewhere)]].concat();
-    let refused = cluster.run(&words);
+    let args = ["state", "import", "--node-name", "node1.t", "--cluster-key", path(&key)];
+    let args = [&args[..], &[path(&saved), "--state-dir", path(&elsewhere)]].concat();
+    let refused = cluster.run(&args);
     assert!(refused.failure(1).contains("the cluster is alive: node node1.t answers"), "{refused}");
     cluster.kill(1);
     // The state can also be exported from the log of a stopped node.
@@ -95,7 +95,7 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
     assert_eq!(cluster.json(&["cluster", "info"])["cluster"]["uuid"], uuid);
     // The former master candidates have the old key, so it must be rotated.
     let old = fs::read(&key).expect("the copy");
-    eventually("there is another key", || {
+    eventually("the key is rotated", || {
         let new = fs::read(state_dir.join("cluster.key")).expect("a key");
         (new != old).then_some(())
     });
@@ -112,7 +112,7 @@ fn a_saved_state_makes_the_cluster_again_on_an_empty_machine() {
 
 /// The new master must not mistake the voter's old log for the current one.
 #[test]
-fn an_old_voter_that_is_wanted_again_at_once_gets_the_new_log() {
+fn an_old_voter_that_is_promoted_immediately_gets_the_new_log() {
     let mut cluster = Cluster::of_voters(3);
     for node in [1, 2, 3] {
         cluster.kill(node);
@@ -126,7 +126,7 @@ fn an_old_voter_that_is_wanted_again_at_once_gets_the_new_log() {
 }
 
 #[test]
-fn nobody_recovers_a_cluster_that_has_a_master() {
+fn recovery_is_refused_while_the_cluster_has_a_master() {
     let mut cluster = Cluster::of_voters(3);
     let certificate = cluster.node(3).state_dir.join("admin.pem");
     eventually("node 3 can ask the others", || certificate.exists().then_some(()));
@@ -136,7 +136,7 @@ fn nobody_recovers_a_cluster_that_has_a_master() {
 }
 
 #[test]
-fn an_only_node_goes_on_with_an_older_log_when_somebody_accepts_the_loss() {
+fn a_single_node_continues_with_an_older_log_if_the_operator_accepts_the_loss() {
     let mut cluster = Cluster::of_one();
     let log = cluster.node(1).state_dir.join("log/raft.redb");
     cluster.stop(1).success();
@@ -163,7 +163,7 @@ fn an_only_node_goes_on_with_an_older_log_when_somebody_accepts_the_loss() {
 }
 
 #[test]
-fn an_only_node_goes_on_without_its_journal() {
+fn a_single_node_recovers_without_its_journal() {
     let mut cluster = Cluster::of_one();
     cluster.stop(1).success();
     fs::write(cluster.node(1).state_dir.join("agent.redb"), [7; 9_000]).expect("damaged");
@@ -177,14 +177,14 @@ fn an_only_node_goes_on_without_its_journal() {
 
 /// Two old voters that return together are a majority of the old membership.
 #[test]
-fn an_old_voter_that_is_wanted_again_before_it_returns_gets_the_new_log() {
+fn an_old_voter_that_is_promoted_before_it_returns_gets_the_new_log() {
     let mut cluster = Cluster::of_voters(3);
     cluster.kill(1);
     cluster.kill(2);
     cluster.stop(3).success();
     go_on_alone(&mut cluster, 3);
-    let wanted = ["node", "modify", "--submit", "--master-candidate", "yes", "node1.t"];
-    cluster.gantry_on(3, &wanted).success();
+    let promote = ["node", "modify", "--submit", "--master-candidate", "yes", "node1.t"];
+    cluster.gantry_on(3, &promote).success();
     cluster.launch_again(1);
     cluster.launch_again(2);
     let voters = || {
@@ -198,7 +198,7 @@ fn an_old_voter_that_is_wanted_again_before_it_returns_gets_the_new_log() {
 
 /// The old master is the only voter in its own log, so no Raft peer contacts it.
 #[test]
-fn the_master_of_an_earlier_recovery_gives_way_to_that_of_a_later_one() {
+fn the_master_of_an_earlier_recovery_yields_to_the_master_of_a_later_one() {
     let mut cluster = Cluster::of_voters(3);
     for node in [1, 2, 3] {
         cluster.kill(node);
@@ -208,6 +208,6 @@ fn the_master_of_an_earlier_recovery_gives_way_to_that_of_a_later_one() {
     go_on_alone(&mut cluster, 2);
     cluster.launch_again(1);
     let outdated = cluster.node(1).state_dir.join("log-of-before");
-    eventually("the old master puts its log away", || outdated.exists().then_some(()));
+    eventually("the old master sets its log aside", || outdated.exists().then_some(()));
     assert_eq!(cluster.master(2), 2);
 }

@@ -4,7 +4,7 @@ use crate::rig::{Cluster, Launch, Place, eventually, now_us};
 
 // covers: C106
 #[test]
-fn an_expired_token_is_refused_as_that() {
+fn an_expired_token_is_reported_as_expired() {
     let mut cluster = Cluster::of_one();
     let joiner = cluster.add_place_for_node();
     let issued = cluster.json(&["node", "add", "--valid", "1", "node2.t"]);
@@ -20,7 +20,7 @@ fn an_expired_token_is_refused_as_that() {
 
 // covers: C106
 #[test]
-fn a_used_token_is_refused_as_that() {
+fn a_used_token_is_reported_as_used() {
     let mut cluster = Cluster::of_one();
     let second = cluster.add_place_for_node();
     let third = cluster.add_place_for_node();
@@ -34,7 +34,7 @@ fn a_used_token_is_refused_as_that() {
 
 // covers: C106
 #[test]
-fn the_token_of_another_cluster_is_refused_as_that() {
+fn a_token_of_another_cluster_is_reported_as_such() {
     let mut old = Cluster::of_one();
     old.add_place_for_node();
     let token = old.token_for(2);
@@ -48,13 +48,13 @@ fn the_token_of_another_cluster_is_refused_as_that() {
     let text = refused.failure(1);
     assert!(text.contains("authority") || text.contains("another cluster"), "{refused}");
     // A token that was truncated while it was copied.
-    let cut = new.join(2, &token[..token.len() - 2]);
-    let text = cut.failure(1);
-    assert!(text.contains("incomplete or mistyped"), "{cut}");
+    let truncated = new.join(2, &token[..token.len() - 2]);
+    let text = truncated.failure(1);
+    assert!(text.contains("incomplete or mistyped"), "{truncated}");
 }
 
 #[test]
-fn a_second_daemon_of_a_directory_is_refused() {
+fn a_second_daemon_for_a_state_directory_is_refused() {
     let cluster = Cluster::of_one();
     let second = cluster.launch(1, &Launch::default()).finish();
     let text = second.failure(1);
@@ -91,5 +91,5 @@ fn a_directory_without_a_cluster_is_exit_code_5() {
     assert!(command.failure(5).contains(nowhere), "{command}");
     let daemon = cluster.run(&["daemon", "--state-dir", nowhere]);
     assert!(daemon.failure(5).contains("gantry cluster init"), "{daemon}");
-    assert!(!std::path::Path::new(nowhere).exists(), "a look must not make it");
+    assert!(!std::path::Path::new(nowhere).exists(), "the commands must not create the directory");
 }

@@ -7,15 +7,16 @@ use crate::backup::{content, disk_of, run};
 use crate::console;
 use crate::rig::{Cluster, Launch, eventually, path, require_qemu};
 
-pub(crate) fn add_repository(cluster: &Cluster, name: &str, place: &std::path::Path) {
-    let key = place.with_extension("key");
-    run(cluster, &format!("repository add --key-file {} {name} {}", path(&key), path(place)))
+pub(crate) fn add_repository(cluster: &Cluster, name: &str, location: &std::path::Path) {
+    let key = location.with_extension("key");
+    run(cluster, &format!("repository add --key-file {} {name} {}", path(&key), path(location)))
         .success();
 }
 
 fn write(cluster: &Cluster, text: &str) -> Vec<u8> {
     let disk = std::fs::File::options().write(true).open(disk_of(cluster, "web1.t"));
-    disk.and_then(|it| it.write_all_at(text.repeat(300_000).as_bytes(), 4096)).expect("written");
+    disk.and_then(|file| file.write_all_at(text.repeat(300_000).as_bytes(), 4096))
+        .expect("written");
     content(cluster, "web1.t")
 }
 
@@ -53,7 +54,7 @@ fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
     let export = "backup export -n node1.t --raw --include-private web1.t";
     run(&other, export).success();
     let config = std::fs::read_to_string(other.node(1).state_dir.join("export/web1.t/config.ini"));
-    assert!(config.is_ok_and(|it| it.contains("vcpus = 3") && it.contains("word = sesame")));
+    assert!(config.is_ok_and(|text| text.contains("vcpus = 3") && text.contains("word = sesame")));
 }
 
 #[test]
@@ -80,8 +81,9 @@ fn a_disk_is_only_overwritten_with_an_intact_backup() {
     assert!(content(&cluster, "web1.t") == old);
     let new = write(&cluster, "second");
     let directories = std::fs::read_dir(cluster.place.join("main/blobs")).expect("lists").flatten();
-    let blobs = directories.flat_map(|it| std::fs::read_dir(it.path()).expect("lists").flatten());
-    let largest = blobs.max_by_key(|it| it.metadata().expect("exists").len()).expect("a blob");
+    let blobs = directories
+        .flat_map(|directory| std::fs::read_dir(directory.path()).expect("lists").flatten());
+    let largest = blobs.max_by_key(|blob| blob.metadata().expect("exists").len()).expect("a blob");
     std::fs::write(largest.path(), "damage").expect("written");
     assert!(run(&cluster, "backup restore-disks -f web1.t").failure(1).contains("is damaged"));
     assert!(content(&cluster, "web1.t") == new);
@@ -113,9 +115,11 @@ fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
     let cluster = with_instance(1);
     back_up(&cluster, "first");
     let ids = listed(&cluster, "id");
-    for which in ["--instance web1".to_owned(), format!("{} 663a978f5d01d", ids[0])] {
+    for selection in ["--instance web1".to_owned(), format!("{} 663a978f5d01d", ids[0])] {
         assert!(
-            run(&cluster, &format!("backup forget -f {which}")).failure(1).contains("no backup")
+            run(&cluster, &format!("backup forget -f {selection}"))
+                .failure(1)
+                .contains("no backup")
         );
     }
     assert_eq!(listed(&cluster, "id"), ids);
@@ -125,8 +129,8 @@ fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
 fn a_mistyped_key_file_is_not_left_behind() {
     let cluster = with_instance(1);
     run(&cluster, "repository remove -f main").success();
-    let [key, place] = ["main.kye", "main"].map(|name| cluster.place.join(name));
-    let add = format!("repository add --key-file {} main {}", path(&key), path(&place));
+    let [key, location] = ["main.kye", "main"].map(|name| cluster.place.join(name));
+    let add = format!("repository add --key-file {} main {}", path(&key), path(&location));
     assert!(run(&cluster, &add).failure(1).contains("does not exist") && !key.exists());
 }
 
@@ -143,7 +147,7 @@ fn a_prune_removes_what_the_catalog_shows_as_expired() {
 }
 
 #[test]
-fn a_backup_is_made_once_if_the_daemon_dies_before_it_has_recorded_that() {
+fn a_backup_is_made_once_if_the_daemon_crashes_before_recording_it() {
     let mut cluster = with_instance(2);
     run(&cluster, "instance move -f -n node2.t web1.t").success();
     cluster.stop(2);
@@ -158,7 +162,7 @@ fn a_backup_is_made_once_if_the_daemon_dies_before_it_has_recorded_that() {
 
 #[test]
 #[ignore = "needs QEMU"]
-fn of_a_running_guest_only_the_changes_are_read() {
+fn a_second_backup_of_a_running_guest_reads_only_the_changes() {
     require_qemu();
     let cluster = Cluster::of_one();
     add_repository(&cluster, "main", &cluster.place.join("main"));

@@ -69,13 +69,13 @@ fn a_copy_keeps_its_networks_and_stays_stopped() {
     }
     cluster.line("backup create web1.t");
     cluster.line("backup restore -t file --from web1.t --net 0:mac=generate web2.t");
-    let wanted = "status,nic.links,nic.vlans";
-    assert_eq!(fields(&cluster, wanted, "web2.t"), fields(&cluster, wanted, "web1.t"));
+    let columns = "status,nic.links,nic.vlans";
+    assert_eq!(fields(&cluster, columns, "web2.t"), fields(&cluster, columns, "web1.t"));
 }
 
 #[test]
 #[ignore = "needs QEMU"]
-fn a_parameter_that_reaches_the_node_needs_a_signature_or_a_repetition() {
+fn a_parameter_that_affects_the_node_must_be_signed_or_repeated() {
     require_qemu();
     let cluster = Cluster::of_one();
     add_repository(&cluster, "main", &cluster.place.join("main"));
@@ -107,7 +107,7 @@ fn no_log_journal_or_state_export_has_the_key() {
 fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
     let cluster = with_instance(1);
     let old = back_up(&cluster, "first");
-    let [place, old_key, new_key] =
+    let [location, old_key, new_key] =
         ["main", "main.key", "new.key"].map(|name| cluster.place.join(name));
     let change = |key| format!("repository modify --new-key-file {} main", path(key));
     assert!(run(&cluster, &change(&old_key)).failure(1).contains("the present one"));
@@ -115,7 +115,7 @@ fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
     cluster.line("backup verify");
 
     let other = Cluster::of_one();
-    let add = |key| format!("repository add --key-file {} main {}", path(key), path(&place));
+    let add = |key| format!("repository add --key-file {} main {}", path(key), path(&location));
     run(&other, &add(&old_key)).failure(1);
     other.line(&add(&new_key));
     other.line("backup restore -t file --no-start --os-parameters-private word=sesame web1.t");

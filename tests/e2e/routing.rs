@@ -7,12 +7,12 @@ use crate::rig::{Cluster, require_qemu};
 // covers: C60 C62 C70
 #[test]
 #[ignore = "needs QEMU"]
-fn a_guest_is_reached_through_whichever_node_is_asked() {
+fn requests_about_a_guest_are_routed_from_any_node() {
     require_qemu();
     let cluster = Cluster::of(3);
-    let words = cluster.add_words(2, "web1.t", &[]);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    cluster.gantry(&words).success();
+    let args = cluster.add_words(2, "web1.t", &[]);
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    cluster.gantry(&args).success();
     cluster.one_qemu(2);
     assert_eq!((cluster.qemus(1), cluster.qemus(3)), (vec![], vec![]));
 

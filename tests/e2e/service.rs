@@ -21,10 +21,11 @@ impl Manager {
     fn hears(&self, line: &str) -> String {
         loop {
             let mut buffer = [0; 4096];
-            let heard = self.socket.recv(&mut buffer);
-            let n = heard.unwrap_or_else(|error| panic!("no {line} was told: {error}"));
-            let text = String::from_utf8_lossy(&buffer[..n]).into_owned();
-            if text.lines().any(|told| told == line) {
+            let received = self.socket.recv(&mut buffer);
+            let n_bytes =
+                received.unwrap_or_else(|error| panic!("no {line} was received: {error}"));
+            let text = String::from_utf8_lossy(&buffer[..n_bytes]).into_owned();
+            if text.lines().any(|message_line| message_line == line) {
                 return text;
             }
         }
@@ -32,7 +33,7 @@ impl Manager {
 }
 
 #[test]
-fn the_manager_is_told_when_the_daemon_is_ready_lives_and_stops() {
+fn the_daemon_sends_ready_watchdog_and_stopping_notifications() {
     let mut cluster = Cluster::made();
     let (manager, path) = Manager::in_place_of(&cluster);
     let env = vec![("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "200000".to_owned())];
@@ -46,27 +47,28 @@ fn the_manager_is_told_when_the_daemon_is_ready_lives_and_stops() {
 }
 
 #[test]
-fn the_doctor_of_a_running_node_finds_its_daemon() {
+fn doctor_checks_the_daemon_of_a_running_node() {
     let mut cluster = Cluster::of_one();
     let state_dir = cluster.node(1).state_dir.display().to_string();
-    let words = ["doctor", "--state-dir", &state_dir, "--json"];
+    let args = ["doctor", "--state-dir", &state_dir, "--json"];
     let verdict = |text: &str, check: &str| {
         let document: serde_json::Value = serde_json::from_str(text).expect("a document");
         let checks = document["checks"].as_array().cloned().expect("checks");
-        let found = checks.iter().find(|found| found["check"] == check).expect("it is checked");
-        found["verdict"].as_str().expect("a word").to_owned()
+        let entry = checks.iter().find(|entry| entry["check"] == check).expect("it is checked");
+        entry["verdict"].as_str().expect("a word").to_owned()
     };
-    let seen = cluster.run(&words);
-    let asked = ["daemon", "node", "certificates", "state directory", "address", "clock of master"];
-    for check in asked {
-        assert_eq!(verdict(&seen.stdout, check), "ok", "{check}: {seen}");
+    let output = cluster.run(&args);
+    let expected_checks =
+        ["daemon", "node", "certificates", "state directory", "address", "clock of master"];
+    for check in expected_checks {
+        assert_eq!(verdict(&output.stdout, check), "ok", "{check}: {output}");
     }
     // The report shows the resource limits of the daemon, not those of the command.
-    assert!(seen.stdout.contains("of the daemon"), "{seen}");
+    assert!(output.stdout.contains("of the daemon"), "{output}");
     cluster.stop(1).success();
-    let seen = cluster.run(&words);
-    assert_eq!(verdict(&seen.stdout, "daemon"), "failed", "{seen}");
-    assert_eq!(seen.code(), Some(1), "{seen}");
+    let output = cluster.run(&args);
+    assert_eq!(verdict(&output.stdout, "daemon"), "failed", "{output}");
+    assert_eq!(output.code(), Some(1), "{output}");
 }
 
 /// Sends an HTTP GET request and returns the raw response.
@@ -75,13 +77,13 @@ fn get(address: &str, path: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    response
 }
 
 #[test]
-fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
+fn metrics_cover_jobs_actors_and_the_daemon() {
     let mut cluster = Cluster::made();
     // The node's address is reserved for this test, and its port is free for TCP.
     let address = cluster.node(1).address.clone();
@@ -90,12 +92,12 @@ fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
     let add =
         ["instance", "add", "-t", "diskless", "--no-nics", "--no-install", "--ignore-ipolicy"];
     cluster.gantry(&[&add[..], &["-H", "fake", "-n", "node1.t", "web1.t"]].concat()).success();
-    let answer = get(&address, "/metrics");
+    let response = get(&address, "/metrics");
     assert!(
-        answer.contains(r#"gantry_instance_running{name="web1.t",node="node1.t"} 0"#),
-        "{answer}"
+        response.contains(r#"gantry_instance_running{name="web1.t",node="node1.t"} 0"#),
+        "{response}"
     );
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     for line in [
         "gantry_daemon_info{version=",
         "gantry_is_master 1",
@@ -110,7 +112,7 @@ fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
         "\ngantry_log_flushes_total ",
         "# EOF",
     ] {
-        assert!(answer.contains(line), "{line}: {answer}");
+        assert!(response.contains(line), "{line}: {response}");
     }
     assert!(get(&address, "/").starts_with("HTTP/1.1 404"));
 }

@@ -5,34 +5,36 @@ use crate::rig::{Cluster, eventually};
 
 // covers: Q20 C14
 #[test]
-fn another_daemon_takes_over_and_goes_on_with_the_jobs() {
+fn another_daemon_takes_over_and_continues_the_jobs() {
     let mut cluster = Cluster::of_voters(3);
     let mut add = Cluster::fake_words("web1.t");
-    add.iter_mut().filter(|word| **word == "node1.t").for_each(|word| *word = "node2.t");
+    for arg in add.iter_mut().filter(|arg| **arg == "node1.t") {
+        *arg = "node2.t";
+    }
     cluster.gantry(&add).success();
-    let old = cluster.agreed_master([1, 2]);
-    let stay = cluster.all_but(old);
+    let old = cluster.agreed_master(1, 2);
+    let others = cluster.all_but(old);
     // The client talks to a surviving node and keeps waiting across the change of master.
-    let waits = cluster.spawn_on(stay[0], &["debug", "delay", "3"]);
+    let client = cluster.spawn_on(others[0], &["debug", "delay", "3"]);
     eventually("the job runs", || {
         let running = |(_, status): &(u64, String)| status == "running";
         cluster.jobs().iter().any(running).then_some(())
     });
     cluster.kill(old);
-    waits.finish().success();
-    assert_ne!(cluster.agreed_master([stay[0], stay[1]]), old);
+    client.finish().success();
+    assert_ne!(cluster.agreed_master(others[0], others[1]), old);
     // The old master's changes are preserved, and the cluster accepts new jobs.
-    let list = cluster.gantry_on(stay[1], &["instance", "list", "--no-headers", "-o", "name"]);
+    let list = cluster.gantry_on(others[1], &["instance", "list", "--no-headers", "-o", "name"]);
     assert_eq!(list.success().trim(), "web1.t");
-    cluster.gantry_on(stay[1], &["debug", "delay", "0.1"]).success();
+    cluster.gantry_on(others[1], &["debug", "delay", "0.1"]).success();
     // The old master rejoins as a follower.
     cluster.start(old);
-    cluster.agreed_master([old, stay[0]]);
+    cluster.agreed_master(old, others[0]);
 }
 
 /// The roles of all nodes, sorted.
-fn roles(cluster: &Cluster, at: usize) -> String {
-    let list = cluster.gantry_on(at, &["node", "list", "--no-headers", "-o", "role"]);
+fn roles(cluster: &Cluster, observer: usize) -> String {
+    let list = cluster.gantry_on(observer, &["node", "list", "--no-headers", "-o", "role"]);
     let mut roles: Vec<&str> = list.success().split_whitespace().collect();
     roles.sort_unstable();
     roles.concat()
@@ -40,17 +42,17 @@ fn roles(cluster: &Cluster, at: usize) -> String {
 
 // covers: C13 C113 P30 P32 P34 P35
 #[test]
-fn the_old_master_is_taken_out_of_use_and_comes_back() {
+fn the_old_master_is_marked_offline_and_comes_back() {
     let mut cluster = Cluster::of_voters(3);
-    let old = cluster.agreed_master([1, 2]);
-    let [heir, third] = cluster.all_but(old)[..] else { panic!("three nodes") };
-    let waits = cluster.spawn_on(third, &["debug", "delay", "2"]);
+    let old = cluster.agreed_master(1, 2);
+    let [new_master, third] = cluster.all_but(old)[..] else { panic!("three nodes") };
+    let client = cluster.spawn_on(third, &["debug", "delay", "2"]);
     // As in Ganeti, the command runs on the future master.
-    let said = cluster.gantry_on(heir, &["cluster", "master-failover"]);
-    assert_eq!(said.success().trim(), format!("node{heir}.t is now the master."));
-    waits.finish().success();
+    let output = cluster.gantry_on(new_master, &["cluster", "master-failover"]);
+    assert_eq!(output.success().trim(), format!("node{new_master}.t is now the master."));
+    client.finish().success();
     assert_eq!(roles(&cluster, third), "CCM");
-    let master = cluster.agreed_master([heir, third]);
+    let master = cluster.agreed_master(new_master, third);
     let refused = cluster.gantry_on(master, &["cluster", "master-failover"]);
     assert!(refused.failure(1).contains("is already the master"), "{refused}");
     // When the command ends, the node has lost its vote and may be switched off.
@@ -61,26 +63,26 @@ fn the_old_master_is_taken_out_of_use_and_comes_back() {
     cluster.kill(old);
     assert_eq!(roles(&cluster, third), "CMO");
     cluster.gantry_on(third, &["debug", "delay", "0.1"]).success();
-    let back = ["node", "modify", "--offline", "no", "--force", &name];
-    let refused = cluster.gantry_on(heir, &back);
+    let mark_online = ["node", "modify", "--offline", "no", "--force", &name];
+    let refused = cluster.gantry_on(new_master, &mark_online);
     assert!(refused.failure(1).contains("de-offlined but fails to report its version"));
     cluster.start(old);
-    cluster.gantry_on(heir, &back).success();
+    cluster.gantry_on(new_master, &mark_online).success();
     assert_eq!(roles(&cluster, old), "CCM");
     eventually("all three vote again", || {
-        let info = cluster.gantry_on(heir, &["cluster", "info"]);
+        let info = cluster.gantry_on(new_master, &["cluster", "info"]);
         info.success().contains("node1.t, node2.t, node3.t").then_some(())
     });
-    let master = cluster.agreed_master([heir, third]);
+    let master = cluster.agreed_master(new_master, third);
     let next = format!("node{}.t", cluster.all_but(master)[0]);
-    let said = cluster.gantry_on(third, &["cluster", "master-failover", "--to", &next]);
-    assert_eq!(said.success().trim(), format!("{next} is now the master."));
+    let output = cluster.gantry_on(third, &["cluster", "master-failover", "--to", &next]);
+    assert_eq!(output.success().trim(), format!("{next} is now the master."));
 }
 
 #[test]
-fn a_node_whose_journal_is_still_open_when_it_starts_anew_starts_a_moment_later() {
+fn a_node_retries_its_restart_while_its_journal_is_locked() {
     let cluster = Cluster::of_voters(3);
-    let node = cluster.all_but(cluster.agreed_master([1, 2]))[0];
+    let node = cluster.all_but(cluster.agreed_master(1, 2))[0];
     let name = cluster.node(node).name.as_str();
     cluster.gantry(&["node", "modify", "--master-candidate", "no", name]).success();
     // The node restarts to become a Raft member again. The thread below already waits for the
@@ -92,11 +94,11 @@ fn a_node_whose_journal_is_still_open_when_it_starts_anew_starts_a_moment_later(
         journal
     });
     let modify = ["node", "modify", "--master-candidate", "yes", name];
-    let waits = cluster.spawn_on(cluster.all_but(node)[0], &modify);
+    let client = cluster.spawn_on(cluster.all_but(node)[0], &modify);
     eventually("the daemon cannot start", || {
-        let said = cluster.node(node).daemon.as_ref().expect("it runs").stderr();
-        said.contains("could not restart the node yet").then_some(())
+        let log = cluster.node(node).daemon.as_ref().expect("it runs").stderr();
+        log.contains("could not restart the node yet").then_some(())
     });
-    drop(holder.join().expect("has it"));
-    waits.finish().success();
+    drop(holder.join().expect("the thread has the lock"));
+    client.finish().success();
 }

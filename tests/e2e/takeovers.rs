@@ -41,10 +41,10 @@ enum Trouble {
 /// The time in microseconds and the job ID of each acknowledgment.
 type Acks = Mutex<Vec<(u64, u64)>>;
 
-fn submit(cluster: &Cluster, at: usize, ends: &AtomicBool, acks: &Acks) {
-    while !ends.load(Ordering::Relaxed) {
-        let said = cluster.spawn_on(at, &SUBMIT).finish();
-        let job = said.success().trim().parse().expect("the number of a job");
+fn submit(cluster: &Cluster, node: usize, should_stop: &AtomicBool, acks: &Acks) {
+    while !should_stop.load(Ordering::Relaxed) {
+        let output = cluster.spawn_on(node, &SUBMIT).finish();
+        let job = output.success().trim().parse().expect("a job ID");
         acks.lock().expect("no panic").push((now_us(), job));
     }
 }
@@ -56,35 +56,37 @@ fn signal(cluster: &Cluster, node: usize, signal: Signal) {
 
 /// Makes the master fail once. Returns the longest gap between two acknowledgments, and the
 /// acknowledged jobs.
-fn take_over(cluster: &mut Cluster, trouble: Trouble) -> (Duration, BTreeSet<u64>) {
-    let old = cluster.agreed_master([1, 2]);
-    let stay = cluster.all_but(old);
-    let ends = AtomicBool::new(false);
+fn take_over(cluster: &mut Cluster, failure: Trouble) -> (Duration, BTreeSet<u64>) {
+    let old = cluster.agreed_master(1, 2);
+    let others = cluster.all_but(old);
+    let should_stop = AtomicBool::new(false);
     let acks = Acks::default();
     let n_acks = || acks.lock().expect("no panic").len();
-    let cut = std::thread::scope(|scope| {
-        for at in &stay[..CLIENTS] {
+    let failed_at_us = std::thread::scope(|scope| {
+        for node in &others[..CLIENTS] {
             let cluster = &*cluster;
-            let ends = &ends;
+            let should_stop = &should_stop;
             let acks = &acks;
-            scope.spawn(move || submit(cluster, *at, ends, acks));
+            scope.spawn(move || submit(cluster, *node, should_stop, acks));
         }
-        let until = |what: &str, n: usize| {
-            eventually(what, || (n_acks() >= n).then_some(()));
+        let wait_for_acks = |description: &str, n: usize| {
+            eventually(description, || (n_acks() >= n).then_some(()));
         };
-        until("jobs are submitted", JOBS_AROUND);
-        let cut = now_us();
-        match trouble {
+        wait_for_acks("jobs are submitted", JOBS_AROUND);
+        let failed_at_us = now_us();
+        match failure {
             Trouble::Killed => signal(cluster, old, Signal::SIGKILL),
             Trouble::Stopped => signal(cluster, old, Signal::SIGSTOP),
             Trouble::CutOff => cluster.machines.as_ref().expect("made").cut(old),
         }
-        eventually("another one leads", || (cluster.master(stay[0]) != old).then_some(()));
-        until("jobs are submitted again", n_acks() + JOBS_AROUND);
-        ends.store(true, Ordering::Relaxed);
-        cut
+        eventually("another node is the master", || {
+            (cluster.master(others[0]) != old).then_some(())
+        });
+        wait_for_acks("jobs are submitted again", n_acks() + JOBS_AROUND);
+        should_stop.store(true, Ordering::Relaxed);
+        failed_at_us
     });
-    match trouble {
+    match failure {
         Trouble::Killed => {
             cluster.kill(old);
             cluster.start(old);
@@ -92,10 +94,11 @@ fn take_over(cluster: &mut Cluster, trouble: Trouble) -> (Duration, BTreeSet<u64
         Trouble::Stopped => signal(cluster, old, Signal::SIGCONT),
         Trouble::CutOff => cluster.machines.as_ref().expect("made").mend(old),
     }
-    cluster.agreed_master([old, stay[0]]);
+    cluster.agreed_master(old, others[0]);
     let mut acks = acks.into_inner().expect("no panic");
     acks.sort_unstable();
-    let gaps = acks.windows(2).filter(|pair| pair[1].0 > cut).map(|pair| pair[1].0 - pair[0].0);
+    let gaps =
+        acks.windows(2).filter(|pair| pair[1].0 > failed_at_us).map(|pair| pair[1].0 - pair[0].0);
     let gap = Duration::from_micros(gaps.max().expect("jobs around it"));
     (gap, acks.iter().map(|(_, job)| *job).collect())
 }
@@ -109,28 +112,28 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
     let n_each = std::env::var("GANTRY_TAKEOVERS").map_or(1, |n| n.parse().expect("a number"));
     let mut cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     for node in HOMES {
-        let words = cluster.add_words(node, &format!("web{node}.t"), &[]);
-        cluster.gantry(&words.iter().map(String::as_str).collect::<Vec<_>>()).success();
+        let args = cluster.add_words(node, &format!("web{node}.t"), &[]);
+        cluster.gantry(&args.iter().map(String::as_str).collect::<Vec<_>>()).success();
     }
     let guests = HOMES.map(|node| cluster.one_qemu(node));
-    let numbers = |cluster: &Cluster| -> BTreeSet<u64> {
+    let job_ids = |cluster: &Cluster| -> BTreeSet<u64> {
         cluster.jobs().into_iter().map(|(job, _)| job).collect()
     };
-    let before = numbers(&cluster);
-    let mut told = BTreeSet::new();
+    let before = job_ids(&cluster);
+    let mut acknowledged = BTreeSet::new();
     let mut gaps = Vec::new();
-    for trouble in [Trouble::Killed, Trouble::Stopped, Trouble::CutOff] {
-        let mut own: Vec<Duration> = Vec::new();
+    for failure in [Trouble::Killed, Trouble::Stopped, Trouble::CutOff] {
+        let mut failure_gaps: Vec<Duration> = Vec::new();
         for _ in 0..n_each {
-            let (gap, jobs) = take_over(&mut cluster, trouble);
-            own.push(gap);
-            told.extend(jobs);
+            let (gap, jobs) = take_over(&mut cluster, failure);
+            failure_gaps.push(gap);
+            acknowledged.extend(jobs);
         }
-        own.sort_unstable();
-        let median = own[own.len() / 2];
-        let worst = own[own.len() - 1];
-        say(&format!("master {trouble:?}, {n_each} times: median {median:?}, at most {worst:?}"));
-        gaps.extend(own);
+        failure_gaps.sort_unstable();
+        let median = failure_gaps[failure_gaps.len() / 2];
+        let worst = failure_gaps[failure_gaps.len() - 1];
+        say(&format!("master {failure:?}, {n_each} times: median {median:?}, at most {worst:?}"));
+        gaps.extend(failure_gaps);
     }
     let jobs = eventually("all jobs have ended", || {
         let jobs = cluster.jobs();
@@ -138,9 +141,10 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
     });
     let after: BTreeSet<u64> = jobs.into_iter().map(|(job, _)| job).collect();
     let done = &after - &before;
-    let n_lost = (&told - &done).len();
-    let n_repeated = (&done - &told).len();
-    let n_touched = guests.iter().zip(HOMES).filter(|(g, n)| cluster.one_qemu(*n) != **g).count();
+    let n_lost = (&acknowledged - &done).len();
+    let n_repeated = (&done - &acknowledged).len();
+    let n_touched =
+        guests.iter().zip(HOMES).filter(|(guest, node)| cluster.one_qemu(*node) != **guest).count();
     gaps.sort_unstable();
     let median = gaps[gaps.len() / 2];
     let p99 = gaps[(gaps.len() * 99).div_ceil(100) - 1];
@@ -148,7 +152,7 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
         "{} takeovers: median {median:?}, p99 {p99:?}; {} jobs acknowledged, {n_lost} lost, \
          {n_repeated} repeated; {n_touched} guests touched",
         gaps.len(),
-        told.len(),
+        acknowledged.len(),
     ));
     assert_eq!((n_lost, n_repeated, n_touched), (0, 0, 0));
     assert!(n_each == 1 || median <= MEDIAN_MAX, "{median:?}");

@@ -20,8 +20,8 @@ fn add(cluster: &Cluster, options: &str) {
     cluster.line(&format!("instance add -H fake --no-nics -o noop {options}"));
 }
 
-fn skipped(burnt: &str) -> Vec<&str> {
-    burnt.lines().filter_map(|line| Some(line.split_once(": skipped")?.0)).collect()
+fn skipped(output: &str) -> Vec<&str> {
+    output.lines().filter_map(|line| Some(line.split_once(": skipped")?.0)).collect()
 }
 
 // covers: C250 S243 S244
@@ -31,14 +31,15 @@ fn burnin_takes_a_real_guest_through_all_phases_and_leaves_nothing() {
     require_qemu();
     let cluster = Cluster::of(2);
     let options = format!("{SMALL} --shutdown-timeout 0 -O os-image={}", cluster.image());
-    let burnt = cluster.line(&format!("cluster burnin -t sharedfile {options} --rename other one"));
+    let output =
+        cluster.line(&format!("cluster burnin -t sharedfile {options} --rename other one"));
     let expected = [
         "- Replacing disks on the same nodes",
         "- Changing the secondary node",
         "- Moving",
         "- Adding and removing an interface",
     ];
-    assert_eq!(skipped(&burnt), expected);
+    assert_eq!(skipped(&output), expected);
     assert_eq!(cluster.line("backup list --no-headers"), "");
     cluster.assert_nothing_left();
 }
@@ -50,9 +51,9 @@ fn burnin_replaces_the_replicas_of_instances_in_parallel() {
     cluster.line(&format!(
         "cluster modify --enabled-disk-templates {template} --ipolicy-disk-templates {template}"
     ));
-    let burnt =
+    let output =
         cluster.line(&format!("cluster burnin -p -H fake -t {template} -o noop {SMALL} a b"));
-    assert!(burnt.contains("- Changing the secondary node\n"), "{burnt}");
+    assert!(output.contains("- Changing the secondary node\n"), "{output}");
     cluster.assert_nothing_left();
 }
 
@@ -70,7 +71,12 @@ fn burnin_refuses_a_name_that_is_in_use() {
 fn fates(cluster: &Cluster, nodes: &[&str]) -> Vec<Value> {
     let result = cluster.json(&[&["simulate"], nodes].concat());
     let stopped = result["forecast"]["stopped"].as_array().expect("a list");
-    stopped.iter().map(|it| json!([it["name"], it["after_ms"].is_u64(), it["new_node"]])).collect()
+    stopped
+        .iter()
+        .map(|instance| {
+            json!([instance["name"], instance["after_ms"].is_u64(), instance["new_node"]])
+        })
+        .collect()
 }
 
 // covers: S231
@@ -114,17 +120,18 @@ fn a_sanitized_configuration_has_neither_names_nor_secrets() {
 
 // covers: C253 S242
 #[test]
-fn the_shell_browses_a_stopped_cluster_and_removes_nothing_unasked() {
+fn the_shell_browses_a_stopped_cluster_and_removes_nothing_without_confirmation() {
     let mut cluster = Cluster::of_one();
     add(&cluster, "-t fake -s 4M web1.t");
-    let typed = |cluster: &Cluster, lines: &str| -> Finished {
+    let run_shell = |cluster: &Cluster, lines: &str| -> Finished {
         let input = cluster.place.join("typed");
         std::fs::write(&input, lines).expect("written");
         cluster.spawn_with(1, &["state", "shell"], Some(&input)).finish()
     };
-    assert!(typed(&cluster, "rm /instances/web1.t\ny\n").failure(1).contains("Not confirmed"));
+    assert!(run_shell(&cluster, "rm /instances/web1.t\ny\n").failure(1).contains("Not confirmed"));
     cluster.stop(1);
-    let browsed = typed(&cluster, "cd instances\nls\ncd web1.t/disks/0\ncat size\ncd ..\npwd\n");
+    let browsed =
+        run_shell(&cluster, "cd instances\nls\ncd web1.t/disks/0\ncat size\ncd ..\npwd\n");
     assert_eq!(browsed.success(), "web1.t/\n4\n/instances/web1.t/disks\n");
 }
 
@@ -158,14 +165,14 @@ fn a_virtual_cluster_is_stopped_and_started_by_its_scripts() {
     let dir = cluster.place.join("v");
     cluster.run(&["debug", "vcluster-setup", "-c", "2", path(&dir)]).success();
     let run = |name: &str| {
-        let words = [OsString::from(dir.join(name))];
-        Program::start(&cluster.place, &words, &[], None).finish().success().to_owned()
+        let args = [OsString::from(dir.join(name))];
+        Program::start(&cluster.place, &args, &[], None).finish().success().to_owned()
     };
     run("stop-all");
     assert_eq!(run("status-all"), "node1 is stopped\nnode2 is stopped\n");
     run("start-all");
     let state_dir = dir.join("node1");
-    eventually("it answers", || {
+    eventually("the cluster answers", || {
         cluster
             .run(&["cluster", "verify", "--state-dir", path(&state_dir)])
             .is_success()
@@ -177,16 +184,16 @@ fn a_virtual_cluster_is_stopped_and_started_by_its_scripts() {
 // covers: C36 O68
 #[test]
 fn the_queue_passes_its_own_test() {
-    let said = Cluster::of_one().line("debug test-jobqueue");
-    assert_eq!(said.lines().filter(|line| line.starts_with("ok ")).count(), 8, "{said}");
+    let stdout = Cluster::of_one().line("debug test-jobqueue");
+    assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 8, "{stdout}");
 }
 
 // covers: C37 O69
 #[test]
 fn the_test_of_secret_parameters_shows_only_their_names() {
     let cluster = Cluster::of_one();
-    let said = cluster.line("debug test-osparams --os-parameters-secret password=hunter2");
-    assert!(said.contains("Secret OS parameters: password"), "{said}");
+    let stdout = cluster.line("debug test-osparams --os-parameters-secret password=hunter2");
+    assert!(stdout.contains("Secret OS parameters: password"), "{stdout}");
     let (job, _) = cluster.jobs().pop().expect("its job");
     assert!(!cluster.job(job).to_string().contains("hunter2"));
 }
@@ -196,7 +203,7 @@ fn the_test_of_secret_parameters_shows_only_their_names() {
 fn wconfd_lists_the_locks_of_a_job() {
     let cluster = Cluster::of_one();
     let job = cluster.json(&["debug", "delay", "--submit", "600"])["job"].to_string();
-    eventually("it has its lock", || {
+    eventually("the job has its lock", || {
         cluster.line(&format!("debug wconfd listlocks {job}")).contains("exclusive").then_some(())
     });
     assert_eq!(cluster.line("debug wconfd listlocks 999"), "Answer: []\n");
@@ -209,7 +216,7 @@ fn the_watcher_writes_the_status_of_each_instance() {
     add(&cluster, "-t fake -s 4M --no-start web1.t");
     cluster.line("local watcher");
     let written = std::fs::read_to_string(cluster.node(1).state_dir.join("instance-status"));
-    assert_eq!(written.expect("it is there"), "web1.t ADMIN_down\n");
+    assert_eq!(written.expect("the file exists"), "web1.t ADMIN_down\n");
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn a_truncated_and_a_deleted_disk_are_found_and_repaired() {
 
 // covers: S203 S204 S210 S217 S219 C288 V80 V84 V85 V86 V87
 #[test]
-fn harep_fails_over_once_it_may() {
+fn harep_fails_over_once_a_tag_allows_it() {
     let mut cluster = Cluster::of(2);
     let tag = "ganeti:watcher:autorepair";
     cluster.line("cluster modify --enabled-hypervisors fake,kvm");
@@ -53,7 +53,7 @@ fn harep_fails_over_once_it_may() {
 }
 
 #[test]
-fn a_repair_does_nothing_if_its_reason_is_gone_when_it_gets_its_turn() {
+fn a_queued_repair_does_nothing_if_its_cause_is_gone() {
     let cluster = Cluster::of(2);
     cluster.line("cluster modify --enabled-hypervisors fake,kvm");
     cluster
@@ -71,7 +71,7 @@ fn a_repair_does_nothing_if_its_reason_is_gone_when_it_gets_its_turn() {
 }
 
 #[test]
-fn a_directory_that_takes_no_disks_is_found_and_an_unmounted_one_has_lost_none() {
+fn an_unusable_storage_directory_is_reported_and_its_disks_do_not_count_as_lost() {
     let cluster = Cluster::of_one();
     cluster
         .line("instance add -t sharedfile -s 4M --no-nics -o noop --no-install --no-start web1.t");

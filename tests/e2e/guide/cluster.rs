@@ -14,7 +14,7 @@ fn info_shows_what_modify_has_set() {
         assert!(info.contains(line), "no {line} in {info}");
     }
     assert_eq!(
-        shell.ok("gnt-cluster version").lines().next().map(|it| &it[..17]),
+        shell.ok("gnt-cluster version").lines().next().map(|line| &line[..17]),
         Some("Software version:")
     );
 }
@@ -28,9 +28,9 @@ fn a_file_is_copied_and_a_command_runs_on_every_node() {
     // The nodes share one file system, so the file already exists on both.
     let copied = shell.ok(&format!("gnt-cluster copyfile --json {}", file.display()));
     assert!(copied.contains("node1.t") && copied.contains("node2.t"), "{copied}");
-    let said = shell.ok(&format!("gnt-cluster command ls -l {}", file.display()));
-    assert_eq!(said.matches("motd").count(), 2, "{said}");
-    assert_eq!(said.matches("return code = 0").count(), 2, "{said}");
+    let stdout = shell.ok(&format!("gnt-cluster command ls -l {}", file.display()));
+    assert_eq!(stdout.matches("motd").count(), 2, "{stdout}");
+    assert_eq!(stdout.matches("return code = 0").count(), 2, "{stdout}");
 }
 
 // covers: S169
@@ -75,7 +75,7 @@ fn the_watcher_pauses_and_continues() {
 
 // covers: S197 S199 S200 S201 S202 C55 C56 C57 C103 C104 C105 O111
 #[test]
-fn every_kind_of_object_takes_tags() {
+fn every_kind_of_object_can_be_tagged() {
     let shell = Shell::with_instance(Cluster::of_one());
     shell.ok("gnt-network add --network=192.0.2.0/24 test");
     let objects = [

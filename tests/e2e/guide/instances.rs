@@ -22,12 +22,12 @@ fn an_instance_is_added_with_the_options_of_the_guide_and_removed() {
 #[test]
 fn a_batch_file_creates_all_its_instances() {
     let shell = Shell::new(Cluster::of_one());
-    let one = |name| {
+    let instance = |name| {
         json!({ "instance_name": name, "disk_template": "diskless", "os_type": "noop",
             "beparams": { "memory": "64M" } })
     };
     let file = shell.cluster.place.join("instances.json");
-    std::fs::write(&file, format!("[{}, {}]", one("a"), one("b"))).expect("written");
+    std::fs::write(&file, format!("[{}, {}]", instance("a"), instance("b"))).expect("written");
     shell.ok(&format!("gnt-instance batch-create {}", file.display()));
     assert_eq!(shell.list("instance", "name,status"), "a running\nb running");
 }
@@ -114,8 +114,8 @@ fn an_instance_follows_the_clusters_hypervisor_parameters_unless_it_has_its_own(
     shell.ok("gnt-instance modify -H cpu_type=qemu64,boot_order=disk instance1");
     shell.ok("gnt-cluster modify -H kvm:cpu_type=x86-64-v2");
     assert_eq!(values(), "qemu64 disk");
-    let known = shell.ok("gnt-cluster command 'qemu-system-x86_64 -cpu help'");
-    assert!(known.contains("Cooperlake"), "{known}");
+    let cpu_models = shell.ok("gnt-cluster command 'qemu-system-x86_64 -cpu help'");
+    assert!(cpu_models.contains("Cooperlake"), "{cpu_models}");
 }
 
 #[test]

@@ -44,8 +44,8 @@ impl Shell {
             ("PATH", format!("{}:/usr/bin:/bin", path(&place.join("bin")))),
             ("GANTRY_STATE_DIR", path(&self.cluster.node(node).state_dir).to_owned()),
         ];
-        let words = ["/bin/sh", "-c", line].map(OsString::from);
-        Program::start(place, &words, &env, Some(&place.join("yes"))).finish()
+        let args = ["/bin/sh", "-c", line].map(OsString::from);
+        Program::start(place, &args, &env, Some(&place.join("yes"))).finish()
     }
 
     /// Runs a command that must succeed, and returns its stdout.

@@ -18,7 +18,7 @@ fn with_interface() -> Shell {
 
 // covers: S122 S123 S124 S125 S127 S128 C94 C99 P26
 #[test]
-fn an_interface_gets_the_first_free_address_and_the_link_of_its_network() {
+fn a_nic_gets_the_first_free_address_and_the_link_of_its_network() {
     let shell = with_interface();
     assert_eq!(shell.list("instance", NIC), "192.0.2.2 bridged br100 test");
     assert_eq!(shell.list("network", "group_cnt,free_count"), "2 252");
@@ -28,7 +28,7 @@ fn an_interface_gets_the_first_free_address_and_the_link_of_its_network() {
 
 // covers: S129 S130
 #[test]
-fn an_interface_that_moves_to_another_network_gives_its_address_back() {
+fn a_nic_that_moves_to_another_network_releases_its_address() {
     let shell = with_interface();
     shell.ok("gnt-network add --network=198.51.100.0/24 test1");
     shell.ok("gnt-network connect --nic-parameters mode=bridged,link=br101 test1");
@@ -41,12 +41,12 @@ fn an_interface_that_moves_to_another_network_gives_its_address_back() {
 #[test]
 fn addresses_of_nodes_are_reserved_unless_conflicts_are_ignored() {
     let shell = Shell::new(Cluster::of_one());
-    let own = shell.list("node", "pip");
-    let subnet = format!("{}.0/24", own.rsplit_once('.').expect("IPv4").0);
+    let node_ip = shell.list("node", "pip");
+    let subnet = format!("{}.0/24", node_ip.rsplit_once('.').expect("IPv4").0);
     for (option, is_reserved) in [("", true), ("--no-conflicts-check", false)] {
         shell.ok(&format!("gnt-network add {option} --network={subnet} test"));
         let reserved = shell.list("network", "external_reservations");
-        assert_eq!(reserved.split(", ").any(|ip| ip == own), is_reserved, "{reserved}");
+        assert_eq!(reserved.split(", ").any(|ip| ip == node_ip), is_reserved, "{reserved}");
         shell.confirmed("gnt-network remove test");
     }
 }
@@ -69,12 +69,12 @@ fn an_address_inside_a_network_that_it_does_not_belong_to_is_a_conflict() {
 #[test]
 fn the_pool_skips_the_address_of_a_node_that_is_not_reserved() {
     let shell = Shell::with_instance(Cluster::of_one());
-    let own = shell.list("node", "pip");
-    let (prefix, last) = own.rsplit_once('.').expect("IPv4");
+    let node_ip = shell.list("node", "pip");
+    let (prefix, last) = node_ip.rsplit_once('.').expect("IPv4");
     let next = format!("{prefix}.{}", last.parse::<u8>().expect("a number") + 1);
     // As if the node had joined later.
     shell.ok(&format!("gnt-network add --no-conflicts-check --network {prefix}.0/24 lan"));
-    shell.ok(&format!("gnt-network modify --add-pools {own}-{next} lan"));
+    shell.ok(&format!("gnt-network modify --add-pools {node_ip}-{next} lan"));
     shell.ok("gnt-network connect lan default");
     shell.ok("gnt-instance modify --no-hotplug --net 0:modify,network=lan,ip=pool instance1");
     assert_eq!(shell.list("instance", "nic.ip/0"), next);

@@ -14,7 +14,7 @@ fn join(shell: &mut Shell, node: usize, printed: &str) {
 
 // covers: S138 S139 S149
 #[test]
-fn a_node_is_added_added_again_and_removed() {
+fn a_node_is_added_readded_and_removed() {
     let mut shell = Shell::new(Cluster::of_one());
     let node = shell.cluster.add_place_for_node();
     let printed = shell.ok("gnt-node add node2.t");
@@ -38,8 +38,8 @@ fn a_candidate_takes_the_master_role_and_every_node_knows() {
     shell.run_on(next, "gnt-cluster master-failover").success();
     for node in 1..=3 {
         eventually("the new master is known", || {
-            let said = shell.run_on(node, "gnt-cluster getmaster");
-            (said.success().trim() == format!("node{next}.t")).then_some(())
+            let output = shell.run_on(node, "gnt-cluster getmaster");
+            (output.success().trim() == format!("node{next}.t")).then_some(())
         });
     }
 }

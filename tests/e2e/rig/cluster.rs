@@ -31,8 +31,8 @@ pub(crate) struct Launch {
 
 impl Launch {
     /// Makes the daemon kill itself at this failpoint of this node call.
-    pub(crate) fn crash_at(call: &str, at: &str) -> Self {
-        Self { env: vec![("GANTRY_CRASH_AT", format!("{call}:{at}"))], ..Self::default() }
+    pub(crate) fn crash_at(call: &str, failpoint: &str) -> Self {
+        Self { env: vec![("GANTRY_CRASH_AT", format!("{call}:{failpoint}"))], ..Self::default() }
     }
 }
 
@@ -108,9 +108,14 @@ impl Cluster {
 
     /// Starts a cluster whose node names start with `prefix`. The first `n_members` nodes are Raft
     /// members.
-    pub(crate) fn named(stem: &'static str, pool: usize, n_nodes: usize) -> Self {
-        let mut cluster =
-            Self { nodes: Vec::new(), stem, place: Place::new(), pool, machines: None };
+    pub(crate) fn named(prefix: &'static str, n_members: usize, n_nodes: usize) -> Self {
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            stem: prefix,
+            place: Place::new(),
+            pool: n_members,
+            machines: None,
+        };
         cluster.add_place_for_node();
         cluster.init().success();
         cluster.start(1);
@@ -122,9 +127,10 @@ impl Cluster {
     /// No guest or disk may exist yet.
     pub(crate) fn sharing_fakes(self) -> Self {
         for node in &self.nodes[1..] {
-            let own = node.state_dir.join("fake");
-            std::fs::remove_dir_all(&own).expect("removed");
-            std::os::unix::fs::symlink(self.node(1).state_dir.join("fake"), own).expect("linked");
+            let fake_dir = node.state_dir.join("fake");
+            std::fs::remove_dir_all(&fake_dir).expect("removed");
+            std::os::unix::fs::symlink(self.node(1).state_dir.join("fake"), fake_dir)
+                .expect("linked");
         }
         self
     }
@@ -143,11 +149,11 @@ impl Cluster {
     /// Allocates a directory and an address for another node, and returns its number.
     pub(crate) fn add_place_for_node(&mut self) -> usize {
         let number = self.nodes.len() + 1;
-        let own = self.machines.as_ref().map(|machines| machines.address(number));
+        let netns_address = self.machines.as_ref().map(|machines| machines.address(number));
         self.nodes.push(Node {
             name: format!("{}{number}.t", self.stem),
             state_dir: self.place.join(&format!("n{number}")),
-            address: own.unwrap_or_else(|| self.place.address()),
+            address: netns_address.unwrap_or_else(|| self.place.address()),
             daemon: None,
         });
         number
@@ -158,7 +164,7 @@ impl Cluster {
         let disks = self.disks();
         let shared = self.shared_disks();
         let pool = self.pool.to_string();
-        let words = [
+        let args = [
             "cluster",
             "init",
             "--candidate-pool-size",
@@ -191,7 +197,7 @@ impl Cluster {
             "none",
             "cluster.t",
         ];
-        self.run(&words)
+        self.run(&args)
     }
 
     pub(crate) fn node(&self, node: usize) -> &Node {
@@ -219,8 +225,8 @@ impl Cluster {
         drop(std::fs::remove_file(&endpoint));
         let mut daemon = self.launch(node, launch);
         eventually(&format!("daemon of node {node} answers"), || {
-            if let Some(ended) = daemon.ended() {
-                panic!("the daemon ended: {ended}");
+            if let Some(output) = daemon.ended() {
+                panic!("the daemon ended: {output}");
             }
             endpoint.exists().then_some(())
         });
@@ -235,19 +241,19 @@ impl Cluster {
 
     pub(crate) fn launch(&self, node: usize, launch: &Launch) -> Program {
         let state_dir = &self.node(node).state_dir;
-        let mut words = self.through(node);
-        words.extend(launch.through.iter().map(OsString::from));
+        let mut args = self.through(node);
+        args.extend(launch.through.iter().map(OsString::from));
         let program = launch.program.as_deref().map_or(GANTRY, path);
-        words.extend([program, "daemon", "--state-dir", path(state_dir)].map(OsString::from));
-        words.extend(launch.args.iter().map(OsString::from));
-        Program::start(&self.place, &words, &launch.env, None)
+        args.extend([program, "daemon", "--state-dir", path(state_dir)].map(OsString::from));
+        args.extend(launch.args.iter().map(OsString::from));
+        Program::start(&self.place, &args, &launch.env, None)
     }
 
     /// The command prefix that runs a program in a node's network namespace. Empty if the cluster
     /// has no namespaces.
     fn through(&self, node: usize) -> Vec<OsString> {
-        let through = self.machines.as_ref().map(|machines| machines.through(node));
-        through.unwrap_or_default().into_iter().map(OsString::from).collect()
+        let wrapper = self.machines.as_ref().map(|machines| machines.through(node));
+        wrapper.unwrap_or_default().into_iter().map(OsString::from).collect()
     }
 
     fn daemon(&mut self, node: usize) -> &mut Program {
@@ -275,10 +281,10 @@ impl Cluster {
 
     /// Waits until a daemon exits on its own.
     pub(crate) fn wait_end(&mut self, node: usize) -> Finished {
-        let what = format!("the end of the daemon of node {node}");
-        let ended = eventually(&what, || self.daemon(node).ended());
+        let description = format!("the end of the daemon of node {node}");
+        let output = eventually(&description, || self.daemon(node).ended());
         self.nodes[node - 1].daemon = None;
-        ended
+        output
     }
 
     /// Waits until every node has reported its resources to the master.
@@ -286,21 +292,21 @@ impl Cluster {
         let n_nodes = self.nodes.len();
         eventually("all nodes have reported", || {
             let list = self.gantry(&["node", "list", "--no-headers", "-o", "mtotal"]);
-            let words: Vec<&str> = list.success().split_whitespace().collect();
-            (words.len() == n_nodes && !words.contains(&"?")).then_some(())
+            let values: Vec<&str> = list.success().split_whitespace().collect();
+            (values.len() == n_nodes && !values.contains(&"?")).then_some(())
         });
     }
 
     /// Runs a command that needs no cluster.
-    pub(crate) fn run(&self, words: &[&str]) -> Finished {
-        let words: Vec<OsString> =
-            std::iter::once(GANTRY).chain(words.iter().copied()).map(OsString::from).collect();
-        Program::start(&self.place, &words, &[], None).finish()
+    pub(crate) fn run(&self, args: &[&str]) -> Finished {
+        let args: Vec<OsString> =
+            std::iter::once(GANTRY).chain(args.iter().copied()).map(OsString::from).collect();
+        Program::start(&self.place, &args, &[], None).finish()
     }
 
     /// Runs a command against the first node, with that node's credentials.
-    pub(crate) fn gantry(&self, words: &[&str]) -> Finished {
-        self.spawn(1, words).finish()
+    pub(crate) fn gantry(&self, args: &[&str]) -> Finished {
+        self.spawn(1, args).finish()
     }
 
     /// Runs a command line that must succeed, and returns its stdout. Quoting is not supported.
@@ -309,67 +315,67 @@ impl Cluster {
     }
 
     /// Runs a command against `node`, with the first node's credentials.
-    pub(crate) fn gantry_at(&self, node: usize, words: &[&str]) -> Finished {
-        self.spawn(node, words).finish()
+    pub(crate) fn gantry_at(&self, node: usize, args: &[&str]) -> Finished {
+        self.spawn(node, args).finish()
     }
 
     /// Runs a command on `node`, with that node's own state directory and credentials.
-    pub(crate) fn gantry_on(&self, node: usize, words: &[&str]) -> Finished {
-        self.spawn_on(node, words).finish()
+    pub(crate) fn gantry_on(&self, node: usize, args: &[&str]) -> Finished {
+        self.spawn_on(node, args).finish()
     }
 
     /// Like [`Self::gantry_on`], but does not wait for the command.
-    pub(crate) fn spawn_on(&self, node: usize, words: &[&str]) -> Program {
+    pub(crate) fn spawn_on(&self, node: usize, args: &[&str]) -> Program {
         let state_dir = ["--state-dir", path(&self.node(node).state_dir)];
-        let all = [&[GANTRY], words, &state_dir].concat();
-        let all: Vec<OsString> = all.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &all, &[], None)
+        let argv = [&[GANTRY], args, &state_dir].concat();
+        let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
+        Program::start(&self.place, &argv, &[], None)
     }
 
     /// Like [`Self::gantry_at`], but does not wait for the command.
-    pub(crate) fn spawn(&self, node: usize, words: &[&str]) -> Program {
-        self.spawn_with(node, words, None)
+    pub(crate) fn spawn(&self, node: usize, args: &[&str]) -> Program {
+        self.spawn_with(node, args, None)
     }
 
     /// Starts a command that reads its input from a file.
-    pub(crate) fn spawn_with(&self, node: usize, words: &[&str], stdin: Option<&Path>) -> Program {
-        let mut all = vec![GANTRY, "--state-dir", path(&self.node(1).state_dir)];
-        all.extend(words);
+    pub(crate) fn spawn_with(&self, node: usize, args: &[&str], stdin: Option<&Path>) -> Program {
+        let mut argv = vec![GANTRY, "--state-dir", path(&self.node(1).state_dir)];
+        argv.extend(args);
         if node != 1 {
-            all.extend(["--endpoint", &self.node(node).address]);
+            argv.extend(["--endpoint", &self.node(node).address]);
         }
-        let all: Vec<OsString> = all.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &all, &[], stdin)
+        let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
+        Program::start(&self.place, &argv, &[], stdin)
     }
 
     /// Runs a command outside the nodes' namespaces, against the daemon that has this IP address.
-    pub(crate) fn ask_outside(&self, address: &str, words: &[&str]) -> Finished {
+    pub(crate) fn ask_outside(&self, address: &str, args: &[&str]) -> Finished {
         let endpoint = Machines::endpoint_at(address);
         let state_dir = &self.node(1).state_dir;
-        let mut all = self.through(0);
-        let to = ["--state-dir", path(state_dir), "--endpoint", &endpoint];
-        all.extend([&[GANTRY], words, &to].concat().into_iter().map(OsString::from));
-        Program::start(&self.place, &all, &[], None).finish()
+        let mut argv = self.through(0);
+        let options = ["--state-dir", path(state_dir), "--endpoint", &endpoint];
+        argv.extend([&[GANTRY], args, &options].concat().into_iter().map(OsString::from));
+        Program::start(&self.place, &argv, &[], None).finish()
     }
 
     /// Runs a command as another user, which only root can do.
-    pub(crate) fn gantry_as(&self, uid: u32, words: &[&str]) -> Finished {
+    pub(crate) fn gantry_as(&self, uid: u32, args: &[&str]) -> Finished {
         let user = format!("--reuid={uid}");
         let group = format!("--regid={uid}");
-        let mut all = vec!["setpriv", &user, &group, "--clear-groups", GANTRY];
-        all.extend(words);
-        all.extend(["--state-dir", path(&self.node(1).state_dir)]);
-        let all: Vec<OsString> = all.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &all, &[], None).finish()
+        let mut argv = vec!["setpriv", &user, &group, "--clear-groups", GANTRY];
+        argv.extend(args);
+        argv.extend(["--state-dir", path(&self.node(1).state_dir)]);
+        let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
+        Program::start(&self.place, &argv, &[], None).finish()
     }
 
     /// Runs a command with `--json` and parses its output. The command must succeed.
-    pub(crate) fn json(&self, words: &[&str]) -> Value {
-        let mut all = words.to_vec();
-        all.push("--json");
-        let finished = self.gantry(&all);
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
+        let mut argv = args.to_vec();
+        argv.push("--json");
+        let finished = self.gantry(&argv);
         serde_json::from_str(finished.success()).unwrap_or_else(|error| {
-            panic!("no document, {error}: {finished}");
+            panic!("invalid JSON, {error}: {finished}");
         })
     }
 
@@ -384,10 +390,10 @@ impl Cluster {
 
     pub(crate) fn join(&self, node: usize, token: &str) -> Finished {
         let Node { state_dir, address, .. } = self.node(node);
-        let words = [GANTRY, "join", "--state-dir", path(state_dir), "--address", address, token];
-        let mut all = self.through(node);
-        all.extend(words.map(OsString::from));
-        Program::start(&self.place, &all, &[], None).finish()
+        let args = [GANTRY, "join", "--state-dir", path(state_dir), "--address", address, token];
+        let mut argv = self.through(node);
+        argv.extend(args.map(OsString::from));
+        Program::start(&self.place, &argv, &[], None).finish()
     }
 
     /// Writes the image of the tiny guest, allows it on all nodes, and returns its path.
@@ -405,45 +411,49 @@ impl Cluster {
     }
 
     /// The arguments that create a real instance with one file disk.
-    pub(crate) fn add_words(&self, node: usize, name: &str, more: &[&str]) -> Vec<String> {
-        self.sized_words(node, name, "4M", more)
+    pub(crate) fn add_words(&self, node: usize, name: &str, extra_args: &[&str]) -> Vec<String> {
+        self.sized_words(node, name, "4M", extra_args)
     }
 
-    fn sized_words(&self, node: usize, name: &str, size: &str, more: &[&str]) -> Vec<String> {
+    fn sized_words(&self, node: usize, name: &str, size: &str, extra_args: &[&str]) -> Vec<String> {
         let image = format!("os-image={}", self.image());
         let node = self.node(node).name.clone();
-        let mut words = vec!["instance", "add", "-n", &node, "--no-nics", "-t", "file"];
-        words.extend(["-s", size, "-B", "maxmem=32,minmem=32", "-O", &image]);
-        words.extend(more);
-        words.push(name);
-        words.into_iter().map(str::to_owned).collect()
+        let mut args = vec!["instance", "add", "-n", &node, "--no-nics", "-t", "file"];
+        args.extend(["-s", size, "-B", "maxmem=32,minmem=32", "-O", &image]);
+        args.extend(extra_args);
+        args.push(name);
+        args.into_iter().map(str::to_owned).collect()
     }
 
     /// The arguments that create a fake instance with one fake disk on the first node.
     pub(crate) fn fake_words(name: &str) -> Vec<&str> {
-        let place = ["instance", "add", "-n", "node1.t", "--no-nics"];
-        let parts = ["-H", "fake", "-t", "fake", "-s", "4M", "-o", "noop", name];
-        place.into_iter().chain(parts).collect()
+        let command = ["instance", "add", "-n", "node1.t", "--no-nics"];
+        let options = ["-H", "fake", "-t", "fake", "-s", "4M", "-o", "noop", name];
+        command.into_iter().chain(options).collect()
     }
 
     /// Creates a real instance.
-    pub(crate) fn add(&self, name: &str, more: &[&str]) -> Finished {
-        self.add_sized(name, "4M", more)
+    pub(crate) fn add(&self, name: &str, extra_args: &[&str]) -> Finished {
+        self.add_sized(name, "4M", extra_args)
     }
 
     /// Creates a real instance with a disk of this size.
-    pub(crate) fn add_sized(&self, name: &str, size: &str, more: &[&str]) -> Finished {
-        let words = self.sized_words(1, name, size, more);
-        self.gantry(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    pub(crate) fn add_sized(&self, name: &str, size: &str, extra_args: &[&str]) -> Finished {
+        let args = self.sized_words(1, name, size, extra_args);
+        self.gantry(&args.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     /// The number of the master according to `observer`. On a busy machine, the master can change
     /// at any time.
-    pub(crate) fn master(&self, at: usize) -> usize {
-        let said = self.gantry_on(at, &["cluster", "getmaster"]);
-        let name = said.success().trim();
-        let is_it = |node: &Node| node.name == name;
-        1 + self.nodes.iter().position(is_it).unwrap_or_else(|| panic!("no name of a node: {said}"))
+    pub(crate) fn master(&self, observer: usize) -> usize {
+        let output = self.gantry_on(observer, &["cluster", "getmaster"]);
+        let name = output.success().trim();
+        let is_master = |node: &Node| node.name == name;
+        1 + self
+            .nodes
+            .iter()
+            .position(is_master)
+            .unwrap_or_else(|| panic!("not a node name: {output}"))
     }
 
     /// The numbers of all nodes but this one.
@@ -452,31 +462,31 @@ impl Cluster {
     }
 
     /// Waits until two nodes agree on the master, and returns its number.
-    pub(crate) fn agreed_master(&self, [one, other]: [usize; 2]) -> usize {
-        eventually(&format!("nodes {one} and {other} agree on the master"), || {
-            let master = self.master(one);
-            (self.master(other) == master).then_some(master)
+    pub(crate) fn agreed_master(&self, first: usize, second: usize) -> usize {
+        eventually(&format!("nodes {first} and {second} agree on the master"), || {
+            let master = self.master(first);
+            (self.master(second) == master).then_some(master)
         })
     }
 
     /// The name and status of every instance.
     pub(crate) fn instances(&self) -> Vec<(String, String)> {
-        let words = ["instance", "list", "--no-headers", "--separator", ",", "-o", "name,status"];
-        let listed = self.gantry(&words);
+        let args = ["instance", "list", "--no-headers", "--separator", ",", "-o", "name,status"];
+        let listed = self.gantry(&args);
         let rows = listed.success().lines().map(|line| line.split_once(',').expect("two fields"));
         rows.map(|(name, status)| (name.to_owned(), status.to_owned())).collect()
     }
 
     /// Waits until the only instance has this status.
     pub(crate) fn wait_status(&self, name: &str, status: &str) {
-        let wanted = vec![(name.to_owned(), status.to_owned())];
-        eventually(&format!("{name} is {status}"), || (self.instances() == wanted).then_some(()));
+        let expected = vec![(name.to_owned(), status.to_owned())];
+        eventually(&format!("{name} is {status}"), || (self.instances() == expected).then_some(()));
     }
 
     /// The ID and status of every job, in order.
     pub(crate) fn jobs(&self) -> Vec<(u64, String)> {
-        let words = ["job", "list", "--no-headers", "--separator", ",", "-o", "id,status"];
-        let listed = self.gantry(&words);
+        let args = ["job", "list", "--no-headers", "--separator", ",", "-o", "id,status"];
+        let listed = self.gantry(&args);
         let rows = listed.success().lines().map(|line| line.split_once(',').expect("two fields"));
         rows.map(|(id, status)| (id.parse().expect("a number"), status.to_owned())).collect()
     }
@@ -497,33 +507,33 @@ impl Cluster {
 
     /// The QEMU processes of a node's guests. A QEMU has several processes while it daemonizes.
     pub(crate) fn qemus(&self, node: usize) -> Vec<ProcessIdentity> {
-        let run = self.node(node).state_dir.join("run").join("kvm");
-        let mut found = Vec::new();
-        for entry in std::fs::read_dir(run).into_iter().flatten().flatten() {
+        let run_dir = self.node(node).state_dir.join("run").join("kvm");
+        let mut processes = Vec::new();
+        for entry in std::fs::read_dir(run_dir).into_iter().flatten().flatten() {
             let pid_file = entry.path().join("pid");
-            found.extend(find_by_arguments(&["-pidfile", path(&pid_file)]).expect("/proc"));
+            processes.extend(find_by_arguments(&["-pidfile", path(&pid_file)]).expect("/proc"));
         }
-        found
+        processes
     }
 
     /// Waits until a node has exactly one QEMU process, and returns it.
     pub(crate) fn one_qemu(&self, node: usize) -> ProcessIdentity {
-        let what = format!("one qemu on node {node}");
-        eventually(&what, || match self.qemus(node).as_slice() {
-            [one] => Some(one.clone()),
+        let description = format!("one qemu on node {node}");
+        eventually(&description, || match self.qemus(node).as_slice() {
+            [process] => Some(process.clone()),
             _ => None,
         })
     }
 
     /// All files below the storage directory of the disk template `file`.
     pub(crate) fn disk_files(&self) -> BTreeSet<PathBuf> {
-        let mut open = vec![self.disks()];
+        let mut pending = vec![self.disks()];
         let mut files = BTreeSet::new();
-        while let Some(directory) = open.pop() {
+        while let Some(directory) = pending.pop() {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
                 let path = entry.path();
                 if path.is_dir() {
-                    open.push(path);
+                    pending.push(path);
                 } else {
                     files.insert(path);
                 }
@@ -552,5 +562,5 @@ impl Cluster {
 
 /// Converts a test path to a string.
 pub(crate) fn path(path: &Path) -> &str {
-    path.to_str().expect("our paths are text")
+    path.to_str().expect("test paths are UTF-8")
 }

@@ -44,7 +44,9 @@ impl Machines {
         machines.change(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
         machines.change(&["-n", &switch, "link", "set", "switch", "up"]);
         machines.change(&["-n", &switch, "address", "add", "10.77.0.254/24", "dev", "switch"]);
-        (1..=n_nodes).for_each(|node| machines.plug_in(node));
+        for node in 1..=n_nodes {
+            machines.plug_in(node);
+        }
         machines
     }
 
@@ -54,8 +56,8 @@ impl Machines {
         let port = format!("port{node}");
         let address = format!("10.77.0.{node}/24");
         self.change(&["netns", "add", &name]);
-        let cable = ["link", "add", &port, "type", "veth", "peer", "name", INTERFACE];
-        self.change(&[&["-n", &switch], &cable[..], &["netns", &name]].concat());
+        let veth = ["link", "add", &port, "type", "veth", "peer", "name", INTERFACE];
+        self.change(&[&["-n", &switch], &veth[..], &["netns", &name]].concat());
         self.change(&["-n", &switch, "link", "set", &port, "master", "switch", "up"]);
         self.change(&["-n", &name, "address", "add", &address, "dev", INTERFACE]);
         self.change(&["-n", &name, "link", "set", "lo", "up"]);
@@ -74,8 +76,8 @@ impl Machines {
 
     /// Whether the namespace of a node has this IP address.
     pub(crate) fn has_address(&self, node: usize, address: &str) -> bool {
-        let shown = self.ip(&["-n", &self.name(node), "-o", "address", "show", "to", address]);
-        !shown.success().trim().is_empty()
+        let output = self.ip(&["-n", &self.name(node), "-o", "address", "show", "to", address]);
+        !output.success().trim().is_empty()
     }
 
     /// The endpoint on which the daemon of a node listens.
@@ -98,13 +100,13 @@ impl Machines {
         format!("{}{node}", self.prefix)
     }
 
-    fn ip(&self, words: &[&str]) -> Finished {
-        let words: Vec<_> = std::iter::once(&IP).chain(words).map(Into::into).collect();
-        Program::start(&self.place, &words, &[], None).finish()
+    fn ip(&self, args: &[&str]) -> Finished {
+        let args: Vec<_> = std::iter::once(&IP).chain(args).map(Into::into).collect();
+        Program::start(&self.place, &args, &[], None).finish()
     }
 
-    fn change(&self, words: &[&str]) {
-        self.ip(words).success();
+    fn change(&self, args: &[&str]) {
+        self.ip(args).success();
     }
 }
 
@@ -113,9 +115,9 @@ impl Drop for Machines {
         for node in 0..=self.n_nodes {
             let name = self.name(node);
             if Path::new("/run/netns").join(&name).exists() {
-                let gone = self.ip(&["netns", "delete", &name]);
-                if !gone.is_success() {
-                    say(&format!("network namespace {name} stays: {gone}"));
+                let output = self.ip(&["netns", "delete", &name]);
+                if !output.is_success() {
+                    say(&format!("network namespace {name} was not deleted: {output}"));
                 }
             }
         }

@@ -48,19 +48,19 @@ impl Place {
 
     /// Allocates an endpoint in 127.0.0.0/8. The address is derived from the PID, so it stays
     /// reserved while this process lives. A free port could be taken by another process.
-    #[expect(clippy::unused_self, reason = "addresses are had by those who have a place")]
+    #[expect(clippy::unused_self, reason = "only tests with a directory need addresses")]
     pub(crate) fn address(&self) -> String {
-        let us = std::process::id();
-        let one = ADDRESSES.fetch_add(1, Ordering::Relaxed);
-        assert!(one < 750, "no addresses left");
-        let block = 32 + us / 256 % 64 * 3 + one / 250;
-        format!("127.{block}.{}.{}:{PORT}", us % 256, one % 250 + 1)
+        let pid = std::process::id();
+        let index = ADDRESSES.fetch_add(1, Ordering::Relaxed);
+        assert!(index < 750, "no addresses left");
+        let block = 32 + pid / 256 % 64 * 3 + index / 250;
+        format!("127.{block}.{}.{}:{PORT}", pid % 256, index % 250 + 1)
     }
 
     /// Every process that has this directory in its arguments.
     pub(crate) fn processes(&self) -> Vec<ProcessIdentity> {
         let directory = self.path().display().to_string();
-        let mut found = Vec::new();
+        let mut processes = Vec::new();
         for entry in std::fs::read_dir("/proc").expect("/proc").flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
                 continue;
@@ -69,27 +69,27 @@ impl Place {
             let Ok(Some(identity)) = ProcessIdentity::of(pid) else { continue };
             let args = command_line(pid).ok().flatten().unwrap_or_default();
             if pid != std::process::id() && args.iter().any(|arg| arg.contains(&directory)) {
-                found.push(identity);
+                processes.push(identity);
             }
         }
-        found
+        processes
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
         for _ in 0..LOOKS_MAX {
-            let left = self.processes();
-            if left.is_empty() {
+            let remaining = self.processes();
+            if remaining.is_empty() {
                 return;
             }
-            for process in left {
+            for process in remaining {
                 if let Err(error) = process.kill() {
-                    say(&format!("process {} could not be ended: {error}", process.pid));
+                    say(&format!("process {} could not be killed: {error}", process.pid));
                 }
             }
             pause();
         }
-        say(&format!("processes of {} could not be ended", self.path().display()));
+        say(&format!("processes of {} could not be killed", self.path().display()));
     }
 }

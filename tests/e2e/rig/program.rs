@@ -37,14 +37,14 @@ impl Program {
     /// Starts a program. Its environment contains only `PATH`, `LC_ALL` and `env`. It reads its
     /// input from the file `stdin`, if there is one.
     pub(crate) fn start(
-        place: &Place,
-        words: &[OsString],
+        test_dir: &Place,
+        argv: &[OsString],
         env: &[(&str, String)],
         stdin: Option<&Path>,
     ) -> Self {
-        let (program, args) = words.split_first().expect("a program");
-        let stdout = place.fresh_file("out");
-        let stderr = place.fresh_file("err");
+        let (program, args) = argv.split_first().expect("a program");
+        let stdout = test_dir.fresh_file("out");
+        let stderr = test_dir.fresh_file("err");
         let input = match stdin {
             Some(path) => Stdio::from(File::open(path).expect("its input")),
             None => Stdio::null(),
@@ -60,7 +60,7 @@ impl Program {
             .stdin(input)
             .stdout(File::create(&stdout).expect("a file for its output"))
             .stderr(File::create(&stderr).expect("a file for its errors"));
-        let line = words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+        let line = argv.iter().map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ");
         let child = command.spawn().unwrap_or_else(|error| panic!("start {line}: {error}"));
         Self { child, line, stdout, stderr }
     }

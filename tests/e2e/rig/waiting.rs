@@ -11,24 +11,24 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Polls until `poll` returns a value. Panics with `description` after [`PATIENCE`].
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn eventually<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = look() {
-            return found;
+        if let Some(value) = poll() {
+            return value;
         }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {description}");
         pause();
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "tests have threads of their own")]
+#[expect(clippy::disallowed_methods, reason = "each test has its own thread")]
 pub(super) fn pause() {
     std::thread::sleep(POLL);
 }
 
 /// Wall-clock time in microseconds since the Unix epoch, as in tokens and jobs.
-#[expect(clippy::disallowed_methods, reason = "compared with what daemons took from their clocks")]
+#[expect(clippy::disallowed_methods, reason = "compared with the timestamps of real daemons")]
 pub(crate) fn now_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let micros = since.expect("after 1970").as_micros();
