@@ -1,11 +1,11 @@
-//! The crate graph is the architecture: which crate may import which of ours, read from the
-//! manifests. An arrow that is not here needs a reason in ARCHITECTURE.md first.
+//! Checks the dependencies between our crates against an allowlist. Explain a new dependency in
+//! ARCHITECTURE.md before you add it here.
 
 use std::collections::BTreeMap;
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
-/// What each crate may import of ours, besides in its tests.
+/// The workspace crates that each crate may depend on, not counting dev-dependencies.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-wire", &[]),
     ("gantry-model", &["gantry-wire"]),
@@ -15,10 +15,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-runtime", &["gantry-link", "gantry-wire"]),
     ("gantry-host", &[]),
     ("gantry-replay", &["gantry-host"]),
-    // They drive the program from outside.
+    // These two drive the program from outside.
     ("gantry-lab", &[]),
     ("gantry-xtask", &[]),
-    // Stands in for a crate that openraft uses.
+    // Replacements for crates that openraft uses.
     ("base2histogram", &[]),
     ("display-more", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
@@ -95,7 +95,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "gantry-wire",
         ],
     ),
-    // It knows no command.
+    // The framework must not depend on any command.
     ("gantry-framework", &["gantry-model", "gantry-client", "gantry-wire"]),
     (
         "gantry-htools",
@@ -114,10 +114,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Crates that put everything together, and so may import everything.
+/// Crates that put everything together, and so may depend on every crate.
 const WIRING: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
 
-/// Libraries that a crate must not use, whatever they are good for.
+/// External crates that a crate must not depend on.
 const BANNED: &[(&str, &[&str])] = &[
     ("gantry-wire", &["tokio", "actix", "quinn", "rand"]),
     ("gantry-model", &["tokio", "actix", "quinn", "rand"]),
@@ -133,7 +133,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-hv", &["actix", "actix-rt"]),
     ("gantry-storage", &["actix", "actix-rt"]),
     ("gantry-backup", &["tokio", "actix", "actix-rt"]),
-    // Its unbounded and undeadlined sends stay behind the runtime.
+    // Sends in actix have no bound and no deadline, so these crates go through `gantry-runtime`.
     ("gantry-store", &["actix", "actix-rt"]),
     ("gantry-master", &["actix", "actix-rt"]),
     ("gantry-node", &["actix", "actix-rt"]),
@@ -194,8 +194,8 @@ fn no_crate_uses_what_it_must_not_know() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The test-only next version, the schemas, the conformance suites and the scripted runner. If
-/// others turned them on, they would be in the program.
+/// The features are the test-only next version, the schemas, the conformance suites and the
+/// scripted runner. If another crate enabled them, they would be compiled into the program.
 #[test]
 fn what_is_for_tests_is_turned_on_by_the_tests_alone() {
     let metadata = MetadataCommand::new().no_deps().exec().expect("the manifests can be read");

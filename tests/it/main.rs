@@ -1,4 +1,4 @@
-//! Tests over more than one crate: the shape of the code, and whole clusters.
+//! Tests that span several crates: code structure, style, formats and whole clusters.
 
 mod architecture;
 mod cluster;

@@ -1,5 +1,7 @@
-//! The simulation as an ordinary test, with two short seeds. The program `simulate` runs those that
-//! once found something and many more, and shows that it notices what guards prevent.
+//! Runs the simulation as an ordinary test, with two short seeds.
+//!
+//! The `simulate` program runs many more, including those that once found a bug, and checks that
+//! the simulation detects the faults that the guards prevent.
 
 use gantry_tests::sim;
 

@@ -1,4 +1,4 @@
-//! Style that a compiler does not check: lines, heads, names. Every rule is in CONTRIBUTING.md.
+//! Style checks that the compiler does not make. CONTRIBUTING.md lists the rules.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// Longest line, in characters.
 const LINE_CHARS_MAX: usize = 100;
 
-/// Phrases that readers stumble over, in what people see.
+/// Phrases that confuse readers and must not appear in text for users.
 const FORBIDDEN_PHRASES: &[&str] = &[
     "asks no question",
     "by itself",
@@ -29,7 +29,7 @@ const FORBIDDEN_PHRASES: &[&str] = &[
     "without effect",
 ];
 
-/// Names that say nothing and therefore grow for ever.
+/// Module names that are so vague that the module would grow forever.
 const FORBIDDEN_NAMES: &[&str] =
     &["util", "utils", "common", "helper", "helpers", "misc", "manager", "data"];
 
@@ -37,7 +37,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root").to_owned()
 }
 
-/// Every source file of ours, with its path from the root.
+/// Returns the path, relative to the repository root, and the text of every Rust source file.
 fn sources() -> Vec<(String, String)> {
     let root = root();
     let mut found = Vec::new();
@@ -75,7 +75,7 @@ fn lines_are_not_long() {
     assert!(long.is_empty(), "longer than {LINE_CHARS_MAX} characters:\n{}", long.join("\n"));
 }
 
-/// Otherwise tokio throws dice of its own, and one seed would not be one trace.
+/// Without `biased`, tokio uses its own RNG, and a seed would no longer determine the trace.
 #[test]
 fn every_select_says_in_which_order_it_looks() {
     let mut dicing = Vec::new();
@@ -119,7 +119,7 @@ fn nothing_is_left_to_be_done_or_switched_off() {
     let words = [
         concat!("to", "do!("),
         concat!("unimple", "mented!("),
-        // An ignored test says what it needs.
+        // An ignored test must give a reason.
         concat!("#[", "ignore]"),
         concat!("FIX", "ME"),
         concat!("#[", "allow("),

@@ -1,9 +1,8 @@
-//! What goes wrong, when, and how it ends.
+//! Injects random faults into a simulated cluster and ends them again.
 //!
-//! Faults are drawn one after the other; each has its end in the agenda, so many can last at the
-//! same time. Whatever stops is started again after a while, as a service manager does. Disks keep
-//! what they have flushed: a machine that forgets its log is another story (`gnt-node add
-//! --readd`).
+//! Faults are drawn one at a time, and each schedules its own end, so many can overlap. A daemon
+//! that stops is restarted after a delay, as a service manager would do. Disks keep what they have
+//! flushed; a machine that loses its log (`gnt-node add --readd`) is not simulated here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,76 +21,75 @@ use tokio::time::Instant;
 use super::shape::Shape;
 use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, guests_write, ops};
 
-/// Shortest and longest time that something is broken.
+/// Shortest and longest duration of a fault.
 const LASTS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(25)];
-/// Shortest and longest flush of a slow disk. Longer than an election is what finds mistakes.
+/// Shortest and longest flush of a slow disk. Flushes that outlast an election find the most bugs.
 const SLOW_FLUSH: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(700)];
-/// So many bytes at most fit onto a disk that becomes full.
+/// Maximum free space, in bytes, that is left on a disk that is about to fill up.
 const LAST_BYTES: usize = 400_000;
-/// Furthest jump of a wall clock, either way.
+/// Largest jump of a wall clock, in either direction.
 const JUMP_MAX: Duration = Duration::from_secs(2 * 3600);
-/// At which of its next flushes, or of all effects, a machine dies.
+/// A planned crash happens within this many crash points (flushes or effects).
 const POINTS_AHEAD: usize = 60;
-/// How long the word of a new master is held back at most; a connection does not live much longer
-/// without an answer.
+/// Maximum time for which a new master's messages are delayed. A connection does not survive much
+/// longer without a reply.
 const HELD_BACK: Duration = Duration::from_millis(1_900);
-/// How long a daemon that stopped by itself stays down.
+/// Shortest and longest delay before a daemon that has stopped is restarted.
 const RESTART: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
-/// How long a start may take. The log of a lone voter is open once all of it is applied, over a
-/// disk that may be slow.
+/// How long a start may take. A lone voter's log only opens once all of it is applied, and the disk
+/// may be slow.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// How many of a thousand faults are for the machine that leads, beside those that it gets by
-/// chance.
+/// How many of a thousand faults target the leader, in addition to those that hit it by chance.
 const AIMED: u16 = 250;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// A daemon dies; what its disks had not flushed is gone.
+    /// A daemon crashes, and unflushed writes are lost.
     Crash,
-    /// A machine loses its power, with its guests.
+    /// A machine loses power, which also kills its guests.
     PowerLoss,
-    /// The same, and unflushed sectors are there or not as it happens.
+    /// A power loss in which a random subset of the unflushed sectors survives.
     TornDisks,
-    /// All machines at once.
+    /// All machines lose power at once.
     PowerLossOfAll,
-    /// A daemon stands still, and goes on as if nothing had been.
+    /// A daemon is suspended, and later resumes without noticing.
     Pause,
     /// Two machines cannot reach each other.
     Partition,
-    /// What a machine sends gets lost, to one other or to all, or what it is sent.
+    /// A machine's outgoing or incoming packets are dropped, for one peer or for all.
     OneWay,
-    /// A machine reaches nobody.
+    /// A machine is cut off from all others.
     Isolation,
-    /// Some machines cannot reach the others.
+    /// The cluster is split into two groups that cannot reach each other.
     Split,
     /// The replicas of the disks on a machine cannot reach their peers, while guests write.
     ReplicationCut,
-    /// Flushes of a log take long.
+    /// Flushes of a Raft log are slow.
     SlowDisk,
-    /// The disk of a log has no space.
+    /// The disk that holds a Raft log fills up.
     FullDisk,
     /// A wall clock jumps.
     ClockJump,
-    /// An agent dies within a node call.
+    /// A node agent crashes during a node call.
     AgentCrash,
-    /// The same, and its machine loses its power with it.
+    /// A machine loses power during a node call.
     PowerLossInCall,
-    /// A machine dies around one of its next flushes.
+    /// A machine crashes around one of its next flushes.
     CrashAtFlush,
-    /// Something in the worlds of guests and disks fails.
+    /// An operation of the fake hypervisor or the fake storage fails.
     EffectFails,
-    /// The administrator wants another master.
+    /// The administrator requests a master failover.
     HandOver,
-    /// The administrator wants more candidates, or fewer.
+    /// The administrator changes the size of the candidate pool.
     AnotherPool,
-    /// A machine gets the next version of the program; in some clusters only.
+    /// A machine is upgraded to the next version. Only some runs enable this.
     Upgrade,
 }
 
 impl FaultKind {
-    /// All of them.
+    /// Every kind of fault.
     pub const ALL: [Self; 20] = [
         Self::Crash,
         Self::PowerLoss,
@@ -115,7 +113,7 @@ impl FaultKind {
         Self::Upgrade,
     ];
 
-    /// For people.
+    /// The name that reports and traces show.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -143,7 +141,7 @@ impl FaultKind {
     }
 }
 
-/// How a fault ends.
+/// A scheduled action that ends a fault.
 #[derive(Clone, Copy, Debug)]
 enum End {
     Start(MachineNumber),
@@ -156,20 +154,20 @@ enum End {
     MakeRoom(MachineNumber),
 }
 
-/// The trouble of one run.
+/// Injects and ends the faults of one run.
 pub(super) struct Trouble {
     pub(super) cluster: SimCluster,
     dice: Dice,
     machines: Vec<MachineNumber>,
     agenda: Vec<(Instant, End)>,
     paused: BTreeSet<MachineNumber>,
-    /// Those whose guests die with them next.
+    /// The machines whose next crash is a power loss, which also kills their guests.
     with_guests: BTreeSet<MachineNumber>,
-    /// The disks whose replicas do not reach each other.
+    /// The disks whose replicas cannot reach each other.
     cut_off: BTreeSet<DiskUuid>,
-    /// Whether machines are upgraded, one after the other.
+    /// Whether this run does a rolling upgrade.
     upgrades: bool,
-    /// Asks for other masters.
+    /// The client that requests master failovers and pool changes.
     administrator: SimClient,
     pub(super) counts: BTreeMap<FaultKind, u64>,
     pub(super) wrong: Vec<String>,
@@ -193,7 +191,7 @@ impl Trouble {
         }
     }
 
-    /// Something goes wrong now.
+    /// Injects one random fault, unless the chosen machine is down or paused.
     pub(super) async fn strike(&mut self) {
         let (Some(kind), Some(victim)) = (self.dice.one_of(&FaultKind::ALL), self.victim()) else {
             return;
@@ -263,18 +261,18 @@ impl Trouble {
         }
     }
 
-    /// Any machine, but more often than others the one that leads: what it has on its way when
-    /// another one takes over is what most rules are about.
+    /// Picks a machine, favoring the leader: most safety rules concern the work that a leader has
+    /// in flight when another one takes over.
     fn victim(&mut self) -> Option<MachineNumber> {
         let any = self.dice.one_of(&self.machines);
         if self.dice.hits(AIMED) { self.cluster.leader().or(any) } else { any }
     }
 
-    /// Whatever was broken by then ends in some time.
+    /// Schedules the end of a fault after a random duration.
     fn ends(&mut self, end: End) {
         let [shortest, longest] = LASTS;
         let lasts = self.dice.between(shortest, longest);
-        // Most things are short.
+        // Most faults are short.
         let lasts = if self.dice.hits(600) { lasts / 8 } else { lasts };
         self.agenda.push((Instant::now() + lasts, end));
     }
@@ -292,8 +290,9 @@ impl Trouble {
         }
     }
 
-    /// It may be no candidate, or not be fit: then it is refused. Sometimes it does not lead for
-    /// long, and what it has told the nodes without a log comes when another one leads.
+    /// Requests a master failover, which is refused if `to` is not a healthy candidate. Sometimes a
+    /// second failover follows at once, and the first new master's messages to the nodes without a
+    /// log only arrive after it has been replaced.
     fn hand_over(&mut self, to: MachineNumber) {
         let client = self.administrator.clone();
         let heir = self.cluster.node(to);
@@ -316,7 +315,7 @@ impl Trouble {
         });
     }
 
-    /// Roles change while leaders do.
+    /// Resizes the candidate pool, so that roles change at the same time as leaders.
     fn change_pool(&mut self) {
         let size = 1 + u32::try_from(self.dice.below(self.machines.len())).unwrap_or_default();
         let client = self.administrator.clone();
@@ -391,7 +390,7 @@ impl Trouble {
         }
     }
 
-    /// Ends what is due, and does what service managers do.
+    /// Ends the faults that are due, and restarts stopped daemons as a service manager would.
     pub(super) async fn tend(&mut self) {
         if !self.cut_off.is_empty() {
             guests_write(self.cluster.guests(), self.cluster.disks()).await;
@@ -415,7 +414,7 @@ impl Trouble {
             } else if self.cluster.has_stopped(machine) {
                 let why = self.cluster.store_of(machine).and_then(Store::failure);
                 let why = why.unwrap_or_default();
-                // No disk here comes from an old backup.
+                // No disk in the simulation is restored from an old backup.
                 assert!(!why.contains("they have lost a part of the log"), "{why}");
                 tracing::info!(machine = machine.0, why, "its log has stopped");
                 self.cluster.crash(machine);
@@ -465,7 +464,7 @@ impl Trouble {
         }
     }
 
-    /// Whether every machine runs as it was told to.
+    /// Whether every machine is running, with no restart pending for a change of Raft membership.
     pub(super) fn all_run(&self) -> bool {
         self.machines.iter().all(|machine| {
             !self.cluster.is_down(*machine)
@@ -474,7 +473,8 @@ impl Trouble {
         })
     }
 
-    /// A start may fail while a disk is full, or because the machine dies in it; it is tried again.
+    /// Starts a machine. The start may fail because a disk is full or the machine crashes; it is
+    /// then retried later.
     async fn start(&mut self, machine: MachineNumber) {
         let started = tokio::time::timeout(START_MAX, self.cluster.power_on(machine)).await;
         match started {
@@ -492,7 +492,7 @@ impl Trouble {
         }
     }
 
-    /// Ends everything at once: from here on all machines work, and all reach each other.
+    /// Ends all faults at once. Afterwards all machines work and can reach each other.
     pub(super) async fn mend(&mut self) {
         tracing::info!("everything is mended");
         self.cluster.disarm();
@@ -512,7 +512,7 @@ impl Trouble {
         for machine in self.machines.clone() {
             self.cluster.spare_agent(machine);
             if self.upgrades {
-                // An old program on one machine would keep the others from what the next can do.
+                // A single machine with the old version would keep the state level from rising.
                 self.cluster.install(machine, NEXT_LEVELS);
                 self.cluster.crash(machine);
                 self.start(machine).await;
@@ -521,7 +521,7 @@ impl Trouble {
     }
 }
 
-/// Calls that clients of the simulation cause, by their wire names.
+/// The wire names of the node calls that the simulated clients cause.
 const CALLS: [&str; 11] = [
     "disk.change-replica",
     "disk.grow",

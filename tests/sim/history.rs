@@ -1,8 +1,8 @@
-//! What clients were told, and what must follow from it.
+//! Records the replies that clients received, and checks the final state against them.
 //!
-//! Every operation carries a mark of its own into the log, so that nothing is lost and nothing done
-//! twice without being seen. Objects that only one client touches have a history that can be
-//! followed by hand: after it, what the client was told must be what the configuration says.
+//! Every operation carries a unique marker into the log, so lost and duplicated jobs are detected.
+//! For an instance that only one client uses, that client can predict the final state, and the
+//! configuration must match the prediction.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,32 +12,32 @@ use gantry_model::config::AdminState;
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::JobStatus;
 
-/// What a client knows of something.
+/// What a client believes about a property of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Known {
     Yes,
     #[default]
     No,
-    /// It was told nothing certain.
+    /// The replies left it undetermined.
     Maybe,
 }
 
-/// An instance that only one client touches, as that client knows it.
+/// The expected state of an instance that only one client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct OwnInstance {
     pub(super) exists: Known,
-    /// Whether it is to run.
+    /// Whether its admin state is up.
     pub(super) is_up: Known,
 }
 
 /// How a submission ended, as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Told {
-    /// It got a number.
+    /// The job was accepted with this id.
     Job(JobId),
-    /// It was refused.
+    /// The job was rejected.
     Refused,
-    /// Nobody answered.
+    /// There was no reply, so the job may or may not exist.
     Nothing,
 }
 
@@ -49,7 +49,7 @@ struct Book {
     wrong: Vec<String>,
 }
 
-/// The histories of all clients of a run; clones are the same.
+/// The history of all clients of a run. Clones share their contents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History(Arc<Mutex<Book>>);
 
@@ -62,7 +62,7 @@ impl History {
         self.book().submissions.insert(mark.to_owned(), told);
     }
 
-    /// A client was told how a job ended.
+    /// Records the final status that a client saw for a job.
     pub(super) fn ended(&self, job: JobId, status: JobStatus) {
         let mut book = self.book();
         if let Some(before) = book.ends.insert(job, status)
@@ -76,7 +76,7 @@ impl History {
         self.book().own.insert(name.to_owned(), instance);
     }
 
-    /// A client saw at once what must not be.
+    /// Records a violation that a client observed directly.
     pub(super) fn wrong(&self, what: String) {
         self.book().wrong.push(what);
     }
@@ -86,7 +86,8 @@ impl History {
         self.book().submissions.len()
     }
 
-    /// What does not follow from what clients were told, once no job is left to do.
+    /// Returns the contradictions between the replies and `state`. Call it once all jobs have
+    /// ended.
     pub(super) fn check(&self, state: &ClusterState) -> Vec<String> {
         let book = self.book();
         let mut wrong = book.wrong.clone();
@@ -113,7 +114,8 @@ impl History {
     }
 }
 
-/// Every acknowledged submission is one job, every refused one none, and the others at most one.
+/// Checks that an accepted submission became exactly one job, a rejected one none, and an
+/// unanswered one at most one.
 fn marks(book: &Book, state: &ClusterState) -> Vec<String> {
     let mut found: BTreeMap<&str, Vec<JobId>> = BTreeMap::new();
     for job in state.jobs.values() {

@@ -1,4 +1,4 @@
-//! `simulate`: many clusters in virtual time, each drawn from a seed.
+//! The `simulate` program, which runs many clusters in virtual time, each generated from a seed.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -83,9 +83,9 @@ fn main() -> ExitCode {
     if is_well.unwrap_or(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What runs many seeds at the same time.
+/// Runs many seeds in parallel.
 struct Runner {
-    /// Each with the guard that is taken away.
+    /// The seeds, each with the guard to disable, if any.
     runs: Vec<(u64, Option<Guard>)>,
     threads: usize,
     until: Option<Instant>,
@@ -98,7 +98,7 @@ impl Runner {
         Self { runs, threads: args.threads.unwrap_or_else(all).max(1), until }
     }
 
-    /// Runs the seeds until one of them is said to be the last.
+    /// Runs the seeds until `should_stop` returns true for an outcome, or the deadline passes.
     fn run(&self, last: impl Fn(Option<Guard>, &sim::Outcome) -> bool + Sync) {
         let next = AtomicUsize::new(0);
         let ended = AtomicBool::new(false);
@@ -122,14 +122,14 @@ impl Runner {
     }
 }
 
-/// The seeds that were asked for.
+/// Returns the seeds that the command line selects.
 fn seeds(args: &Args) -> Vec<u64> {
     let first = args.seed.or(args.seed_base).unwrap_or_default();
     let n_seeds = if args.seed.is_some() { 1 } else { args.seeds };
     (first..first.saturating_add(n_seeds)).collect()
 }
 
-/// Takes each guard away in turn; says whether all of them were missed.
+/// Disables each guard in turn. Returns whether that caused a violation for every guard.
 fn prove(args: &Args) -> io::Result<bool> {
     let known = sim::SHOWS.iter().map(|(guard, seed)| (*seed, Some(*guard))).collect();
     let mut found = violations(&Runner::new(args, known), false);
@@ -148,7 +148,8 @@ fn prove(args: &Args) -> io::Result<bool> {
     Ok(found.len() == Guard::ALL.len())
 }
 
-/// What was found without each guard; the first of it, if that `suffices`.
+/// Returns the first violation found for each disabled guard. With `stop_at_first`, no new run
+/// starts once a violation is found.
 fn violations(runner: &Runner, suffices: bool) -> BTreeMap<Guard, String> {
     let found = Mutex::new(BTreeMap::new());
     runner.run(|without, run| {
@@ -160,7 +161,7 @@ fn violations(runner: &Runner, suffices: bool) -> BTreeMap<Guard, String> {
     found.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs the seeds; says whether nothing was wrong.
+/// Runs the seeds. Returns whether there were no violations.
 fn explore(args: &Args) -> io::Result<bool> {
     let mut seeds = seeds(args);
     if (args.seed, args.seed_base) == (None, None) {
@@ -177,7 +178,7 @@ fn explore(args: &Args) -> io::Result<bool> {
         totals.add(run);
         totals.violations += u64::from(is_idle(run));
         drop(totals);
-        // Without a reader there is no point in going on.
+        // Stop if stdout is closed.
         say(run).is_err()
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -188,7 +189,7 @@ fn explore(args: &Args) -> io::Result<bool> {
     Ok(totals.violations == 0)
 }
 
-/// Whether a seed that once found something does nothing any more, and so could find nothing.
+/// Whether a regression seed no longer runs any client operation, and so cannot find anything.
 fn is_idle(run: &sim::Outcome) -> bool {
     run.histories == 0 && sim::REGRESSIONS.iter().any(|(seed, _)| *seed == run.seed)
 }

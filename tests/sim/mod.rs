@@ -1,13 +1,13 @@
-//! The simulation: whole clusters in virtual time, under work and in trouble, drawn from a seed.
+//! Deterministic simulation of whole clusters in virtual time, under load and with injected faults.
 //!
-//! One seed is one run ([`run`]): it draws the cluster and its network (`shape`), lets clients
-//! work on it (`workload`) while machines, disks, clocks and cables fail (`faults`), then mends
-//! everything and demands that every job comes to its end. What must always hold is in
-//! [`crate::invariants`]; what clients were told, and what follows from that, in `history`. The
-//! same seed gives the same run, so a seed that found something is kept in `regressions`.
+//! A seed determines one [`run`]. The run draws a cluster and its network (`config`), and lets
+//! clients use it (`workload`) while machines, disks, clocks and links fail (`faults`). It then
+//! ends all faults and requires every job to finish. [`crate::invariants`] checks what must always
+//! hold, and `history` checks the replies that clients received. Seeds that found a bug are kept in
+//! `regressions`.
 //!
-//! Used by the program `simulate` and, with a few seeds, by the ordinary tests. Deliberately
-//! absent: real sockets, threads, files and clocks.
+//! The `simulate` program runs many seeds, and the ordinary tests run a few. No real sockets,
+//! threads, files or clocks are used.
 
 mod faults;
 mod history;

@@ -1,17 +1,18 @@
-//! Panics during a run. The runtime catches those of actors, as it should; here each is a finding.
+//! Collects the panics of a run. The runtime catches panics in actors, but in a simulation each
+//! one is a violation.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 thread_local! {
-    /// Those of the run on this thread; nothing while there is none.
+    /// The panics of the run on this thread, or `None` outside a run.
     static SEEN: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 static HOOK: Once = Once::new();
 
-/// Runs one simulation; `None` when it ended in a panic. All panics of its thread come with it.
+/// Runs one simulation. Returns its result (`None` if it panicked) and all panics on its thread.
 pub(super) fn watch<T>(simulation: impl FnOnce() -> T) -> (Option<T>, Vec<String>) {
     HOOK.call_once(|| {
         let usual = panic::take_hook();

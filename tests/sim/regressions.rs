@@ -1,11 +1,11 @@
-//! Seeds that once found something. The program `simulate` begins with them.
+//! Seeds that once found a bug. The `simulate` program runs them first.
 //!
-//! A seed is a certain run only as long as the program draws and does the same. What it found has a
-//! test of its own as well where one can be written, which goes on to mean the same.
+//! A seed reproduces its run only as long as the code draws the same random numbers and behaves the
+//! same. Where possible, each bug therefore also has a test of its own.
 
 use gantry_model::fault_injection::Guard;
 
-/// Each with what it found.
+/// The regression seeds, each with the bug that it found.
 pub const REGRESSIONS: &[(u64, &str)] = &[
     (2, "a migration went on although the old replica of a disk stayed open"),
     (9, "a failover went on although the old replica of a disk stayed open"),
@@ -17,7 +17,7 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
     (20, "a job that nobody was told of never ended after a clock had jumped"),
 ];
 
-/// Seeds that show what a guard prevents. When the program has changed so much that one of them
-/// shows it no more, `simulate --prove` looks for another one, which takes minutes: put that here.
+/// For each guard, a seed that causes a violation when the guard is disabled. If a seed stops doing
+/// so, `simulate --prove` searches for another one, which takes minutes; put that seed here.
 pub const SHOWS: &[(Guard, u64)] =
     &[(Guard::Quorum, 0), (Guard::Intent, 7), (Guard::Fsync, 1), (Guard::LockRelease, 2)];

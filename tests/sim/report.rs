@@ -1,4 +1,4 @@
-//! What runs have to say.
+//! The results of simulation runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,43 +6,44 @@ use std::time::Duration;
 
 use super::FaultKind;
 
-/// One run.
+/// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub seed: u64,
-    /// How long it was, in virtual time.
+    /// The duration of the run, in virtual time.
     pub simulated: Duration,
-    /// What went wrong on purpose.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// Jobs that clients were told of.
+    /// The number of jobs that the cluster accepted.
     pub acknowledged: u64,
-    /// Operations of clients that were compared with what became of them.
+    /// The number of client submissions that were checked against the final state.
     pub histories: u64,
-    /// How often another machine took over.
+    /// The number of master terms.
     pub takeovers: u64,
-    /// What must not be.
+    /// Descriptions of the violations that were found.
     pub violations: Vec<String>,
-    /// A digest of all that happened: equal for two runs of one seed.
+    /// A digest of the network trace. Two runs of the same seed have the same digest.
     pub digest: [u8; 32],
 }
 
-/// Many runs.
+/// The summed results of many runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub seeds: u64,
-    /// Virtual time of all of them.
+    /// The total virtual time.
     pub simulated: Duration,
-    /// What went wrong on purpose.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// Jobs that clients were told of.
+    /// The number of jobs that the clusters accepted.
     pub acknowledged: u64,
-    /// Operations that were compared.
+    /// The number of client submissions that were checked.
     pub histories: u64,
-    /// How often another machine took over.
+    /// The number of master terms.
     pub takeovers: u64,
-    /// Violations, all runs together.
+    /// The number of violations.
     pub violations: u64,
-    /// Of the digests of all runs, in any order: the same for the same seeds and the same program.
+    /// The runs' digests, combined so that order does not matter. It depends only on the seeds and
+    /// the program.
     pub digest: u64,
 }
 

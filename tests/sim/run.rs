@@ -1,4 +1,4 @@
-//! One run: trouble and work, then peace, then judgement.
+//! One simulation run: a phase of load and faults, a recovery phase, and the final checks.
 
 use std::time::Duration;
 
@@ -23,18 +23,18 @@ use super::shape::Shape;
 use super::workload::Worker;
 use crate::{MachineNumber, SimCluster, ops};
 
-/// How often the machines are looked at, in virtual time.
+/// How often the machines are checked, in virtual time.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// How long everything may take to come to its end after the last fault. Longest are a client's
-/// patience, and the calls to a node that had no power; together some minutes.
+/// How long the cluster may take to become idle after the last fault. The longest waits are a
+/// client's timeout and the calls to a node that had no power; together they take a few minutes.
 const PEACE_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// How long nothing may be left to do before it counts as over: machines may still be told to hold
-/// the log, or no more.
+/// How long the cluster must stay idle before the run ends, because Raft membership may still
+/// change.
 const CALM: Duration = Duration::from_secs(15);
 
-/// Runs one seed, `without` a guard if one is taken away to show that it matters.
+/// Runs one seed. `without` names a guard to disable, to show that the guard is needed.
 #[must_use]
 pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
     let simulation = || fault_injection::without(without, || simulate(simulation(seed)));
@@ -103,7 +103,7 @@ async fn simulation(seed: u64) -> Outcome {
     }
 }
 
-/// Has the cluster become what it is to be, in the midst of trouble; what fails stays as it is.
+/// Submits the run's configuration changes. They race with the faults and are not retried.
 fn set_up(cluster: &SimCluster, shape: &Shape) {
     let mut ops: Vec<OpCode> = Vec::new();
     if shape.witness {
@@ -119,7 +119,7 @@ fn set_up(cluster: &SimCluster, shape: &Shape) {
     }
 }
 
-/// Liveness: with everything mended, every client gets its answers and every job ends.
+/// Checks liveness: once all faults have ended, every client gets its replies and every job ends.
 async fn peace(trouble: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String> {
     let until = Instant::now() + PEACE_MAX;
     let mut calm_since = Instant::now();
@@ -148,17 +148,17 @@ async fn peace(trouble: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String>
     }
 }
 
-/// What must hold now, and what clients were told.
+/// Checks the invariants and the clients' history, and returns the violations.
 async fn judge(cluster: &SimCluster, n_nodes: usize, history: &History) -> Vec<String> {
     let mut wrong = lost_machines(cluster, n_nodes).await;
-    // Before the clearing up, which takes away what a client's removal has left half done.
+    // Check the history first: the repair finishes removals that failed halfway.
     wrong.extend(history.check(&cluster.state()));
     wrong.extend(cluster.clear_up().await);
     wrong.extend(cluster.wrongs().await);
     wrong
 }
 
-/// Any node takes any command, so every one must have found out who leads.
+/// Checks that every node reaches the master, because any node must accept any command.
 async fn lost_machines(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
     let mut wrong = Vec::new();
     for door in (1..=n_nodes).map(MachineNumber) {

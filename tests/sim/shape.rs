@@ -1,24 +1,24 @@
-//! What a run is like, drawn from its seed.
+//! The configuration of a run, drawn from its seed.
 
 use std::time::Duration;
 
 use gantry_link::sim::{Dice, SimConfig};
 
-/// How many machines a cluster has. Three and five are what people build; the others are where
-/// rules about majorities go wrong.
+/// The cluster sizes to draw from. Three and five are common in practice; the others expose bugs in
+/// quorum rules.
 const SIZES: [usize; 10] = [1, 2, 3, 3, 3, 4, 5, 5, 6, 7];
 
-/// How long there is trouble, in virtual time. Shorter and few faults meet each other, longer and
-/// there are fewer clusters in the same time.
+/// Shortest and longest fault phase, in virtual time. In a shorter one few faults overlap; a longer
+/// one leaves time for fewer runs.
 const TROUBLE: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(240)];
 
 /// Shortest and longest mean time between faults.
 const FAULT_EVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(25)];
 
-/// Clients that work at the same time.
+/// Maximum number of concurrent clients.
 const CLIENTS_MAX: usize = 4;
 
-/// A run before it begins.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(super) struct Shape {
     pub(super) n_nodes: usize,
@@ -28,18 +28,18 @@ pub(super) struct Shape {
     pub(super) n_clients: usize,
     pub(super) trouble: Duration,
     pub(super) fault_every: Duration,
-    /// Whether machines get the next version of the program meanwhile.
+    /// Whether machines are upgraded to the next version during the run.
     pub(super) upgrades: bool,
-    /// Whether the last machine is to be a witness.
+    /// Whether the last machine becomes a witness.
     pub(super) witness: bool,
-    /// Whether the candidates carry jobs out in turns.
+    /// Whether the candidates take turns running jobs.
     pub(super) spreads: bool,
 }
 
 impl Shape {
     pub(super) fn draw(dice: &mut Dice) -> Self {
         let n_nodes = dice.one_of(&SIZES).unwrap_or(1);
-        // Most clusters have all the candidates that they can have.
+        // In most clusters every node is a candidate.
         let all = u32::try_from(n_nodes).unwrap_or(1);
         let pool = if dice.hits(300) {
             1 + u32::try_from(dice.below(n_nodes)).unwrap_or_default()
@@ -62,7 +62,7 @@ impl Shape {
     }
 }
 
-/// A quiet LAN, a bad one, or a long way.
+/// Draws a network: a reliable LAN, a lossy LAN or a WAN.
 fn network(dice: &mut Dice) -> SimConfig {
     let quiet = SimConfig::default();
     match dice.below(3) {

@@ -1,7 +1,7 @@
-//! What only a guard prevents, and chance seldom finds: told step by step.
+//! Scripted scenarios for guards that random runs rarely exercise.
 //!
-//! Each story ends well, and badly without its guard; both are tests
-//! (`tests/it/cluster/guards.rs`), and `simulate --prove` tells them too.
+//! Each scenario passes with its guard and fails without it. `tests/it/cluster/guards.rs` tests
+//! both cases, and `simulate --prove`, which calls them stories, runs them too.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use gantry_runtime::simulate;
 
 use crate::{MachineNumber, SimCluster, ops};
 
-/// A story about one guard.
+/// A scripted scenario that shows why one guard is needed.
 #[derive(Clone, Copy, Debug)]
 pub struct Story {
     pub guard: Guard,
-    /// What goes wrong without it.
+    /// What goes wrong without the guard.
     pub wrong: &'static str,
     tell: fn() -> bool,
 }
 
-/// All of them.
+/// Every scripted scenario.
 pub const STORIES: [Story; 2] = [
     Story {
         guard: Guard::Reign,
@@ -36,15 +36,15 @@ pub const STORIES: [Story; 2] = [
 ];
 
 impl Story {
-    /// Tells it, `without` a guard if one is taken away; says whether it went wrong.
+    /// Runs the scenario with the guard `without` disabled, if any. Returns whether it went wrong.
     #[must_use]
     pub fn goes_wrong(&self, without: Option<Guard>) -> bool {
         fault_injection::without(without, self.tell)
     }
 }
 
-/// A master takes a node out of the pool; before the node hears that it needs its log no more,
-/// another master has taken it back.
+/// A master removes a node from the pool. Before the node receives the order to drop its log, a new
+/// master has added it again. Returns whether the node obeyed the stale order.
 async fn a_voter_is_told_late_to_forget() -> bool {
     let victim = MachineNumber(5);
     let drained =
@@ -57,7 +57,7 @@ async fn a_voter_is_told_late_to_forget() -> bool {
         store.is_some_and(|store| store.members().voters.iter().flatten().any(|n| *n == node))
     };
     let first = cluster.leader().expect("somebody leads");
-    // What is in flight comes later, as long as the connection lives: two seconds.
+    // Packets in flight are still delivered later, as long as the connection lives (two seconds).
     cluster.partition_one_way(first, victim);
     cluster.client_at(first).submit_one(drained(true)).await;
     cluster.wait_until("it votes no more", |cluster| !votes(cluster)).await;
@@ -75,11 +75,12 @@ async fn a_voter_is_told_late_to_forget() -> bool {
     cluster.must_change(victim)
 }
 
-/// It still leads in its own eyes, and has never heard of the job.
+/// A partitioned master still believes that it leads, and is asked about a job that its successor
+/// ran. Returns whether it denied that the job exists.
 async fn a_master_that_is_cut_off_denies_a_job() -> bool {
     let mut cluster = SimCluster::with_pool(61, 4, 3).await;
     cluster.until_holders(3, 0).await;
-    // The others know by then that they vote.
+    // Once this job is done, the other members know that they are voters.
     cluster.client().done(ops::delay(1)).await;
     let first = cluster.leader().expect("somebody leads");
     let others = || (1..=4).map(MachineNumber).filter(|machine| *machine != first);
@@ -95,6 +96,6 @@ async fn a_master_that_is_cut_off_denies_a_job() -> bool {
     }
     cluster.client_at(first).jobs(vec![job]).await.expect("it asks the master");
     cluster.assert_all_well().await;
-    // No answer is none; one with a fault denies it.
+    // A missing reply is acceptable; a fault denies that the job exists.
     said.expect_err("it cannot know").fault().is_some()
 }

@@ -1,7 +1,7 @@
-//! Clients that work: each one operation after the other, at any machine, as scripts do.
+//! Simulated clients. Each submits one operation at a time through a random machine, like a script.
 //!
-//! A client has instances of its own, whose history it follows, and works on those of all, where
-//! only the invariants say what is right.
+//! A client has private instances, whose state it tracks. It also works on shared instances, which
+//! only the invariants can check.
 
 use std::time::Duration;
 
@@ -19,43 +19,43 @@ use tokio::sync::watch;
 use super::history::{History, Known, OwnInstance, Told};
 use crate::{MachineNumber, SimClient, ops};
 
-/// Instances that only one client touches.
+/// The number of private instances per client.
 const OWN: usize = 2;
-/// Instances that all clients touch.
+/// The number of instances that all clients share.
 const SHARED: usize = 2;
 /// Longest pause between two operations.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// Longest job that only waits.
+/// Maximum duration of a delay job.
 const DELAY_MS_MAX: usize = 4_000;
-/// Pause of a client that got no answer before it goes to another machine.
+/// How long a client that got no reply waits before it tries another machine.
 const NO_ANSWER_PAUSE: Duration = Duration::from_secs(1);
 
-/// One client.
+/// One simulated client.
 pub(super) struct Worker {
     pub(super) number: usize,
     pub(super) dice: Dice,
-    /// The same client at every machine.
+    /// One connection to each machine.
     pub(super) doors: Vec<SimClient>,
     pub(super) history: History,
-    /// Set when nothing new is to be begun.
+    /// Set when the client must not start any more operations.
     pub(super) closing: watch::Receiver<bool>,
     pub(super) own: [OwnInstance; OWN],
     pub(super) n_done: u64,
 }
 
-/// What an operation does to an instance of its client.
+/// An operation on an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Create,
     Startup,
     Shutdown,
     Reboot,
-    /// To the node with the other half of its disks, while it runs.
+    /// A live migration to the secondary node.
     Migrate,
-    /// The same, stopped and started.
+    /// The instance is stopped, and then started on the secondary node.
     Failover,
     Grow,
-    /// Replicas are replaced, or the disks converted or moved. It may not suit their template.
+    /// Replaces replicas, or converts or moves the disks. This may not suit the disk template.
     ChangeDisks,
     Remove,
 }
@@ -73,7 +73,7 @@ impl Operation {
         Self::Remove,
     ];
 
-    /// What makes sense with what is known, so that most jobs succeed.
+    /// Draws an operation that suits the instance's expected state, so that most jobs succeed.
     fn draw(dice: &mut Dice, known: OwnInstance) -> Self {
         let sensible: &[Self] = match (known.exists, known.is_up) {
             (Known::No, _) => &[Self::Create],
@@ -94,7 +94,8 @@ impl Operation {
         dice.one_of(sensible).unwrap_or(Self::Create)
     }
 
-    /// Places are a node and another one; half of the instances have disks on both.
+    /// Builds the opcode. A new instance goes on `primary`, and half of the new instances are
+    /// mirrored to `other`. Disk changes use `other` as their target.
     fn opcode(self, name: &str, [on, other]: [MachineNumber; 2], dice: &mut Dice) -> OpCode {
         match self {
             Self::Create if on != other && dice.hits(500) => {
@@ -121,7 +122,7 @@ impl Operation {
         }
     }
 
-    /// What its client knows after the job has ended like this.
+    /// Returns the instance's expected state after this operation has ended with `status`.
     fn learn(self, known: OwnInstance, status: JobStatus) -> OwnInstance {
         let maybe = |known| if known == Known::No { Known::No } else { Known::Maybe };
         match (self, status) {
@@ -132,7 +133,7 @@ impl Operation {
             (Self::Reboot, JobStatus::Success) => {
                 OwnInstance { exists: Known::Yes, is_up: Known::Yes }
             }
-            // Where it is does not change whether it is to run.
+            // These operations do not change the admin state.
             (
                 Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks,
                 JobStatus::Success,
@@ -141,9 +142,9 @@ impl Operation {
                 OwnInstance { exists: Known::Yes, is_up: Known::No }
             }
             (Self::Remove, JobStatus::Success) => OwnInstance::default(),
-            // One that was made and did not start is there, to be started (row I1).
+            // The instance may exist, because one that fails to start is kept.
             (Self::Create, _) => OwnInstance { exists: Known::Maybe, is_up: Known::Maybe },
-            // An instance that exists is taken away by a removal only.
+            // Only a removal deletes an existing instance.
             (Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks, _) => known,
             (Self::Startup | Self::Shutdown | Self::Reboot, _) => {
                 OwnInstance { exists: known.exists, is_up: maybe(known.exists) }
@@ -156,7 +157,7 @@ impl Operation {
 }
 
 impl Worker {
-    /// Works until told to end, then waits for what was begun.
+    /// Runs operations until `closing` is set. The current operation is always finished.
     pub(super) async fn work(mut self) {
         while !*self.closing.borrow() {
             let pause = self.dice.between(Duration::ZERO, PAUSE_MAX);
@@ -181,7 +182,7 @@ impl Worker {
         let status = match self.submit(op).await {
             Told::Job(job) => self.end_of(job).await,
             Told::Refused => JobStatus::Canceled,
-            // It may still be made, and then it is done some time: nothing is certain any more.
+            // The job may still be created and run at any time, so the state is now unknown.
             Told::Nothing => {
                 self.own[at] = OwnInstance { exists: Known::Maybe, is_up: Known::Maybe };
                 self.history.own(&name, self.own[at]);
@@ -206,7 +207,7 @@ impl Worker {
         let ms = u64::try_from(self.dice.below(DELAY_MS_MAX)).unwrap_or_default();
         let on = self.machine();
         let op: OpCode = match self.dice.below(10) {
-            // Refused as long as one holder of the log does not know it.
+            // This is rejected until every Raft member supports the next state level.
             0 => TestNext { note: "simulated".to_owned() }.into(),
             1..=5 => ops::delay(ms).into(),
             _ => ops::delay_on(on, ms).into(),
@@ -216,13 +217,13 @@ impl Worker {
         }
     }
 
-    /// Submits something and tries to take it back.
+    /// Submits a job and tries to cancel it.
     async fn change_its_mind(&mut self) {
         let name = format!("shared{}", self.dice.below(SHARED));
         let on = self.machine();
         let Told::Job(job) = self.submit(ops::create(&name, on).into()).await else { return };
         tokio::time::sleep(self.dice.between(Duration::ZERO, Duration::from_millis(200))).await;
-        // Whether that came in time, the job's end says.
+        // The job's final status shows whether the cancellation came in time.
         drop(self.door().cancel_job(job, false).await);
         self.end_of(job).await;
     }
@@ -246,7 +247,7 @@ impl Worker {
         let mark = format!("client {} operation {}", self.number, self.n_done);
         let common = OpCommon { comment: Some(mark.clone()), ..OpCommon::default() };
         let job = NewJob { ops: vec![OpRequest { op, common }] };
-        // Only master candidates accept it, and they change.
+        // Only master candidates accept jobs, and the set of candidates changes.
         let answers = loop {
             let answers = self.door().submit(vec![job.clone()]).await;
             if !answers.as_ref().is_err_and(is_forbidden) {
@@ -263,7 +264,7 @@ impl Worker {
         told
     }
 
-    /// Follows a job to its end, at another machine whenever one does not answer.
+    /// Waits for a job to end, switching to a random machine whenever one does not reply.
     async fn end_of(&mut self, job: JobId) -> JobStatus {
         loop {
             let mut watch = self.door().watch(job);

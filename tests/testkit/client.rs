@@ -1,4 +1,4 @@
-//! A client of a simulated cluster: a process of its own on the network.
+//! A client of a simulated cluster. It is a separate process on the simulated network.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -18,7 +18,7 @@ use gantry_sim::derived_uuid;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use serde_json::Value;
 
-/// Ids of jobs that some client was told.
+/// The ids of the jobs whose submission was acknowledged to a client.
 pub(crate) type Acknowledged = Arc<Mutex<BTreeSet<JobId>>>;
 
 /// How a job ended, as its client saw it.
@@ -26,21 +26,21 @@ pub(crate) type Acknowledged = Arc<Mutex<BTreeSet<JobId>>>;
 pub struct JobEnd {
     pub job: JobId,
     pub status: JobStatus,
-    /// Why not well.
+    /// Why the job failed.
     pub fault: Option<Fault>,
-    /// Results of its opcodes.
+    /// The results of its opcodes.
     pub results: Vec<Value>,
-    /// All that it said.
+    /// The job's complete log.
     pub log: Vec<LogLine>,
-    /// What it said it waited for, each thing once.
+    /// The distinct reasons for which the job reported that it was waiting.
     pub waited_for: BTreeSet<String>,
 }
 
 impl JobEnd {
-    /// The same, of a job that must have succeeded.
+    /// Asserts that the job succeeded, and returns `self`.
     ///
     /// # Panics
-    /// When it has not.
+    /// If the job did not succeed.
     #[track_caller]
     pub fn expect_success(self) -> Self {
         assert_eq!(self.status, JobStatus::Success, "job {}: {:?}", self.job, self.fault);
@@ -48,7 +48,7 @@ impl JobEnd {
     }
 }
 
-/// A client that entered at one node. Dereferences to the product's own [`Client`].
+/// A client that is connected to one node. It dereferences to the real [`Client`].
 #[derive(Clone)]
 pub struct SimClient {
     client: Client,
@@ -74,7 +74,7 @@ impl Deref for SimClient {
 }
 
 impl SimClient {
-    /// Client number `number` of the cluster, that talks to node `door`.
+    /// Creates the cluster's client number `number`, which talks to `entry_node`.
     pub(crate) fn enter(
         network: &SimNetwork,
         (seed, number): (u64, u64),
@@ -98,29 +98,29 @@ impl SimClient {
         Self { client, network: network.clone(), link, id, door, acknowledged }
     }
 
-    /// As nodes know it.
+    /// The client's id on the network.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The process ends without a word.
+    /// Kills the client's process without closing its connections.
     pub fn die(&self) {
         self.network.crash(self.id);
     }
 
-    /// Sends a message as it is, once, and gives back the encoded answer.
+    /// Sends a raw message once, without retries, and returns the encoded reply.
     ///
     /// # Errors
-    /// With the outcome, when it is not *done*.
+    /// [`AskError`] if the message was not delivered or its outcome is unknown.
     pub async fn send(&self, envelope: Envelope) -> Result<Bytes, AskError> {
         self.link.ask(self.door, envelope).await
     }
 
-    /// Submits jobs of one opcode each; their ids.
+    /// Submits one job per opcode, and returns the job ids.
     ///
     /// # Errors
-    /// When there is no answer, or one of them is refused.
+    /// [`ClientError::Fault`] if a job is rejected, or another variant if there is no reply.
     pub async fn submit_ops<T: Into<OpRequest>>(
         &self,
         ops: impl IntoIterator<Item = T>,
@@ -136,16 +136,16 @@ impl SimClient {
     /// Submits one opcode as a job.
     ///
     /// # Panics
-    /// When it is not accepted.
+    /// If the job is not accepted.
     pub async fn submit_one(&self, op: impl Into<OpRequest>) -> JobId {
         let submitted = self.submit_ops([op.into()]).await.expect("the job is accepted");
         submitted[0]
     }
 
-    /// Follows a job to its end.
+    /// Waits for a job to end.
     ///
     /// # Panics
-    /// When it cannot be followed.
+    /// If the job cannot be watched.
     pub async fn wait(&self, job: JobId) -> JobEnd {
         let mut watch = self.client.watch(job);
         let mut log = Vec::new();
@@ -176,7 +176,7 @@ impl SimClient {
     }
 }
 
-/// A process that has no actors.
+/// The inbound handler of a process without actors. It rejects every message.
 pub(crate) struct TakesNothing;
 
 fn nobody(envelope: &Envelope) -> NotDelivered {

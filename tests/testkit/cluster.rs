@@ -1,4 +1,4 @@
-//! The cluster as a whole.
+//! A simulated cluster: its machines, network and clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -34,61 +34,61 @@ use crate::configuration::first_entry;
 use crate::monitor::Monitor;
 use crate::ops::node_name;
 
-/// How long anything may take that must happen, in virtual time. The longest that anybody waits in
-/// the product are a client's patience and the retries of a node call, together some minutes.
+/// How long to wait for a condition, in virtual time. The longest waits in Gantry are a client's
+/// timeout and the retries of a node call; together they take a few minutes.
 const SOON: Duration = Duration::from_secs(20 * 60);
 
-/// How often conditions are looked at, in virtual time.
+/// How often conditions are checked, in virtual time.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// How long a token for a machine of the cluster is valid.
+/// How long a join token is valid.
 const TOKEN_VALID: Millis = Millis(3_600_000);
 
-/// How long an admission may take: it waits for the big lock.
+/// How long a join may take. It waits for the cluster-wide lock.
 const ADMISSION: Duration = Duration::from_secs(120);
 
-/// A cluster in one process, in virtual time. The first machine holds the log.
+/// A cluster in one process, in virtual time. The first machine is the initial Raft member.
 pub struct SimCluster {
     pub(crate) around: Surroundings,
     pub(crate) machines: Vec<Machine>,
     pub(crate) monitor: Monitor,
-    /// Who looks at the logs of machines that run.
+    /// The monitor's task for each running Raft member.
     watching: BTreeMap<MachineNumber, JoinHandle<()>>,
     acknowledged: Acknowledged,
     next_client: AtomicU64,
 }
 
 impl SimCluster {
-    /// A cluster of `n_nodes` machines on a quiet network: the first makes it, the others join it
-    /// with tokens, as real ones do.
+    /// Builds a cluster of `n_nodes` machines on a reliable network. The first machine initializes
+    /// it, and the others join with tokens, as real ones do.
     ///
     /// # Panics
-    /// When that fails, or outside of [`gantry_runtime::simulate`].
+    /// If the setup fails, or outside of [`gantry_runtime::simulate`].
     pub async fn new(seed: u64, n_nodes: usize) -> Self {
         Self::build(seed, n_nodes, SimConfig::default(), 1).await
     }
 
-    /// The same with a pool of so many candidates, which are to hold the log: the first machines.
-    /// They do after [`SimCluster::until_holders`].
+    /// Like [`Self::new`], with a candidate pool of size `pool`. The first machines are the
+    /// candidates; they are Raft members once [`SimCluster::until_holders`] has returned.
     ///
     /// # Panics
-    /// The same.
+    /// As [`Self::new`].
     pub async fn with_pool(seed: u64, n_nodes: usize, pool: u32) -> Self {
         Self::build(seed, n_nodes, SimConfig::default(), pool).await
     }
 
-    /// The same on a network that may lose and repeat packets.
+    /// Like [`Self::new`], on a network that may lose and duplicate packets.
     ///
     /// # Panics
-    /// The same.
+    /// As [`Self::new`].
     pub async fn on_network(seed: u64, n_nodes: usize, config: SimConfig) -> Self {
         Self::build(seed, n_nodes, config, 1).await
     }
 
-    /// A cluster of `n_nodes` machines on any network, with a pool of so many candidates.
+    /// Like [`Self::new`], with the given network and candidate pool size.
     ///
     /// # Panics
-    /// The same.
+    /// As [`Self::new`].
     pub async fn build(seed: u64, n_nodes: usize, config: SimConfig, pool: u32) -> Self {
         let mut cluster = Self {
             around: Surroundings::new(seed, pool, config),
@@ -134,11 +134,11 @@ impl SimCluster {
         self.restart(number).await;
     }
 
-    /// A machine loses its disks, and comes again with a token for a node that is there: a new
-    /// machine under the old name. Its guests live on only if it is the old one.
+    /// Wipes a machine's disks and re-adds it under its old name with a readd token. The machine's
+    /// guests keep running, and its daemon is not started.
     ///
     /// # Panics
-    /// When the cluster does not take it.
+    /// If the cluster rejects the node.
     pub async fn readd(&mut self, machine: MachineNumber) -> Joined {
         self.crash(machine);
         self.machine_mut(machine).lose_disks();
@@ -152,11 +152,11 @@ impl SimCluster {
         joined
     }
 
-    /// What the holder of a token sends: its key is number `key`. It will listen where the network
-    /// puts the node that the token is for.
+    /// Builds the join request for `token`, with the key derived from the number `key`. The address
+    /// is the one that the network assigns to the token's node.
     ///
     /// # Panics
-    /// When the text is no token.
+    /// If `token` cannot be parsed.
     #[must_use]
     pub fn join_request(&self, token: &str, key: u64) -> Join {
         let token: JoinToken = token.parse().expect("a token");
@@ -176,13 +176,13 @@ impl SimCluster {
         }
     }
 
-    /// Asks to be admitted, as a joiner does.
+    /// Sends a join request as a joining node would.
     ///
     /// # Errors
-    /// When the cluster refuses.
+    /// The cluster's [`Fault`] if it rejects the request.
     ///
     /// # Panics
-    /// When it does not answer.
+    /// If there is no reply.
     pub async fn join(&self, request: Join) -> Result<Joined, Fault> {
         let joiner = self.client_as(Role::Joiner, MachineNumber(1));
         let answer = joiner.ask(&cluster_path(), &request, ADMISSION).await.expect("an answer");
@@ -204,23 +204,23 @@ impl SimCluster {
         &self.machine(machine).name
     }
 
-    /// The actors of a machine that runs.
+    /// The actor system of a running machine.
     ///
     /// # Panics
-    /// When it does not.
+    /// If the machine is not running.
     #[must_use]
     pub fn system(&self, machine: MachineNumber) -> &System {
         let running = self.machine(machine).running.as_ref().expect("it was started");
         running.assembly.system()
     }
 
-    /// The scripts of operators on a machine.
+    /// The fake hook scripts of a machine.
     #[must_use]
     pub fn scripts(&self, machine: MachineNumber) -> &FakeScripts {
         &self.machine(machine).scripts
     }
 
-    /// Cuts the power of a machine. Its guests live on.
+    /// Crashes a machine's daemon, as a power cut would. Its guests keep running.
     pub fn crash(&mut self, machine: MachineNumber) {
         if let Some(watching) = self.watching.remove(&machine) {
             watching.abort();
@@ -228,13 +228,13 @@ impl SimCluster {
         self.machine_mut(machine).crash();
     }
 
-    /// Whether it has no power.
+    /// Whether the machine is down.
     #[must_use]
     pub fn is_down(&self, machine: MachineNumber) -> bool {
         self.machine(machine).is_down()
     }
 
-    /// Whether it was told to leave the cluster, and has forgotten it.
+    /// Whether the machine was told to leave the cluster and has deleted its cluster state.
     #[must_use]
     pub fn has_left(&self, machine: MachineNumber) -> bool {
         let machine = self.machine(machine);
@@ -242,34 +242,35 @@ impl SimCluster {
         told && machine.is_forgotten()
     }
 
-    /// The authorities that a machine was told to believe last.
+    /// The certificate authorities that the machine was last told to trust.
     #[must_use]
     pub fn believed(&self, machine: MachineNumber) -> String {
         self.machine(machine).believed()
     }
 
-    /// Gives a machine power again, after cutting it if it has some. Returns when the machine knows
-    /// who leads, or has waited for that long enough.
+    /// Boots a machine, crashing it first if it is running. Returns when the machine knows the
+    /// leader, or after a timeout.
     ///
     /// # Panics
-    /// When a part does not start.
+    /// If a component fails to start.
     pub async fn restart(&mut self, machine: MachineNumber) {
         self.boot(machine, None).await.expect("the machine starts");
         self.machine(machine).settle().await;
     }
 
-    /// The same without waiting for the master: others may be in trouble meanwhile.
+    /// Like [`Self::restart`], but does not wait for a leader, because other machines may be down.
     ///
     /// # Errors
-    /// When a part does not start.
+    /// [`DaemonError`] if a component fails to start.
     pub async fn power_on(&mut self, machine: MachineNumber) -> Result<(), DaemonError> {
         self.boot(machine, None).await
     }
 
-    /// The same, with a crash planned for this very boot: points are counted from its first flush.
+    /// Like [`Self::restart`], with a crash planned for this boot. Crash points are counted from
+    /// its first flush.
     ///
     /// # Panics
-    /// When a part does not start although it has power.
+    /// If a component fails to start although the machine has not crashed.
     pub async fn restart_into(&mut self, plan: CrashPlan) {
         let booted = self.boot(plan.victim, Some(plan)).await;
         if !self.is_down(plan.victim) {
@@ -278,26 +279,26 @@ impl SimCluster {
         self.machine(plan.victim).settle().await;
     }
 
-    /// The same, of a machine that may refuse to start.
+    /// Like [`Self::restart`], for a machine that may refuse to start.
     ///
     /// # Errors
-    /// When a part does not start.
+    /// [`DaemonError`] if a component fails to start.
     pub async fn try_restart(&mut self, machine: MachineNumber) -> Result<(), DaemonError> {
         self.boot(machine, None).await?;
         self.machine(machine).settle().await;
         Ok(())
     }
 
-    /// Installs a program that knows these state levels; it runs from the next start on.
+    /// Installs a program version that supports these state levels. It runs from the next start.
     pub fn install(&mut self, machine: MachineNumber, levels: Levels) {
         self.machine_mut(machine).levels = levels;
     }
 
-    /// Starts machines again that are to hold the log, or no more, until so many vote, so many hold
-    /// it without a vote, and nobody has to change. A real daemon starts itself again.
+    /// Waits until Raft has `n_voters` voters and `n_learners` learners, and no restart is pending.
+    /// Restarts the machines whose Raft membership changes, as a real daemon does by itself.
     ///
     /// # Panics
-    /// When that takes too long.
+    /// On timeout.
     pub async fn until_holders(&mut self, n_voters: usize, n_learners: usize) {
         let until = Instant::now() + SOON;
         loop {
@@ -323,7 +324,7 @@ impl SimCluster {
         }
     }
 
-    /// Whether a machine waits to be started again, because it is to hold the log, or no more.
+    /// Whether the machine needs a restart because it has become, or stopped being, a Raft member.
     #[must_use]
     pub fn must_change(&self, machine: MachineNumber) -> bool {
         self.machine(machine).must_change()
@@ -335,7 +336,7 @@ impl SimCluster {
         plan: Option<CrashPlan>,
     ) -> Result<(), DaemonError> {
         self.crash(machine);
-        // The tasks of the old boot go when they are polled next.
+        // The tasks of the previous boot exit when they are next polled.
         tokio::time::sleep(Duration::from_millis(1)).await;
         let around = self.around.clone();
         let holders: Vec<NodeId> =
@@ -347,16 +348,16 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Begins to count crash points, and to carry out a plan.
+    /// Starts counting crash points, and crashes the victim as `plan` says.
     ///
     /// # Panics
-    /// When the victim has no power.
+    /// If the victim is not running.
     pub fn arm(&self, plan: CrashPlan) {
         let running = self.machine(plan.victim).running.as_ref().expect("it was started");
         self.around.schedule.arm(plan, running.power.clone());
     }
 
-    /// Counts no further: the points that were passed, and whether the crash has happened.
+    /// Stops counting. Returns the crash points that were passed, and whether the crash happened.
     pub fn disarm(&self) -> (Vec<String>, bool) {
         self.around.schedule.disarm()
     }
@@ -369,39 +370,39 @@ impl SimCluster {
         &mut self.machines[machine.0 - 1]
     }
 
-    // ---- the network and the worlds -------------------------------------------------------
+    // ---- network, guests and disks --------------------------------------------------------
 
-    /// Everything that passed on the network.
+    /// The trace of all network events.
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
         self.around.network.trace()
     }
 
-    /// A digest of the same.
+    /// A digest of the network trace.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
         self.around.network.trace_digest()
     }
 
-    /// Where the guests are.
+    /// The fake hypervisor's guests on all machines.
     #[must_use]
     pub fn guests(&self) -> &FakeWorld {
         &self.around.guests
     }
 
-    /// Where the disks of instances are.
+    /// The fake storage that holds the instances' disks.
     #[must_use]
     pub fn disks(&self) -> &FakeStore {
         &self.around.disks
     }
 
-    /// What reaches machines whatever their daemons do.
+    /// The out-of-band management, which works even if the daemons are down.
     #[must_use]
     pub fn management(&self) -> &Management {
         &self.around.management
     }
 
-    /// The machines that have the address of the master.
+    /// The machines that hold the master IP address.
     #[must_use]
     pub fn master_ip_at(&self) -> Vec<MachineNumber> {
         let up = self.around.addresses.up();
@@ -409,7 +410,7 @@ impl SimCluster {
         machines.map(|machine| machine.number).collect()
     }
 
-    /// No machine has this interface any more.
+    /// Removes this network interface from all machines.
     pub fn lose_interface(&self, name: &str) {
         self.around.addresses.lose_interface(name);
     }
@@ -428,7 +429,7 @@ impl SimCluster {
         self.client_as(Role::Admin, door)
     }
 
-    /// A client in a role, at any machine.
+    /// A client with the given role, connected to `entry_node`.
     #[must_use]
     pub fn client_as(&self, role: Role, door: MachineNumber) -> SimClient {
         let number = self.next_client.fetch_add(1, Ordering::Relaxed);
@@ -438,7 +439,7 @@ impl SimCluster {
         SimClient::enter(&around.network, (around.seed, number), role, door, acknowledged)
     }
 
-    /// A client with copies of the keys that a machine had when the cluster was made.
+    /// A client with copies of the keys that `victim` had when the cluster was created.
     #[must_use]
     pub fn client_with_stolen_keys(
         &self,
@@ -452,15 +453,15 @@ impl SimCluster {
         thief
     }
 
-    /// Whom a machine must not obey, as it was told.
+    /// The revocation list that a machine has received.
     #[must_use]
     pub fn distrust_of(&self, machine: MachineNumber) -> Distrust {
         self.machine(machine).distrust.borrow().clone()
     }
 
-    // ---- looking --------------------------------------------------------------------------
+    // ---- inspection -----------------------------------------------------------------------
 
-    /// Which machine leads the log, if one that has power does.
+    /// The running machine that is the Raft leader, if any.
     #[must_use]
     pub fn leader(&self) -> Option<MachineNumber> {
         let leads = |store: &Store| *store.leadership().borrow() == Leadership::Leader;
@@ -468,32 +469,32 @@ impl SimCluster {
         Some(machine.number)
     }
 
-    /// The log of a machine that holds it and has power.
+    /// The store of a machine, if it is a running Raft member.
     #[must_use]
     pub fn store_of(&self, machine: MachineNumber) -> Option<&Store> {
         self.machine(machine).store()
     }
 
-    /// The log of the machine that leads; of the first one where none does.
+    /// The leader's store, or the first machine's if there is no leader.
     ///
     /// # Panics
-    /// When it has no power.
+    /// If that machine is down.
     #[must_use]
     pub fn store(&self) -> &Store {
         let leader = self.leader().unwrap_or(MachineNumber(1));
         self.machine(leader).store().expect("the leader has power")
     }
 
-    /// The state as the leader has it.
+    /// The cluster state in [`Self::store`].
     ///
     /// # Panics
-    /// When it has no power.
+    /// If that machine is down.
     #[must_use]
     pub fn state(&self) -> Snapshot {
         self.store().snapshot()
     }
 
-    /// Ids of all jobs that clients of the testkit were told.
+    /// The ids of all jobs whose submission was acknowledged to a testkit client.
     #[must_use]
     pub fn acknowledged(&self) -> BTreeSet<JobId> {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -502,7 +503,7 @@ impl SimCluster {
     /// Waits for a condition.
     ///
     /// # Panics
-    /// When it does not come true within twenty minutes of virtual time.
+    /// If it does not become true within twenty minutes of virtual time.
     pub async fn wait_until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let until = Instant::now() + SOON;
         while !holds(self) {
@@ -514,15 +515,15 @@ impl SimCluster {
     /// Waits for a condition of the leader's state.
     ///
     /// # Panics
-    /// The same.
+    /// As [`Self::wait_until`].
     pub async fn wait_for_state(&self, what: &str, mut holds: impl FnMut(&ClusterState) -> bool) {
         self.wait_until(what, |cluster| holds(&cluster.state())).await;
     }
 
-    /// Waits until no job is left to do, and nobody is left who does one.
+    /// Waits until all jobs have ended and their actors have stopped.
     ///
     /// # Panics
-    /// The same.
+    /// As [`Self::wait_until`].
     pub async fn wait_until_idle(&self) {
         self.wait_until("all jobs have ended", |cluster| {
             let leader = cluster.leader().unwrap_or(MachineNumber(1));

@@ -1,4 +1,4 @@
-//! What a simulated cluster begins with.
+//! The initial configuration of a simulated cluster.
 
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
 use gantry_model::config::{Cluster, ClusterSettings, DiskTemplate, Node, NodeGroup};

@@ -1,4 +1,4 @@
-//! What must hold of a cluster that has nothing left to do.
+//! Checks all invariants of an idle cluster.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use gantry_store::Archived;
 use crate::{SimCluster, invariants};
 
 impl SimCluster {
-    /// Acknowledged jobs that are not in the history, as ended.
+    /// Returns the acknowledged jobs, except those that are archived as ended.
     async fn not_archived(&self, state: &ClusterState) -> BTreeSet<JobId> {
         let mut current = self.acknowledged();
         for id in self.acknowledged().into_iter().filter(|id| !state.jobs.contains_key(id)) {
@@ -23,11 +23,11 @@ impl SimCluster {
         current
     }
 
-    /// Waits until no job is left to do, then checks everything that must hold at such a time, and
-    /// what must have held until now. Says what does not.
+    /// Waits until all jobs have ended, and checks all invariants. Returns the violations,
+    /// including those that were recorded earlier.
     ///
     /// # Panics
-    /// When jobs do not come to an end.
+    /// If the jobs do not end.
     pub async fn wrongs(&self) -> Vec<String> {
         self.wait_until_idle().await;
         let state = self.state();
@@ -51,10 +51,10 @@ impl SimCluster {
         wrong
     }
 
-    /// The same, for tests that expect nothing wrong.
+    /// Asserts that [`Self::wrongs`] finds no violation.
     ///
     /// # Panics
-    /// When something does not hold.
+    /// If an invariant is violated.
     pub async fn assert_all_well(&self) {
         let wrong = self.wrongs().await;
         assert!(wrong.is_empty(), "seed {}:\n{}", self.around.seed, wrong.join("\n"));

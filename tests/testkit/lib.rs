@@ -1,10 +1,10 @@
-//! The testkit: whole clusters in one process, in virtual time, decided by a seed.
+//! The testkit, which runs whole clusters in one process, in virtual time, determined by a seed.
 //!
-//! [`SimCluster`] owns the machines, their disks, the network and the worlds of guests and disks.
-//! Nodes are wired by the daemon's own [`gantry_daemon::Assembly`]; only what lies outside of a
-//! node is simulated. [`invariants`] says what must hold of them. Deliberately absent: workloads
-//! and expectations (the tests'), certificates (roles are believed on the simulated network), and
-//! any real socket, thread or clock. Use it inside [`gantry_runtime::simulate`].
+//! [`SimCluster`] owns the machines, their disks, the network, and the fake hypervisor and storage.
+//! Nodes are built by the daemon's own [`gantry_daemon::Assembly`]; only what lies outside a node
+//! is simulated. [`invariants`] checks the cluster. There are no real sockets, threads or clocks,
+//! and no certificates: the simulated network trusts each peer's role. Use the testkit inside
+//! [`gantry_runtime::simulate`].
 
 mod client;
 mod cluster;

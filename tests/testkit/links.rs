@@ -1,4 +1,4 @@
-//! Guests that write, which only makes a difference while replicas do not reach each other.
+//! Simulated guest writes. They only matter while replicas cannot reach each other.
 
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;

@@ -1,5 +1,4 @@
-//! Looks at every state that a holder of the log publishes, and remembers what must not change any
-//! more.
+//! Checks invariants on every state that a Raft member publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,17 +9,17 @@ use tokio::task::JoinHandle;
 
 use crate::invariants::{exclusive_owners, jobs_end_once, released_locks};
 
-/// Every so many entries the states of all holders are compared. To compare each would take a third
-/// of a simulation's time; what differs once goes on to differ.
+/// The states of all Raft members are compared at every Nth revision. Comparing all of them would
+/// take a third of the simulation's time, and states that have diverged stay different.
 const COMPARED_EVERY: u64 = 16;
 
-/// States that are kept to be compared with those of slower holders. One that is further behind
-/// than that is compared by the store itself, at its snapshots.
+/// How many states are kept for comparison with slower Raft members. A member that is further
+/// behind is checked by the store itself, at its snapshots.
 const STATES_KEPT: usize = 32;
 
 #[derive(Default)]
 struct Seen {
-    /// The last states, by revision: every holder must come to the same.
+    /// The latest states, by revision. Every Raft member must reach the same ones.
     states: BTreeMap<Revision, Snapshot>,
     ended: jobs_end_once::History,
     violations: Vec<String>,
@@ -28,12 +27,12 @@ struct Seen {
     reigns: BTreeSet<ReignId>,
 }
 
-/// Watches the log of a cluster over all its boots.
+/// Watches the log of a cluster across all restarts.
 #[derive(Clone, Default)]
 pub(crate) struct Monitor(Arc<Mutex<Seen>>);
 
 impl Monitor {
-    /// Looks at every state of this store until told to stop or the store has ended.
+    /// Spawns a task that checks every state of `store` until it is aborted or the store stops.
     pub(crate) fn follow(&self, store: &Store) -> JoinHandle<()> {
         let monitor = self.clone();
         let store = store.clone();
@@ -62,7 +61,7 @@ impl Monitor {
                 found.push("two holders of the log have different states".to_owned());
             }
             Some(_) => {}
-            // What is older tells nothing new: jobs were still under way then.
+            // An older state adds nothing, and jobs that have ended since would look unfinished.
             None if newest.is_some_and(|newest| at < newest) => {}
             None => {
                 found.extend(seen.ended.observe(&state));
@@ -75,13 +74,13 @@ impl Monitor {
         seen.violations.extend(found.into_iter().map(|text| format!("at {at}: {text}")));
     }
 
-    /// What was wrong so far, and how many states were looked at.
+    /// Returns the violations so far, and the number of states that were checked.
     pub(crate) fn report(&self) -> (Vec<String>, u64) {
         let seen = self.seen();
         (seen.violations.clone(), seen.n_states)
     }
 
-    /// How often somebody has begun to lead.
+    /// The number of master terms that were seen.
     pub(crate) fn n_reigns(&self) -> u64 {
         u64::try_from(self.seen().reigns.len()).unwrap_or(u64::MAX)
     }

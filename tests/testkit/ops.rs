@@ -1,4 +1,4 @@
-//! Opcodes as tests use them.
+//! Constructors for the opcodes that tests use.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,13 +26,13 @@ pub fn node_name(machine: MachineNumber) -> NodeName {
 /// The name of an instance.
 ///
 /// # Panics
-/// When it is no name.
+/// If `name` is not a valid instance name.
 #[must_use]
 pub fn instance_name(name: &str) -> InstanceName {
     InstanceName::new(name).expect("a valid name")
 }
 
-/// Makes an instance with one empty disk of the fake storage, and starts it.
+/// Creates an instance with one empty disk on the fake storage, and starts it.
 #[must_use]
 pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
     InstanceCreate {
@@ -43,7 +43,7 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
     }
 }
 
-/// The same with a replica of its disk on another node.
+/// Changes a creation so that the disk has a replica on `secondary`.
 #[must_use]
 pub fn mirrored(op: InstanceCreate, other: MachineNumber) -> InstanceCreate {
     InstanceCreate {
@@ -53,7 +53,7 @@ pub fn mirrored(op: InstanceCreate, other: MachineNumber) -> InstanceCreate {
     }
 }
 
-/// The same with an image on its disk.
+/// Like [`create`], but copies `image` onto the disk.
 #[must_use]
 pub fn create_from_image(name: &str, on: MachineNumber, image: &Path) -> InstanceCreate {
     let image = image.display().to_string();
@@ -88,7 +88,7 @@ pub fn reboot(name: &str, reboot_type: RebootType) -> InstanceReboot {
     InstanceReboot { instance_name, reboot_type, shutdown_timeout, ignore_secondaries }
 }
 
-/// Stops an instance and starts it on its other node.
+/// Stops an instance and starts it on its secondary node.
 #[must_use]
 pub fn failover(name: &str) -> InstanceFailover {
     InstanceFailover {
@@ -102,13 +102,13 @@ pub fn failover(name: &str) -> InstanceFailover {
     }
 }
 
-/// Moves a running instance to its other node.
+/// Live-migrates an instance to its secondary node.
 #[must_use]
 pub fn migrate(name: &str) -> InstanceMigrate {
     InstanceMigrate::new(instance_name(name))
 }
 
-/// Gives one side of mirrored disks new storage. Only a new secondary node needs `node`.
+/// Replaces one replica of mirrored disks. `node` is only used as a new secondary node.
 #[must_use]
 pub fn replace_disks(name: &str, mode: ReplaceMode, node: MachineNumber) -> InstanceReplaceDisks {
     let remote_node = (mode == ReplaceMode::NewSecondary).then(|| node_name(node));
@@ -116,7 +116,7 @@ pub fn replace_disks(name: &str, mode: ReplaceMode, node: MachineNumber) -> Inst
     InstanceReplaceDisks { mode, remote_node, ..op }
 }
 
-/// Gives the disks of a stopped instance a replica on this node, or takes it away.
+/// Converts a stopped instance to mirrored disks on `secondary`, or to unmirrored disks if `None`.
 #[must_use]
 pub fn convert(name: &str, secondary: Option<MachineNumber>) -> InstanceSetParams {
     let template = secondary.map_or(DiskTemplate::Fake, |_| DiskTemplate::FakeMirrored);
@@ -140,7 +140,7 @@ pub fn move_to(name: &str, machine: MachineNumber) -> InstanceMove {
     }
 }
 
-/// Reconnects the replicas of an instance, and waits until they are equal.
+/// Reconnects the replicas of an instance, and waits until they are in sync.
 #[must_use]
 pub fn resync(name: &str) -> InstanceActivateDisks {
     InstanceActivateDisks {
@@ -174,7 +174,7 @@ pub fn remove(name: &str) -> InstanceRemove {
     }
 }
 
-/// Makes a disk larger by so many MiB.
+/// Grows a disk by `amount_mib`.
 #[must_use]
 pub fn grow_disk(instance: &str, disk: u32, amount: u64) -> InstanceGrowDisk {
     InstanceGrowDisk {
@@ -193,7 +193,7 @@ pub fn remove_node(machine: MachineNumber) -> NodeRemove {
     NodeRemove { node_name: node_name(machine) }
 }
 
-/// Changes nothing of a node yet.
+/// A node modification without changes, for use with struct update syntax.
 #[must_use]
 pub fn modify_node(machine: MachineNumber) -> NodeSetParams {
     NodeSetParams::new(node_name(machine))
@@ -205,7 +205,7 @@ pub fn witness(machine: MachineNumber) -> NodeSetParams {
     NodeSetParams { master_capable: Some(false), witness: Some(true), ..modify_node(machine) }
 }
 
-/// Who carries jobs out.
+/// Sets which nodes run jobs.
 #[must_use]
 pub fn place_jobs(placement: JobPlacement) -> ClusterSetParams {
     ClusterSetParams { job_placement: Some(placement), ..ClusterSetParams::default() }
@@ -217,16 +217,16 @@ pub fn pool_of(size: u32) -> ClusterSetParams {
     ClusterSetParams { candidate_pool_size: Some(size), ..ClusterSetParams::default() }
 }
 
-/// How many jobs may run at the same time.
+/// Sets how many jobs may run at the same time.
 #[must_use]
 pub fn running_jobs(max: u32) -> ClusterSetParams {
     ClusterSetParams { max_running_jobs: Some(max), ..ClusterSetParams::default() }
 }
 
-/// Gives a node group another name.
+/// Renames a node group.
 ///
 /// # Panics
-/// When one is no name.
+/// If either name is invalid.
 #[must_use]
 pub fn rename_group(old: &str, new: &str) -> GroupRename {
     let name = |name| GroupName::new(name).expect("a valid name");

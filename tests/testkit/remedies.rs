@@ -1,4 +1,4 @@
-//! What an administrator does about instances that faults have left in disorder.
+//! Repairs the instances that faults have left inconsistent, as an administrator would.
 
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
@@ -9,7 +9,7 @@ use gantry_storage::fake::FakeDisk;
 
 use crate::{SimCluster, ops};
 
-/// Whether a removal of this instance has failed when some of its disks were gone already.
+/// Whether a removal of this instance failed after it had deleted some of the disks.
 fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
     let n_replicas = 1 + usize::from(instance.secondary.is_some());
     let is_whole =
@@ -18,8 +18,8 @@ fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDi
         && has_failed(state, &ops::remove(instance.name.as_str()).into())
 }
 
-/// Whether a migration of this instance has ended between its nodes: something of it is where it
-/// does not belong, or both replicas of a disk may still be used.
+/// Whether a migration of this instance was interrupted: a guest exists on a node other than the
+/// primary, or a disk is still in dual-primary mode.
 fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
     let home = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
     let is_shared = |disk: &FakeDisk| {
@@ -30,7 +30,7 @@ fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -
         || world.disks.iter().any(is_shared)
 }
 
-/// What there is outside of the nodes.
+/// A snapshot of the fake hypervisor's guests and the fake storage's disks.
 struct Worlds {
     running: Vec<FakeRunning>,
     disks: Vec<FakeDisk>,
@@ -42,7 +42,7 @@ impl Worlds {
     }
 }
 
-/// What is to be done about an instance, if anything.
+/// Returns the opcodes that repair an instance. The list is empty if it needs no repair.
 fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<OpCode> {
     let name = instance.name.as_str();
     let executes = world.guests_of(instance).any(|guest| guest.executes);
@@ -80,10 +80,9 @@ fn has_failed(state: &ClusterState, op: &OpCode) -> bool {
 }
 
 impl SimCluster {
-    /// What a watcher or an administrator does after such a day: guests that were lost with the
-    /// power of their machine are started again, those whose stop has failed are stopped, removals
-    /// that have failed half way are repeated, and migrations cleaned up after. Returns what has
-    /// failed.
+    /// Repairs instances as the watcher or an administrator would: restarts guests that were lost
+    /// in a power failure, stops those whose shutdown failed, repeats partial removals, and cleans
+    /// up after migrations. Returns a description of each repair that failed.
     ///
     /// # Panics
     /// When the records of the fake guests or disks cannot be read.

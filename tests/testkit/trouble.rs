@@ -1,7 +1,7 @@
-//! What can go wrong with machines and with what lies between them.
+//! Fault injection for the machines and the network of a simulated cluster.
 //!
-//! All of it ends by a call of its own, or with the next start of the machine. When, is decided by
-//! tests and by the simulation.
+//! A fault lasts until the test or the simulation ends it, either with the matching method or by
+//! restarting the machine.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::{MachineNumber, SimCluster};
 const FROZEN: Duration = Duration::from_secs(3);
 
 impl SimCluster {
-    /// Nothing gets from one of these to the other.
+    /// Drops all packets between two machines.
     pub fn partition(&self, a: MachineNumber, b: MachineNumber) {
         self.around.network.partition(self.machine(a).id(), self.machine(b).id());
     }
 
-    /// Nothing gets from one of these to the other; the other way all does.
+    /// Drops the packets from `from` to `to`, but not those in the other direction.
     pub fn partition_one_way(&self, from: MachineNumber, to: MachineNumber) {
         self.around.network.partition_one_way(self.machine(from).id(), self.machine(to).id());
     }
@@ -31,20 +31,20 @@ impl SimCluster {
         self.around.network.heal(self.machine(a).id(), self.machine(b).id());
     }
 
-    /// Nothing gets to or from a machine.
+    /// Drops all packets to and from a machine.
     pub fn isolate(&self, machine: MachineNumber) {
         self.around.network.isolate(self.machine(machine).id());
     }
 
-    /// Ends that; partitions stay.
+    /// Ends a machine's isolation. Partitions remain.
     pub fn rejoin(&self, machine: MachineNumber) {
         self.around.network.rejoin(self.machine(machine).id());
     }
 
-    /// Stops a daemon after some time, for three seconds, whatever the test does meanwhile.
+    /// Pauses a daemon for three seconds, starting after `after`, from a background task.
     ///
     /// # Panics
-    /// When it has no power.
+    /// If the machine is not running.
     pub fn freeze_after(&self, machine: MachineNumber, after: Duration) -> JoinHandle<()> {
         let network = self.around.network.clone();
         let id = self.machine(machine).id();
@@ -60,7 +60,7 @@ impl SimCluster {
         })
     }
 
-    /// Stops the daemon where it is, as a signal or a debugger does. Its guests go on.
+    /// Pauses the daemon, as SIGSTOP or a debugger would. Its guests keep running.
     pub fn pause(&self, machine: MachineNumber) {
         if let Some(running) = &self.machine(machine).running {
             running.power.sim.pause();
@@ -68,7 +68,7 @@ impl SimCluster {
         }
     }
 
-    /// Lets it go on; its timers are late.
+    /// Resumes a paused daemon. Its timers fire late.
     pub fn resume(&self, machine: MachineNumber) {
         if let Some(running) = &self.machine(machine).running {
             running.power.sim.resume();
@@ -76,11 +76,11 @@ impl SimCluster {
         self.rejoin(machine);
     }
 
-    /// Cuts the power of a machine with its guests. With a `seed`, what its disks had not flushed
-    /// is torn: some sectors are there, others are not.
+    /// Cuts the power of a machine, which also kills its guests. With a `tear_seed`, a random
+    /// subset of the unflushed sectors survives.
     ///
     /// # Panics
-    /// When the world cannot be changed.
+    /// If the fake hypervisor or storage cannot be updated.
     pub async fn lose_power(&mut self, machine: MachineNumber, torn_by: Option<u64>) {
         if let Some(running) = &self.machine(machine).running {
             running.power.cut_torn(torn_by);
@@ -92,41 +92,41 @@ impl SimCluster {
         self.disks().power_cut(&name).await.expect("a world in memory");
     }
 
-    /// How long each flush of a machine's log takes from now on.
+    /// Sets how long each flush of a machine's log takes.
     pub fn slow_flushes(&self, machine: MachineNumber, takes: Duration) {
         self.machine(machine).slow_flushes(takes);
     }
 
-    /// The disk of a machine's log is full when so much more has been written; `None` makes room.
+    /// Makes a machine's log disk fill up after `bytes` more bytes. `None` removes the limit.
     pub fn fill_log_disk(&self, machine: MachineNumber, bytes: Option<u64>) {
         self.machine(machine).fill_log_disk(bytes);
     }
 
-    /// Makes the wall clock of a machine jump, either way.
+    /// Moves a machine's wall clock forward or backward.
     pub fn jump_clock(&self, machine: MachineNumber, offset_us: i64) {
         if let Some(running) = &self.machine(machine).running {
             running.power.sim.jump_clock(offset_us);
         }
     }
 
-    /// The agent of a machine dies at this point of a node call, once.
+    /// Makes a machine's node agent crash once, at this point of a node call.
     pub fn crash_agent_at(&self, machine: MachineNumber, spec: CrashSpec) {
         self.machine(machine).crash_agent_at(spec);
     }
 
-    /// It does not die there after all.
+    /// Cancels a crash that [`Self::crash_agent_at`] has planned.
     pub fn spare_agent(&self, machine: MachineNumber) {
         self.machine(machine).spare_agent();
     }
 
-    /// How often somebody has begun to lead, as far as states were seen.
+    /// The number of master terms that the monitor has seen.
     #[must_use]
     pub fn n_reigns(&self) -> u64 {
         self.monitor.n_reigns()
     }
 
-    /// Whether the log of a machine that has power has stopped for good: its disk failed. A service
-    /// manager starts such a daemon again.
+    /// Whether a running machine's store has stopped permanently because its disk failed. A service
+    /// manager would restart such a daemon.
     #[must_use]
     pub fn has_stopped(&self, machine: MachineNumber) -> bool {
         self.machine(machine).store().is_some_and(|store| {
@@ -134,8 +134,8 @@ impl SimCluster {
         })
     }
 
-    /// Has a machine hold the log from its next start on, or no more, as it was told; says whether
-    /// that changes anything.
+    /// Applies a pending change of the machine's Raft membership, which takes effect at its next
+    /// start. Returns whether a change was pending.
     pub fn change_if_told(&mut self, machine: MachineNumber) -> bool {
         let must_change = self.machine(machine).must_change();
         if must_change {

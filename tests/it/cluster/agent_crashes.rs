@@ -1,4 +1,4 @@
-//! The agent of a node dies at every point of every node call of an operation, and comes back.
+//! Crashes and restarts a node agent at every failpoint of every node call of an operation.
 
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
@@ -12,7 +12,7 @@ fn crash_everywhere(operation: Operation, calls: &[&'static str]) {
     crash_beside(operation, AGENT, calls);
 }
 
-/// The same with the instance on another machine, or on this one.
+/// Like [`crash_everywhere`], but the instance is on `primary`, which may be another node.
 fn crash_beside(operation: Operation, on: MachineNumber, calls: &[&'static str]) {
     let scenario = Scenario::new(operation, on);
     for call in calls {

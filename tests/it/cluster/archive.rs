@@ -1,4 +1,4 @@
-//! Jobs that are archived: out of the lists, not out of the world.
+//! Tests of job archiving. Archived jobs disappear from lists but can still be queried.
 
 use std::time::Duration;
 
@@ -69,16 +69,16 @@ fn a_job_that_has_not_ended_is_not_archived() {
     });
 }
 
-/// Longer than the pause between two looks for old jobs.
+/// Longer than the interval between two checks for old jobs.
 const A_LOOK: Duration = Duration::from_secs(6 * 60);
 
-/// The master's clock passes over that much time, which its actors need not live through.
+/// Jumps the master's wall clock forward, so that the simulation need not run through that time.
 fn pass_minutes(cluster: &SimCluster, minutes: i64) {
     let master = cluster.system(MachineNumber(1)).platform().sim_node();
     master.expect("a simulated one").jump_clock(minutes * 60 * 1_000_000);
 }
 
-/// Nobody asks for it: the timer of the cluster actor does it.
+/// The cluster actor's timer archives the jobs without any request.
 // covers: S228
 #[test]
 fn jobs_are_archived_by_themselves_six_hours_after_their_end() {

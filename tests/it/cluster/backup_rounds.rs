@@ -1,4 +1,4 @@
-//! Scheduled backups.
+//! Tests of scheduled backups.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ async fn run(cluster: &SimCluster, fields: Value) {
     cluster.client().done(OpRequest::from_ganeti(&fields).expect("an opcode").op).await;
 }
 
-/// What the schedule has done, in order.
+/// The successful backup and prune jobs in order: an instance name or "prune" for each.
 fn scheduled(cluster: &SimCluster) -> Vec<String> {
     let state = cluster.state();
     let done = state.jobs.values().filter(|job| job.status() == JobStatus::Success);

@@ -1,4 +1,4 @@
-//! Jobs that are asked to stop, and jobs that become more or less urgent.
+//! Tests of canceling jobs and changing their priority.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const AGENT: MachineNumber = MachineNumber(2);
 /// that was restarted.
 const HOLDS_MS: u64 = 60_000;
 
-/// A job that holds the lock of the second node, and so many that wait for it, in order.
+/// Submits a job that holds the lock of the second node, and `n_waiters` jobs that queue for it.
 async fn set_up(cluster: &SimCluster, n_waiters: usize) -> (JobId, Vec<JobId>) {
     let client = cluster.client();
     let holder = client.submit_one(ops::delay_on(AGENT, HOLDS_MS)).await;
@@ -42,7 +42,7 @@ async fn wait_until_it_waits(client: &SimClient, job: JobId) {
     panic!("job {job} never waits");
 }
 
-/// Who waits for the lock of the second node, in the order of the queue.
+/// The jobs that wait for the lock of the second node, in queue order.
 async fn queue(cluster: &SimCluster) -> Vec<JobId> {
     let rows = cluster.client().locks().await.expect("the lock actor answers");
     let name = LockName::node(cluster.node(AGENT));
@@ -102,7 +102,7 @@ fn a_job_in_the_queue_ends_at_once_and_so_do_those_that_depend_on_it() {
         assert_eq!(client.cancel_job(queued, false).await.expect("answered"), Canceled::Dequeued);
         assert_eq!(client.wait(queued).await.status, JobStatus::Canceled);
         assert_eq!(client.wait(dependent).await.status, JobStatus::Canceled);
-        // Who asks again is told the same as if it was asked for the first time.
+        // Repeating the request succeeds too.
         assert_eq!(client.cancel_job(queued, false).await.expect("answered"), Canceled::Stopped);
         assert_eq!(status(&cluster, holder), JobStatus::Running);
         cluster.assert_all_well().await;
@@ -133,7 +133,8 @@ fn a_job_that_acts_is_not_stopped_but_begins_no_other_opcode() {
     });
 }
 
-/// Cancels a waiting job while the leader crashes at a point, or nowhere; the points passed.
+/// Cancels a waiting job while the leader crashes at failpoint number `at`, if any. Returns the
+/// failpoints that were reached.
 fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = SimCluster::new(7, 2).await;
@@ -163,7 +164,7 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
 #[test]
 fn a_cancel_survives_the_leader_at_every_flush() {
     let points = cancel_with_crash(None);
-    // One entry, in the log's file and in the state's.
+    // At least one entry is flushed, to the log file and to the state file.
     assert!(points.len() >= 2, "{points:?}");
     for at in 0..points.len() {
         assert_eq!(cancel_with_crash(Some(at)), points[..=at]);
@@ -180,7 +181,7 @@ fn a_job_that_waits_becomes_urgent_and_passes_the_others() {
         let changed = client.change_job_priority(waiters[2], -10).await.expect("answered");
         assert_eq!(changed, PriorityChanged::Done { priority: -10 });
         wait_for_queue(&cluster, &[waiters[2], waiters[0], waiters[1]]).await;
-        // It is in the log: the next leader has the same order.
+        // The priority is in the Raft log, so the next leader has the same order.
         cluster.restart(LEADER).await;
         for waiter in &waiters {
             wait_until_it_waits(&client, *waiter).await;

@@ -1,4 +1,4 @@
-//! Authorities and the cluster key, as a whole cluster has them.
+//! Tests of CA rotation and of the cluster key in a simulated cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -80,7 +80,7 @@ fn the_cluster_key_is_for_full_candidates_that_ask_the_leader_themselves() {
         let refused = key_for(&stranger).await.expect_err("it is no node of the cluster");
         assert_eq!(refused.code, FaultCode::Forbidden);
 
-        // Made a member, it is handed the key; not through another node.
+        // As a master candidate, the client gets the key directly from the leader.
         let mut member: Node =
             cluster.state().nodes.values().next().expect("a node").as_ref().clone();
         member.uuid = stranger.id().into();
@@ -94,7 +94,7 @@ fn the_cluster_key_is_for_full_candidates_that_ask_the_leader_themselves() {
         assert_eq!(handed.generation, KeyGeneration(1));
         assert_eq!(handed.key.len(), 32);
 
-        // Demoted, it is refused, whatever its certificate says.
+        // After a demotion it is refused, although its certificate still has the candidate role.
         let remove = command(vec![ConfigDelta::NodeRemove { node: member.uuid }]);
         cluster.store().propose(remove, ANSWER).await.expect("committed");
         member.master_candidate = false;

@@ -1,4 +1,4 @@
-//! Clients: whichever node they ask, and whether they stay or not.
+//! Tests of clients that connect to different nodes or disconnect early.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn every_candidate_takes_every_command_for_every_other() {
     });
 }
 
-/// Whoever is root there could otherwise do everything on all nodes.
+/// Otherwise root on that node would control all nodes.
 #[test]
 fn a_node_that_is_no_candidate_takes_questions_and_names_those_that_take_orders() {
     simulate(async {

@@ -1,10 +1,10 @@
-//! One seed, one run.
+//! Tests that the simulation is deterministic for a given seed.
 
 use gantry_link::sim::{SimConfig, TraceEvent};
 use gantry_runtime::simulate;
 use gantry_tests::{JobEnd, MachineNumber, SimCluster, ops};
 
-/// Everything that can be seen of a run: the network, the ends of jobs, the worlds.
+/// Everything observable about a run: network traffic, job results, fake backends and state.
 #[derive(Debug, PartialEq)]
 struct Seen {
     trace: Vec<TraceEvent>,

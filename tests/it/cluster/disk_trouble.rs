@@ -1,8 +1,8 @@
-//! Operations on disks, with a failure before and after each of their effects: a daemon dies, a
-//! machine loses its power, or the link between the replicas fails while the guest writes.
+//! Injects a failure before and after each effect of a disk operation: a daemon crash, a power
+//! loss, or a failure of the replication link while the guest writes.
 //!
-//! The job may fail. But no write may be lost, nothing may be left, and the documented commands
-//! must bring the instance back with equal replicas.
+//! The job may fail, but no write may be lost, nothing may be left behind, and the documented
+//! commands must bring the instance back with identical replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use gantry_runtime::simulate;
 use gantry_storage::fake::{FakeLink, FakeStore};
 use gantry_tests::{CrashPlan, MachineNumber, SimCluster, guests_write, ops};
 
-/// It is also the new node wherever an operation needs one.
+/// The master is also the target node of operations that need one.
 const MASTER: MachineNumber = MachineNumber(1);
 const PRIMARY: MachineNumber = MachineNumber(2);
 const SECONDARY: MachineNumber = MachineNumber(3);
@@ -23,7 +23,7 @@ const SECONDARY: MachineNumber = MachineNumber(3);
 /// How long DRBD takes to notice a failed link on a replica that nobody writes to.
 const UNNOTICED: Duration = Duration::from_secs(10);
 
-/// An operation, and those that come before it.
+/// An operation under test, and the operations that prepare it.
 struct Case {
     before: Vec<OpCode>,
     op: OpCode,
@@ -62,7 +62,7 @@ impl Case {
         tokio::task::spawn_local(async move { client.submit_and_wait(op).await.status })
     }
 
-    /// The numbers of the effects among the crash points of a machine.
+    /// The indexes of those failpoints of a machine that surround an effect.
     fn effects(&self, victim: MachineNumber) -> Vec<usize> {
         let points = simulate(async {
             let cluster = self.set_up().await;
@@ -172,7 +172,7 @@ cases! {
     move_to_another_node: [single()] ops::move_to("web1", SECONDARY);
 }
 
-/// The secondary replica believes that it is current for some seconds after the guest has stopped.
+/// The secondary replica still looks up to date for some seconds after the guest has stopped.
 #[test]
 fn the_last_writes_of_a_stopped_guest_are_not_given_up() {
     for op in [OpCode::from(ops::failover("web1")), replace(ReplaceMode::OnPrimary).into()] {

@@ -1,4 +1,4 @@
-//! No user keeps the jobs of others from running.
+//! Tests that no user can starve the jobs of others.
 
 use gantry_engine::state::{FENCING, WATCHER};
 use gantry_model::errors::FaultCode;
@@ -30,7 +30,7 @@ async fn flooded(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimClust
     cluster
 }
 
-/// The job ends while all of the flood are unfinished.
+/// Asserts that a new job finishes while all earlier jobs are still unfinished.
 async fn assert_passes(cluster: &SimCluster, op: impl Into<OpRequest>) {
     let n_unfinished = cluster.state().unfinished.len();
     cluster.client().done(op).await;
@@ -99,7 +99,7 @@ fn a_job_that_gets_its_lock_waits_for_a_slot() {
     });
 }
 
-/// Bob has jobs for ten minutes on the first node. Returns a later job that needs both nodes.
+/// Queues ten minutes of Bob's jobs on the first node. Returns a later job that needs both nodes.
 async fn convoy(cluster: &SimCluster) -> JobId {
     let client = cluster.client();
     let of_bob = NewJob { ops: vec![of_tenant(ops::delay_on(FIRST, 60_000), "bob")] };

@@ -1,4 +1,4 @@
-//! Instances leave dead machines by themselves, and only dead ones.
+//! Tests that instances fail over automatically, but only from nodes that are known to be off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,22 +15,23 @@ const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 const FOURTH: MachineNumber = MachineNumber(4);
 
-/// A node is given up after a minute; the rest is done in seconds.
+/// A node counts as dead after a minute, and the failover then takes seconds.
 const BOUND: Duration = Duration::from_secs(120);
 
-/// Three nodes with power switches; the second runs `web1`, the third has the other half of its
-/// disk.
+/// Three nodes. The second has out-of-band power control and runs `web1`, whose secondary is the
+/// third.
 async fn automatic(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 3).await;
     make_automatic(&cluster, SECOND, THIRD).await;
     cluster
 }
 
-/// The same with a fourth node; the first three vote on the log.
+/// Four nodes, of which the first three are voters. `web1` runs on `primary`, and its secondary is
+/// the fourth.
 async fn with_voters(seed: u64, home: MachineNumber) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 4, 3).await;
     cluster.until_holders(3, 0).await;
-    // Otherwise it would have to start again when another one has left the pool.
+    // Otherwise the fourth node would restart to replace a candidate that leaves the pool.
     let other = NodeSetParams { master_capable: Some(false), ..ops::modify_node(FOURTH) };
     cluster.client().done(other).await;
     make_automatic(&cluster, home, FOURTH).await;
@@ -59,7 +60,7 @@ async fn until_it_runs_on(cluster: &SimCluster, node: &str) {
     }
 }
 
-/// How the jobs ended that were submitted for it.
+/// The statuses of the jobs that fencing has submitted.
 fn ends(cluster: &SimCluster) -> Vec<JobStatus> {
     let state = cluster.state();
     let reasons = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
@@ -107,7 +108,7 @@ fn an_instance_stays_where_its_machine_cannot_be_proven_off() {
         let ended = ends(&cluster);
         assert!(ended.len() >= 4 && ended.iter().all(|status| *status == JobStatus::Error));
         assert!(!cluster.state().nodes[&cluster.node(SECOND)].offline);
-        // Its management answers again, and so it goes on.
+        // Once the management controller answers again, the failover proceeds.
         cluster.management().mute("node2.example", false);
         tokio::time::sleep(BOUND).await;
         until_it_runs_on(&cluster, "node3_example").await;

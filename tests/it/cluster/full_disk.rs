@@ -1,4 +1,4 @@
-//! The disk under the log of one holder of three takes no more.
+//! Tests a full disk under the Raft log of one of three members.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn the_others_go_on_and_the_master_says_which_one_is_ill() {
         client.done(ops::create("web2", THIRD)).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(silent(&cluster, SECOND).await, [cluster.name(THIRD).as_str()]);
-        // Somebody has made room.
+        // The operator frees some space.
         cluster.fill_log_disk(THIRD, None);
         cluster.restart(THIRD).await;
         cluster.until_holders(3, 0).await;
@@ -45,7 +45,7 @@ fn another_takes_over_from_a_master_with_a_full_disk_and_nobody_is_refused() {
     simulate(async {
         let mut cluster = three(82).await;
         cluster.fill_log_disk(FIRST, Some(0));
-        // One asks the node with the full disk, the other one that follows it.
+        // One client talks to the node with the full disk, the other to a follower.
         let there = cluster.client_at(FIRST);
         let elsewhere = cluster.client_at(SECOND);
         let submitted = futures_util::future::join(

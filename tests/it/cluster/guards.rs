@@ -1,4 +1,5 @@
-//! Guards that chance seldom misses: stories that end well, and badly without them.
+//! Scripted scenarios for safety checks that random simulation rarely exercises. Each must pass
+//! with its check and fail without it.
 
 use gantry_tests::sim::STORIES;
 

@@ -1,5 +1,5 @@
-//! Who holds the log: candidates become voters, another one takes over when the leader dies, and
-//! who is a candidate no more has neither a log nor a key to it.
+//! Tests of Raft membership: master candidates become voters, another node takes over when the
+//! leader dies, and a demoted candidate loses both the log and access to the cluster key.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 const FOURTH: MachineNumber = MachineNumber(4);
 
-/// Three voters, and a fourth machine that is no candidate.
+/// Three voters, and a fourth node that is not a master candidate.
 async fn three_and_one(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 4, 3).await;
     cluster.until_holders(3, 0).await;
@@ -91,7 +91,7 @@ fn a_candidate_that_is_removed_does_not_hold_the_log_first() {
         let before = cluster.state().trust.key_generation;
         let client = cluster.client();
         let job = client.submit_one(ops::remove_node(THIRD)).await;
-        // The fourth one takes its place.
+        // The fourth node replaces it.
         cluster.until_holders(3, 0).await;
         client.wait(job).await.expect_success();
         cluster.wait_until("it has left", |cluster| cluster.has_left(THIRD)).await;
@@ -163,7 +163,7 @@ fn a_dead_voter_that_is_marked_offline_votes_no_more_and_comes_back_without_the_
         let job = client.submit_one(offline(true)).await;
         cluster.until_holders(3, 0).await;
         client.wait(job).await.expect_success();
-        // It is refused while it does not answer.
+        // The node cannot be marked online while it does not answer.
         let refused = client.submit_and_wait(offline(false)).await.fault.expect("refused");
         assert!(refused.message.contains("fails to report its version"), "{}", refused.message);
         cluster.restart(THIRD).await;
@@ -241,7 +241,7 @@ fn of_two_candidates_the_one_without_a_vote_can_become_the_master() {
         assert_eq!(cluster.leader(), Some(SECOND));
         cluster.until_holders(1, 1).await;
         assert_eq!(learners(&cluster), [cluster.node(FIRST)]);
-        // The first one is not needed any more.
+        // The first node is not needed any more.
         cluster.crash(FIRST);
         cluster.client_at(SECOND).done(ops::create("web1", SECOND)).await;
         cluster.restart(FIRST).await;
@@ -249,15 +249,15 @@ fn of_two_candidates_the_one_without_a_vote_can_become_the_master() {
     });
 }
 
-/// The node that made the cluster has begun its log once. It gets the log again, and the master is
-/// frozen meanwhile: wherever that cuts the log, the node must not lead with the part that it has.
+/// The founding node is demoted and then receives the log again, while the master freezes partway.
+/// Wherever that truncates the log, the founder must not become the leader with its part.
 #[test]
 fn a_founder_with_a_part_of_the_log_leads_nobody() {
     for after in (0..8).map(|step| Duration::from_millis(5 * step)) {
         simulate(async move {
             let mut cluster = SimCluster::with_pool(62, 2, 10).await;
             cluster.until_holders(1, 1).await;
-            // More than goes in one message.
+            // More than fits into one message.
             let text = "x".repeat(16_000);
             let reason = vec![Reason { source: "test".into(), text, at_ns: 0 }];
             let common = OpCommon { reason, ..OpCommon::default() };
@@ -288,7 +288,7 @@ fn a_founder_with_a_part_of_the_log_leads_nobody() {
     }
 }
 
-/// Submits a job of a millisecond again and again until it is told to stop.
+/// Submits 1 ms jobs until `should_stop` is set.
 async fn submit_until(client: SimClient, ends: &Cell<bool>) -> Vec<JobId> {
     let mut jobs = Vec::new();
     while !ends.get() {
@@ -320,7 +320,7 @@ fn what_is_submitted_while_the_master_hands_over_is_done_once() {
         let state = cluster.state();
         let all: BTreeSet<JobId> = state.jobs.keys().copied().collect();
         assert!(acknowledged.iter().all(|job| state.jobs[job].status() == JobStatus::Success));
-        // The others are those that added nodes.
+        // The only other jobs are the ones that added nodes.
         let more = all
             .difference(&acknowledged)
             .filter(|job| matches!(state.jobs[*job].ops[0].input.op, OpCode::TestDelay(_)));
@@ -329,8 +329,8 @@ fn what_is_submitted_while_the_master_hands_over_is_done_once() {
     });
 }
 
-/// What was asked of the dead master is asked of the next one as soon as that is known, and not
-/// when the link has found out that the first one is silent.
+/// A pending request is resent as soon as the new master is known. It does not wait for the link to
+/// the dead master to time out.
 #[test]
 fn a_submission_on_its_way_to_a_dead_master_does_not_wait_for_it() {
     simulate(async {
@@ -364,7 +364,7 @@ fn a_master_that_has_handed_over_answers_nobody_from_its_state() {
     simulate(async {
         let cluster = three_and_one(64).await;
         cluster.client().done(ops::delay(1)).await;
-        // It takes its time to vote, and so to learn that another one leads.
+        // Slow flushes delay its vote, so it learns late that there is a new leader.
         cluster.slow_flushes(FIRST, Duration::from_millis(800));
         let client = cluster.client();
         let heir = cluster.node(SECOND);

@@ -1,4 +1,4 @@
-//! Scripts of operators around opcodes: asked before, told after, and never run twice.
+//! Tests of hooks: pre hooks can veto an opcode, post hooks cannot, and no script runs twice.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const OTHER: MachineNumber = MachineNumber(2);
 const PRE: &str = "instance-start-pre.d";
 const POST: &str = "instance-start-post.d";
 
-/// `web1` on the second of two machines, stopped.
+/// Two nodes, with the stopped instance `web1` on the second.
 async fn with_stopped() -> SimCluster {
     let cluster = SimCluster::new(3, 2).await;
     let client = cluster.client();
@@ -26,7 +26,7 @@ async fn with_stopped() -> SimCluster {
     cluster
 }
 
-/// The scripts that have run on a machine, by name, and how often.
+/// How often each script has run on a machine.
 fn runs(cluster: &SimCluster, machine: MachineNumber) -> BTreeMap<String, usize> {
     let mut runs = BTreeMap::new();
     for command in cluster.scripts(machine).runs() {
@@ -77,7 +77,7 @@ fn scripts_that_refuse_are_all_named_and_nothing_is_done() {
     });
 }
 
-/// A node that is broken, or in the wrong hands, has to go whatever it says.
+/// A broken or compromised node must not be able to veto its own removal from service.
 #[test]
 fn a_node_is_marked_offline_whatever_its_scripts_say() {
     simulate(async {
@@ -155,7 +155,8 @@ fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
             cluster.restart(OTHER).await;
             let end = job.await.expect("no panic");
             let context = format!("{directory} {}: {:?}", at.as_str(), end.fault);
-            // Between intent and record nobody knows, and a script that may not agree has not.
+            // After a crash between intent and record, the result is unknown. For a pre hook, that
+            // counts as a failure.
             let lost = matches!(at, CrashAt::AfterIntent | CrashAt::AfterEffect);
             let n_runs = runs(&cluster, OTHER).values().sum::<usize>();
             assert_eq!(n_runs, usize::from(at != CrashAt::AfterIntent), "{context}");
@@ -169,8 +170,8 @@ fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
     }
 }
 
-/// One run of a start with scripts on the other machine, in which the master dies; the points that
-/// were passed.
+/// Starts an instance with hooks on its node while the master crashes at failpoint number `at`, if
+/// any. Returns the failpoints that were reached.
 fn run_with_crash(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = with_stopped().await;

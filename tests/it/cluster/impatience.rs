@@ -1,4 +1,4 @@
-//! Guests that ignore a request to shut down: whoever has less patience later wins at once.
+//! Tests of guests that ignore a shutdown request: a later, shorter timeout applies immediately.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 const NODE: MachineNumber = MachineNumber(2);
 
-/// How soon a later request wins. The first one has minutes.
+/// How quickly a later request must take effect. The first request has a timeout of minutes.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// A cluster with a guest that ignores its power button.
@@ -37,7 +37,7 @@ fn wanted(cluster: &SimCluster) -> AdminState {
     cluster.state().instances.values().next().expect("one instance").admin_state
 }
 
-/// Waits until a job waits for the guest.
+/// Waits until a job is waiting for the guest to shut down.
 async fn until_it_waits(cluster: &SimCluster) {
     let waits = |state: &gantry_engine::state::ClusterState| {
         state.unfinished.iter().any(|job| state.jobs[job].awaits_guest())
@@ -106,7 +106,7 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
             let job = client.submit_one(shutdown(3_600)).await;
             until_it_waits(&cluster).await;
             assert_eq!(wanted(&cluster), AdminState::Down);
-            // Until it has reached the node, the guest is not asked.
+            // Give the request time to reach the node, which then asks the guest to shut down.
             tokio::time::sleep(AT_ONCE).await;
             let begun = Instant::now();
             let canceled = client.cancel_job(job, false).await.expect("answered");
@@ -117,7 +117,7 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
             assert_eq!(left, expected);
             assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
             assert_eq!((n_running(&cluster).await, wanted(&cluster)), (1, AdminState::Up));
-            // Nothing is left of it: the guest can be stopped.
+            // The canceled job leaves nothing behind, so the guest can still be stopped.
             client.done(shutdown(0)).await;
             cluster.assert_all_well().await;
         });

@@ -1,4 +1,4 @@
-//! Join tokens, and what is not one (row C106).
+//! Tests of valid and invalid join tokens.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 
 const NEWCOMER: MachineNumber = MachineNumber(3);
 
-/// Requests that a stranger repeats. Each was a job with the lock of the whole cluster once.
+/// How often an unauthenticated peer repeats its request. None of them may create a job, because
+/// that job would lock the whole cluster.
 const REPEATED: usize = 20;
 
 async fn token(cluster: &SimCluster, valid_ms: u64) -> String {
@@ -196,7 +197,7 @@ fn a_request_with_a_field_that_is_too_long_is_refused_by_the_name_of_the_field()
     });
 }
 
-/// Whoever has the keys of such a node may be shown the secret.
+/// Anyone who has the keys of a removed candidate could receive the token's secret.
 #[test]
 fn a_token_ends_with_a_master_candidate_that_it_names() {
     simulate(async {

@@ -1,5 +1,5 @@
-//! The leader dies before and after every flush of its disks and every effect of an operation, and
-//! comes back. Counted in a run without a crash, then one run for each.
+//! Crashes and restarts the leader before and after every disk flush and every effect of an
+//! operation. A run without a crash counts the failpoints, and then each one gets its own run.
 
 use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, MachineNumber};
@@ -8,7 +8,8 @@ use super::scenario::{Operation, Scenario};
 
 const LEADER: MachineNumber = MachineNumber(1);
 
-/// One run; the points that were passed.
+/// Runs the scenario with a crash at failpoint number `at`, if any. Returns the failpoints that
+/// were reached.
 fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = scenario.set_up().await;
@@ -34,7 +35,8 @@ fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
 fn crash_everywhere(operation: Operation, on: MachineNumber) {
     let scenario = Scenario::new(operation, on);
     let points = run(&scenario, None);
-    // Submission, a step (two entries) and the end, each entry two flushes, each flush two points.
+    // The submission, a step (two entries) and the end are log entries. Each entry has two flushes,
+    // and each flush has two failpoints.
     assert!(points.len() >= 14, "{operation:?} passes only {points:?}");
     for at in 0..points.len() {
         let passed = run(&scenario, Some(at));
@@ -42,8 +44,8 @@ fn crash_everywhere(operation: Operation, on: MachineNumber) {
     }
 }
 
-/// One run with a crash in the middle of the operation, and another in the recovery from it; the
-/// points that the recovery passed.
+/// Crashes at failpoint `first` of the operation, and again at failpoint `at` of the recovery.
+/// Returns the failpoints that the recovery reached.
 fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -> Vec<String> {
     let plan = |at| CrashPlan { victim: LEADER, at, acts_itself: scenario.is_only_on(LEADER) };
     simulate(async {

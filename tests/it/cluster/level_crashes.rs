@@ -1,5 +1,5 @@
-//! The leader dies while the level rises: before and after each flush, of the entry and of the
-//! mark beside the log.
+//! Crashes the leader while it raises the state level: before and after each flush of the log entry
+//! and of the level marker next to the log.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ async fn risen(cluster: &SimCluster) {
     cluster.wait_until("the level has risen", risen).await;
 }
 
-/// What belongs to the new level is taken, and the level does not rise again.
+/// Asserts that a command of the new level is accepted, and that the level does not rise further.
 async fn assert_at_next(cluster: &SimCluster) {
-    // The reign in the state may be that of before the crash for a moment.
+    // The state may briefly still have the master term from before the crash.
     for _ in 0..100 {
         let Some(store) = cluster.leader().and_then(|leader| cluster.store_of(leader)) else {
             tokio::time::sleep(SOON / 100).await;
@@ -44,8 +44,8 @@ async fn assert_at_next(cluster: &SimCluster) {
     panic!("nobody takes what belongs to the next level");
 }
 
-/// Lets the level rise, over the death of the leader if it is to die at a point; the points that it
-/// passed. What belongs to the level is taken then, and jobs go on.
+/// Waits for the new level, and restarts the leader if it crashes at failpoint `at`. Then checks
+/// that new commands and jobs work. Returns the failpoints that were reached.
 async fn rise(cluster: &mut SimCluster, at: Option<usize>) -> Vec<String> {
     if at.is_some() {
         cluster.wait_until("it dies", |cluster| cluster.is_down(LEADER)).await;
@@ -63,7 +63,8 @@ async fn rise(cluster: &mut SimCluster, at: Option<usize>) -> Vec<String> {
     points
 }
 
-/// A leader alone, started with the next version; the points that it passed until the level was up.
+/// Restarts a single node with the next version. Returns the failpoints that it reached until the
+/// level was raised.
 fn alone(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = SimCluster::new(21, 1).await;
@@ -79,14 +80,14 @@ fn alone(at: Option<usize>) -> Vec<String> {
 #[test]
 fn of_a_leader_alone() {
     let points = alone(None);
-    // Takeover and rise, two flushes each at least, and the mark: each before and after.
+    // The takeover, the level change and the marker: each flush has a failpoint before and after.
     assert!(points.len() >= 6, "{points:?}");
     for at in 0..points.len() {
         assert_eq!(alone(Some(at)), points[..=at]);
     }
 }
 
-/// Hands leadership to the first machine, and waits for its reign.
+/// Transfers the leadership to the first machine, and waits for its master term to begin.
 async fn lead_again(cluster: &SimCluster) {
     let node = cluster.node(LEADER);
     cluster.wait_until("somebody leads", |cluster| cluster.leader().is_some()).await;
@@ -100,7 +101,7 @@ async fn lead_again(cluster: &SimCluster) {
         .await;
 }
 
-/// A leader of three that dies while the level rises, and another takes over.
+/// Upgrades three voters. The leader crashes while it raises the level, and another takes over.
 fn of_three(at: Option<usize>) -> Vec<String> {
     simulate(async {
         let mut cluster = SimCluster::with_pool(22, 3, 3).await;
@@ -120,7 +121,7 @@ fn of_three(at: Option<usize>) -> Vec<String> {
 #[test]
 fn of_one_of_three_holders() {
     let points = of_three(None);
-    // The rise and the mark, each before and after its flush.
+    // The level change and the marker, each before and after its flush.
     assert!(points.len() >= 4, "{points:?}");
     for at in 0..points.len() {
         assert_eq!(of_three(Some(at)), points[..=at]);

@@ -1,8 +1,9 @@
-//! Clusters of this version and the next: nothing of the next appears before everybody has it.
+//! Tests of mixed-version clusters: no feature of the next version is used before all Raft members
+//! support it.
 //!
-//! The next version is the test-only one (feature `next-version`): one level with a command, a
-//! field of the state and an opcode. A machine of this version is one whose store does not know
-//! that level, whatever is compiled in.
+//! The next version exists only for tests (feature `next-version`). It adds one level with a
+//! command, a state field and an opcode. A machine simulates the current version with a store that
+//! does not support that level, although the code is compiled in.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const ALL: [MachineNumber; 3] = [FIRST, SECOND, THIRD];
 /// Long enough for anything to be committed.
 const SOON: Duration = Duration::from_secs(60);
 
-/// Three holders of the log, all of this version.
+/// Three voters, all with the current version.
 async fn three_holders(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
     cluster.until_holders(3, 0).await;
@@ -48,7 +49,7 @@ async fn wait_for_leader(cluster: &SimCluster) -> MachineNumber {
     cluster.leader().expect("just now")
 }
 
-/// What the cluster says of its level, as soon as it says that `it_is`.
+/// Waits until the level status in the cluster info satisfies `condition`, and returns it.
 async fn standing(cluster: &SimCluster, it_is: impl Fn(&LevelStanding) -> bool) -> LevelStanding {
     let client = cluster.client();
     for _ in 0..600 {
@@ -77,7 +78,7 @@ async fn refused_opcode(client: &SimClient) -> Fault {
     }
 }
 
-/// How often the present holders of the log raise the level from now on.
+/// Counts how often the current Raft members raise the level from now on.
 fn count_rises(cluster: &SimCluster) -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
     for store in ALL.iter().filter_map(|machine| cluster.store_of(*machine)) {
@@ -99,7 +100,7 @@ fn levels(cluster: &SimCluster) -> BTreeMap<MachineNumber, u32> {
         .collect()
 }
 
-/// From a cluster of this version to one of the next; a digest of all that passed.
+/// Upgrades a cluster node by node to the next version. Returns it and a digest of its trace.
 async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     let mut cluster = three_holders(seed).await;
     assert_eq!(cluster.state().level, STATE_LEVEL);
@@ -128,7 +129,7 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     upgrade(&mut cluster, THIRD).await;
     let risen = standing(&cluster, |now| now.level == NEXT_LEVEL && now.held_by.is_empty()).await;
     assert_eq!(risen.newest, NEXT_LEVEL);
-    // The leader has asked again since.
+    // Give the leader time to poll the members' levels again.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(raised.load(Ordering::Relaxed), 1, "it rises once");
     cluster
@@ -205,7 +206,7 @@ fn envelope(message: &str, body: Bytes) -> Envelope {
     }
 }
 
-/// As a later program would encode it.
+/// Encodes a message body as a later version would.
 fn body(value: &impl Serialize) -> Bytes {
     gantry_wire::encode(value).expect("encodes").into()
 }

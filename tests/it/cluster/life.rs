@@ -1,4 +1,4 @@
-//! An instance from its creation to its removal.
+//! Tests of an instance's lifecycle, from its creation to its removal.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::RebootType;
@@ -19,7 +19,7 @@ async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<St
     table.rows.iter().map(|row| text(&row[0])).collect()
 }
 
-/// Waits until a list shows this; the picture follows the nodes.
+/// Waits until the instance list has these values. The observed state lags behind the nodes.
 async fn shows(cluster: &SimCluster, field: &str, expected: &[&str]) {
     let begun = tokio::time::Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Jobs that want the same, and jobs that do not.
+//! Tests of jobs with conflicting and with independent locks.
 
 use std::time::Duration;
 
@@ -12,8 +12,7 @@ use gantry_runtime::simulate;
 use gantry_storage::conformance::bootable;
 use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};
 
-/// A cluster of three with a stopped instance on each of the other two, whose guests take their
-/// time.
+/// Three nodes, with a stopped instance on the second and on the third. Guest operations are slow.
 async fn set_up() -> SimCluster {
     let cluster = SimCluster::new(1, 3).await;
     for (name, on) in [("web1", 2), ("web2", 3)] {
@@ -24,7 +23,7 @@ async fn set_up() -> SimCluster {
     cluster
 }
 
-/// When a job had its locks, and when it ended.
+/// When a job acquired its locks, and when it ended.
 fn span(record: &JobRecord) -> (Timestamp, Timestamp) {
     (record.ops[0].exec.expect("it ran"), record.end.expect("it ended"))
 }
@@ -66,7 +65,7 @@ fn jobs_on_different_instances_run_at_the_same_time() {
     });
 }
 
-/// It may be at work, or keep silent for ever: nobody can tell.
+/// The master cannot tell whether the node is still working or will never answer.
 #[test]
 fn a_node_that_keeps_a_job_waiting_is_marked_offline_by_force() {
     simulate(async {
@@ -113,7 +112,7 @@ fn the_lock_table_shows_who_holds_and_who_waits() {
     });
 }
 
-/// A creation whose image takes its time, once it copies that.
+/// Submits a slow instance creation, and waits until it is copying the image.
 async fn copying(cluster: &SimCluster, image: &std::path::Path) -> JobId {
     cluster.disks().injector().set_latency(Duration::from_secs(60));
     let op = ops::create_from_image("web3", MachineNumber(2), image);
@@ -141,7 +140,7 @@ fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
             if restart {
                 cluster.restart(MachineNumber(1)).await;
             }
-            // It needs the node, not its resources.
+            // This job needs the node lock, but not the node's resource lock.
             let on_node = client.submit_one(ops::delay_on(MachineNumber(2), 1)).await;
             client.wait(on_node).await.expect_success();
             let state = cluster.state();
@@ -182,7 +181,7 @@ fn the_locks_of_a_job_that_has_ended_are_free_although_nobody_was_told() {
         while !client.locks().await.expect("rows").iter().any(|row| !row.pending.is_empty()) {}
         let locks = cluster.system(MachineNumber(1)).actor_ref::<QueryLocks>(locks_path());
         let mut revision = cluster.store().revision_watch();
-        // Who waits for an entry of the log is woken before those that have written it.
+        // A revision watcher wakes before the entry's proposer, so it can fill the mailbox first.
         while cluster.state().unfinished.contains(&first) {
             revision.changed().await.expect("the log lives");
             while locks.tell(QueryLocks {}).is_ok() {}

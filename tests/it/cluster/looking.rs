@@ -1,4 +1,4 @@
-//! Whoever may only look does not keep others from anything.
+//! Tests that read-only clients cannot delay other clients.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 const MASTER: MachineNumber = MachineNumber(1);
 
-/// Longer than an answer takes, shorter than anybody waits for a job.
+/// Longer than a reply takes, and shorter than any wait for a job.
 const SOON: Duration = Duration::from_secs(2);
 
 #[test]

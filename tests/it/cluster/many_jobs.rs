@@ -1,4 +1,4 @@
-//! Many jobs at once, and submissions that come again.
+//! Tests of many concurrent jobs and of repeated submissions.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The address of the master is where the master is.
+//! Tests that the master IP follows the master.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use gantry_tests::{MachineNumber, SimCluster};
 const FIRST: MachineNumber = MachineNumber(1);
 const OTHERS: [MachineNumber; 2] = [MachineNumber(2), MachineNumber(3)];
 
-/// Until then a machine without a daemon may have the address.
+/// By this time, the address has expired on a machine whose daemon is dead.
 const LEFT_BEHIND: Duration = Duration::from_secs(11);
 
 fn set(address: &str) -> ClusterSetParams {
@@ -21,7 +21,7 @@ fn set(address: &str) -> ClusterSetParams {
     ClusterSetParams { master_ip, ..ClusterSetParams::default() }
 }
 
-/// Three voters with an address of the master.
+/// Three voters with a master IP.
 async fn three(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
     cluster.until_holders(3, 0).await;
@@ -125,7 +125,7 @@ fn an_interface_that_is_missing_is_a_warning_and_shown() {
     });
 }
 
-/// What has run on a machine of a hook, and with which variable.
+/// The value of the environment variable `name` in each run of a hook on a machine.
 fn told(cluster: &SimCluster, machine: MachineNumber, hook: &str, name: &str) -> Vec<String> {
     let runs = cluster.scripts(machine).runs();
     let of_hook = runs.iter().filter(|run| run.program().starts_with(format!("/fake/{hook}.d")));

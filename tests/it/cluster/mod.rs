@@ -1,4 +1,4 @@
-//! Whole clusters in one process, in virtual time: what they do, and what they survive.
+//! Tests of whole simulated clusters in one process and in virtual time, with and without faults.
 
 mod agent_crashes;
 mod archive;

@@ -1,4 +1,4 @@
-//! Instances that another node takes over: while theirs is well, dead, or only thought to be dead.
+//! Tests of migration and failover while the primary node is healthy, dead, or only presumed dead.
 
 use gantry_hv::fake::FakeRunning;
 use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, JobStatus, NodeSetParams};
@@ -10,7 +10,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
-/// `web1` on the second node, with a half of its disk on the first.
+/// Creates `web1` on the second node, with its secondary on the first.
 async fn with_mirrored(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 2).await;
     cluster.client().done(ops::mirrored(ops::create("web1", SECOND), FIRST)).await;
@@ -21,7 +21,7 @@ fn offline(machine: MachineNumber, offline: bool) -> NodeSetParams {
     NodeSetParams { offline: Some(offline), ..ops::modify_node(machine) }
 }
 
-/// The machine loses its power, and not only its daemon.
+/// Cuts the power of the whole machine, which also stops its guests and disks.
 async fn die(cluster: &mut SimCluster, machine: MachineNumber) {
     cluster.crash(machine);
     let name = format!("node{}_example", machine.0);
@@ -79,7 +79,7 @@ fn a_dead_node_is_marked_offline_and_its_instance_goes_on_elsewhere_and_back() {
 
         cluster.restart(SECOND).await;
         cluster.client().done(offline(SECOND, false)).await;
-        // What was written meanwhile gets there first.
+        // The migration first resyncs the writes that the node has missed.
         cluster.client().done(ops::migrate("web1")).await;
         assert_eq!(runs_on(&cluster).await, ["node2_example"]);
         cluster.assert_all_well().await;
@@ -149,7 +149,7 @@ fn a_node_that_is_marked_offline_while_it_runs_guests_is_asked_to_stop_them() {
     });
 }
 
-/// Nobody can say whether it has executed there: its old memory may not fit its disks any more.
+/// The guest may have run on the target, so its old memory may no longer match its disks.
 #[test]
 fn a_guest_whose_new_node_dies_while_it_arrives_is_started_again() {
     for at in CrashAt::ALL {
@@ -176,7 +176,7 @@ fn a_guest_whose_new_node_dies_while_it_arrives_is_started_again() {
     }
 }
 
-/// Longer than a node may be without a connection until nobody waits for it.
+/// Longer than the time after which jobs stop waiting for a disconnected node.
 const LONG: std::time::Duration = std::time::Duration::from_secs(60);
 
 #[test]
@@ -190,7 +190,7 @@ fn a_job_does_not_wait_for_a_node_that_has_been_down_for_long() {
         cluster.client().done(somewhere).await;
         let took = begin.elapsed();
         assert!(took < std::time::Duration::from_secs(2), "{took:?}");
-        // One that is back counts again.
+        // Once the node is back, it can be used again.
         cluster.restart(MachineNumber(3)).await;
         cluster.client().done(ops::create("web2", MachineNumber(3))).await;
         cluster.assert_all_well().await;

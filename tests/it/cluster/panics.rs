@@ -1,4 +1,4 @@
-//! A logical unit that panics costs its job, and nothing else.
+//! Tests that a panic in a logical unit fails only its own job.
 
 use gantry_model::fault_injection::{UNIT_STAGES, units_panic};
 use gantry_model::messages::cluster_path;
@@ -8,7 +8,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 
 use super::roles::every_opcode;
 
-/// Good answers at a stage before the panic: none, and enough to have begun.
+/// How many calls of a stage succeed before the panic: none, or enough for the job to have started.
 const GOOD: [u32; 2] = [0, 2];
 
 #[test]

@@ -1,4 +1,4 @@
-//! The leader cannot reach a node for a while.
+//! Tests of temporary partitions between the leader and a node.
 
 use std::time::Duration;
 

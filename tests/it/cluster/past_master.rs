@@ -1,4 +1,4 @@
-//! Guests that were acted on at their node while nobody led, and what becomes of that.
+//! Tests of guests that were started or stopped locally while there was no master.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const MASTER: MachineNumber = MachineNumber(1);
 const NODE: MachineNumber = MachineNumber(2);
 
-/// Longer than a node asks whether there is a master, and than a guest takes to obey.
+/// Longer than the node's search for a master plus the guest's shutdown.
 const ACT: Duration = Duration::from_secs(60);
 
 async fn start_locally(cluster: &SimCluster, instance: InstanceUuid) -> Result<Vec<String>, Fault> {
@@ -34,7 +34,7 @@ fn web1(cluster: &SimCluster) -> InstanceUuid {
     *cluster.state().instances.keys().next().expect("one instance")
 }
 
-/// Status, and what was done past the master.
+/// The instance's status and its last local override.
 async fn shown(cluster: &SimCluster) -> (Value, Option<Value>) {
     let fields = ["status", "local_act"];
     let table = cluster.client().query(Resource::Instance, &fields, &[]).await.expect("a table");
@@ -81,7 +81,7 @@ fn a_guest_that_was_restarted_without_a_master_is_the_instances_when_there_is_on
         let done = until_shown(&cluster, "running", "start").await;
         assert_eq!((&done["epoch"], &done["run_epoch"]), (&json!(1), &json!(1)));
         cluster.assert_all_well().await;
-        // The next start makes it history.
+        // The next regular start clears the record of the override.
         cluster.client().done(ops::shutdown("web1")).await;
         cluster.client().done(ops::startup("web1")).await;
         assert_eq!(shown(&cluster).await.1, None);
@@ -89,8 +89,8 @@ fn a_guest_that_was_restarted_without_a_master_is_the_instances_when_there_is_on
     });
 }
 
-/// The log has given the instance another start, which its node never heard of: whoever starts the
-/// last one that the node knows gets a guest that is not the instance's.
+/// The Raft log has a newer run epoch that the node has never seen. A local start uses the node's
+/// last known epoch, so the resulting guest is outdated.
 #[test]
 fn a_guest_of_a_start_that_the_log_has_passed_is_named_and_never_adopted() {
     simulate(async {
@@ -110,7 +110,7 @@ fn a_guest_of_a_start_that_the_log_has_passed_is_named_and_never_adopted() {
         start_locally(&cluster, instance).await.expect("started");
         cluster.heal(MASTER, NODE);
 
-        // The job's start meets a guest of another one, and leaves it alone.
+        // The job finds a guest with another epoch, and leaves it alone.
         let end = startup.await.expect("no panic");
         assert_eq!(end.status, JobStatus::Error, "{:?}", end.fault);
         let done = until_shown(&cluster, "ERROR_up", "start").await;
@@ -119,7 +119,7 @@ fn a_guest_of_a_start_that_the_log_has_passed_is_named_and_never_adopted() {
         let fault = again.fault.expect("refused").one_line();
         assert!(fault.contains("from another start (epoch 1, the last one is 2)"), "{fault}");
 
-        // Stopped and started it is the instance's again.
+        // After a regular shutdown and startup, the guest has the current epoch.
         cluster.client().done(ops::shutdown("web1")).await;
         cluster.client().done(ops::startup("web1")).await;
         assert_eq!(shown(&cluster).await.1, None);

@@ -1,4 +1,4 @@
-//! What a job would do is said without doing it.
+//! Tests of plans, which show what a job would do without running it.
 
 use gantry_model::jobs::locks::LockMode;
 use gantry_model::opcodes::{InstanceStartup, NewJob, OpCode, OpRequest};
@@ -58,7 +58,7 @@ fn what_would_be_refused_is_refused() {
     });
 }
 
-/// A reader must not decide what a node runs, opens or looks for.
+/// A reader must not choose what a node runs, opens or searches for.
 #[test]
 fn a_reader_plans_only_with_what_is_in_the_configuration() {
     simulate(async {

@@ -1,4 +1,4 @@
-//! Machines are switched off by the helper on the master, whatever becomes of the master.
+//! Tests of out-of-band power control, also with a crash of the master.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde_json::json;
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
-/// Two nodes, of which the second can be switched.
+/// Two nodes, of which the second has out-of-band power control.
 async fn with_switch(seed: u64) -> SimCluster {
     let cluster = SimCluster::new(seed, 2).await;
     let ndparams = Some(BTreeMap::from([("oob_program".to_owned(), OOB_PROGRAM.to_owned())]));

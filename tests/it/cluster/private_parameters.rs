@@ -1,5 +1,7 @@
-//! Private parameters of an OS: kept with the instance, shown to nobody. Secret ones: kept sealed
-//! until their job has ended, and then nowhere.
+//! Tests of private and secret OS parameters.
+//!
+//! Private parameters are stored with the instance and never shown. Secret parameters are stored
+//! sealed until their job has ended, and are then deleted.
 
 use gantry_client::ClientError;
 use gantry_model::errors::FaultCode;

@@ -1,4 +1,4 @@
-//! Nodes that come again after the loss of their disks (rows C106, S139).
+//! Tests of re-adding a node that has lost its disks.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{NodeChange, NodeRole};
@@ -29,14 +29,14 @@ fn a_voter_that_has_lost_its_disks_votes_again_only_with_the_log() {
         let serial = cluster.state().nodes[&cluster.node(THIRD)].serial;
         let joined = cluster.readd(THIRD).await;
         assert!(joined.hold_log && joined.node == cluster.node(THIRD));
-        // It is nobody whom the others ask for a vote.
+        // The node is not a Raft member yet, so nobody asks it for a vote.
         let members = cluster.store().members();
         let has = |voters: &std::collections::BTreeSet<_>| voters.contains(&cluster.node(THIRD));
         assert!(!members.voters.iter().any(has) && !members.learners.contains(&joined.node));
         cluster.restart(THIRD).await;
         cluster.until_holders(3, 0).await;
         assert!(cluster.state().nodes[&cluster.node(THIRD)].serial > serial);
-        // It counts: with another one off there is still a majority.
+        // Its vote counts again: there is still a majority while another voter is down.
         cluster.crash(SECOND);
         cluster.client().done(ops::create("web2", THIRD)).await;
         cluster.restart(SECOND).await;
@@ -118,7 +118,7 @@ fn a_directory_with_the_state_of_a_node_is_for_that_node_alone() {
     });
 }
 
-/// A job that a node was working on when it died.
+/// Submits a job and crashes the third node while the job runs there.
 async fn with_orphan(cluster: &mut SimCluster) -> JobId {
     let job = cluster.client().submit_one(ops::delay_on(THIRD, 3_000)).await;
     let acts = |state: &ClusterState| state.locks.contains_key(&job);

@@ -1,4 +1,4 @@
-//! What nodes have left, as the master knows it from their reports.
+//! Tests of what the master learns from node reports: free memory and instance status.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
-/// Each node has 48 GiB free, and room for two of these.
+/// An instance with 20 GiB of memory. Each node has 48 GiB free, so two of these fit.
 fn large(name: &str) -> InstanceCreate {
     let mut op = ops::create(name, SECOND);
     op.beparams.minmem = Some(20 * 1024);
@@ -20,7 +20,7 @@ fn large(name: &str) -> InstanceCreate {
     op
 }
 
-/// What both nodes have free.
+/// Returns the free memory of both nodes, in MiB.
 async fn free(cluster: &SimCluster) -> Vec<Cell> {
     let table = cluster.client().query(Resource::Node, &["mfree"], &[]).await.expect("a table");
     table.rows.into_iter().flatten().collect()

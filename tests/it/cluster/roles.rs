@@ -1,4 +1,4 @@
-//! Who may send what, asked of every message there is.
+//! Authorization tests: which role may send which message or opcode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -44,7 +44,7 @@ use gantry_wire::{Access, ActorPath, AskError, BootId, Envelope, Message, NotDel
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// A message by its receiver, its name and the right that it takes.
+/// A message type with its receiver, its wire name and the access that it requires.
 struct Entry {
     to: ActorPath,
     name: &'static str,
@@ -55,7 +55,7 @@ fn entry<M: Message>(to: &ActorPath) -> Entry {
     Entry { to: to.clone(), name: M::WIRE_NAME, access: M::ACCESS }
 }
 
-/// Every message of the cluster, with a receiver that has it in its protocol.
+/// Lists every message of the cluster, each with a receiver that handles it.
 fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Vec<Entry> {
     let to = cluster_path();
     let locks = locks_path();
@@ -157,7 +157,7 @@ fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
     ]
 }
 
-/// What acts on a machine without a job.
+/// Messages that act on a machine directly, without a job.
 fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
     let node = node_path(cluster.node(MachineNumber(2)));
     vec![
@@ -168,7 +168,7 @@ fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
     ]
 }
 
-/// The same between holders of the log only; others have no such actor.
+/// Messages between Raft members. Other nodes do not run these actors.
 fn messages_of_the_log() -> Vec<Entry> {
     let job_host = job_host_path();
     vec![
@@ -178,17 +178,18 @@ fn messages_of_the_log() -> Vec<Entry> {
     ]
 }
 
-/// Copies of the keys of a candidate: its own, and those of its operators.
+/// The roles of the keys that a thief can copy from a master candidate: the node's own keys and
+/// those of its operators.
 const STOLEN: [Role; 5] = [Role::Candidate, Role::Node, Role::Admin, Role::Reader, Role::Console];
 
-/// Nothing is taken from who shows a certificate that was revoked.
+/// Checks that every message sent with a revoked certificate is rejected.
 async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entry]) {
     for role in STOLEN {
         for door in [MachineNumber(1), MachineNumber(2), MachineNumber(4)] {
             let thief = cluster.client_with_stolen_keys(role, from, door);
             for entry in entries.iter().filter(|entry| entry.access != Access::Join) {
                 let answer = thief.send(envelope(entry)).await;
-                // A node without the log does not know where the others are.
+                // A node that is not a Raft member does not know the other nodes' addresses.
                 let is_refused = matches!(
                     &answer,
                     Err(AskError::NotDelivered(
@@ -203,7 +204,7 @@ async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entr
 }
 
 fn envelope(entry: &Entry) -> Envelope {
-    // Nothing that any of them could be read from: what is let through fails later.
+    // The empty body is not a valid message, so an authorized request fails at decoding.
     Envelope::new(entry.to.clone(), entry.name.to_owned().into(), Bytes::new(), 5_000)
 }
 
@@ -218,10 +219,10 @@ async fn check(cluster: &SimCluster, role: Role, door: MachineNumber, entries: &
         let understood =
             !matches!(&answer, Err(AskError::NotDelivered(NotDelivered::NotUnderstood { .. })));
         let context = format!("{role} sends {name} to {to} through {door:?}: {answer:?}");
-        // These clients come over the network, from another machine than any of the cluster.
+        // These clients connect over the network, from a machine outside the cluster.
         let is_passed_on =
             door != MachineNumber(1) && matches!(to.kind(), "cluster" | "locks" | "job");
-        // The second machine is no candidate: it lends nobody the right to change anything.
+        // The second machine is not a master candidate, so it forwards with read access only.
         let is_more = matches!(role, Role::Admin | Role::Console);
         let lent = if is_passed_on && is_more { Role::Reader } else { role };
         let may = lent.may(entry.access) && !entry.access.is_for_this_machine();
@@ -237,7 +238,7 @@ fn every_message_is_refused_to_every_role_without_its_right_and_to_no_other() {
         cluster.client().done(ops::create("web1", MachineNumber(2))).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
         cluster.wait_until_idle().await;
-        // One that outlasts all this, so that there is an actor of a job.
+        // This job runs until the test ends, so that a job actor exists.
         let job = cluster.client().submit_one(ops::delay_on(MachineNumber(2), 600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
         let noted = |state: &ClusterState| state.guests.contains_key(&instance);
@@ -315,8 +316,8 @@ fn a_reader_changes_nothing_with_well_formed_messages_and_sees_all() {
     });
 }
 
-/// After a change of master, nodes report to the old one for a moment. The answer must not be that
-/// they are not in the cluster.
+/// After a master failover, nodes briefly keep reporting to the old master. The reply must not tell
+/// them that they have left the cluster.
 #[test]
 fn a_report_that_another_node_passes_on_is_to_be_repeated() {
     simulate(async {
@@ -330,7 +331,7 @@ fn a_report_that_another_node_passes_on_is_to_be_repeated() {
     });
 }
 
-/// Another node could speak through the one that it means.
+/// Otherwise an attacker could forge a node's report by sending it through that node.
 #[test]
 fn what_was_done_past_the_master_is_heard_from_the_node_itself_alone() {
     simulate(async {
@@ -345,7 +346,7 @@ fn what_was_done_past_the_master_is_heard_from_the_node_itself_alone() {
     });
 }
 
-/// One of every opcode, as it would be accepted from an administrator.
+/// Returns a valid example of every opcode.
 pub(super) fn every_opcode() -> Vec<OpCode> {
     let read = |(name, mut fields): (&str, Value)| {
         fields["OP_ID"] = json!(format!("OP_{name}"));
@@ -543,7 +544,7 @@ fn no_opcode_is_taken_from_a_reader_or_a_joiner() {
     });
 }
 
-/// A message that is added must be added above, too.
+/// Fails if a new message has not been added to `every_message`.
 #[test]
 fn no_message_is_missing_here() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root");

@@ -1,4 +1,4 @@
-//! Operations that are crashed at every point: what comes before, what they are, how they must end.
+//! Scenarios for crash tests: the setup, the operation and its expected outcome.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,33 +11,34 @@ use gantry_tests::{JobEnd, MachineNumber, SimCluster, ops};
 use tempfile::NamedTempFile;
 use tokio::task::JoinHandle;
 
-/// The seed of all of them. Which point is which depends on it; that each is right does not.
+/// The seed of all scenarios. It determines the order of the crash points; the tests must pass with
+/// any seed.
 const SEED: u64 = 11;
 
-/// What is done.
+/// The operation under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Create,
-    /// The same with replicas of its disk on both machines.
+    /// Creates an instance whose disk has a replica on each machine.
     CreateMirrored,
-    /// A creation whose image cannot be copied: it is taken back.
+    /// A creation that is rolled back because the image cannot be copied.
     CreateInVain,
-    /// A creation whose guest does not start: the instance is there (row I1).
+    /// A creation whose guest fails to start. The instance still exists afterwards.
     CreateUnstarted,
     Startup,
     Shutdown,
     /// The guest is reset in place.
     Reboot,
-    /// It is stopped and started.
+    /// The guest is stopped and started.
     RebootFull,
     Remove,
-    /// The same with replicas of its disk on both machines.
+    /// Removes an instance whose disk has a replica on each machine.
     RemoveMirrored,
-    /// It is stopped and started on the other machine.
+    /// The guest is stopped, and then started on the other machine.
     Failover,
-    /// It moves there while it runs.
+    /// A live migration to the other machine.
     Migrate,
-    /// A migration in which the guest does not get there: it runs on.
+    /// A migration whose transfer fails. The guest keeps running on the source.
     MigrateInVain,
 }
 
@@ -58,7 +59,7 @@ impl Operation {
 /// An operation on an instance of one machine.
 pub(crate) struct Scenario {
     pub(crate) operation: Operation,
-    /// Where the instance is. The first machine is also the leader.
+    /// The instance's primary node. The first machine is also the leader.
     pub(crate) on: MachineNumber,
     image: Arc<NamedTempFile>,
 }
@@ -81,17 +82,17 @@ impl Scenario {
         }
     }
 
-    /// The machine where the instance is not.
+    /// The machine that is not the instance's primary node.
     pub(crate) fn other(&self) -> MachineNumber {
         MachineNumber(3 - self.on.0)
     }
 
-    /// Whether this machine makes every effect of it.
+    /// Whether all effects of the operation happen on `machine`.
     pub(crate) fn is_only_on(&self, machine: MachineNumber) -> bool {
         self.on == machine && !self.operation.is_mirrored()
     }
 
-    /// A cluster of two in which the operation can be done.
+    /// Builds a two-node cluster that is ready for the operation.
     pub(crate) async fn set_up(&self) -> SimCluster {
         let cluster = SimCluster::new(SEED, 2).await;
         let before: Vec<OpRequest> = match self.operation {
@@ -139,14 +140,14 @@ impl Scenario {
         }
     }
 
-    /// Begins the operation; its client waits for the end, whatever happens.
+    /// Submits the operation. The returned task waits for the job to end, even across crashes.
     pub(crate) fn begin(&self, cluster: &SimCluster) -> JoinHandle<JobEnd> {
         let client = cluster.client();
         let op = self.op();
         tokio::task::spawn_local(async move { client.submit_and_wait(op).await })
     }
 
-    /// The job has ended as it must, and so has everything else.
+    /// Asserts that the job, the instance, its guest and its disks are in the expected final state.
     pub(crate) async fn assert_right(&self, cluster: &SimCluster, end: &JobEnd, context: &str) {
         let (expected, n_instances, n_running) = match self.operation {
             Operation::Create
@@ -182,7 +183,7 @@ impl Scenario {
         let n_replicas = if self.operation.is_mirrored() { 2 } else { 1 };
         assert_eq!(images.len(), n_instances * n_replicas, "{context}");
         assert!(images.iter().all(|disk| disk.image.is_some()), "{context}: {images:?}");
-        // A guest that does not run has given up its disks.
+        // A stopped guest has its disks detached.
         let n_attached = images.iter().filter(|disk| disk.attached).count();
         assert_eq!(n_attached, n_running, "{context}: {images:?}");
     }

@@ -1,4 +1,4 @@
-//! A cluster across three sites, each a node group, with slow links (docs/nodes.md).
+//! Tests of a cluster that spans three sites (node groups) with slow links; see docs/nodes.md.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,19 +1,19 @@
-//! The leader's disk stalls for longer than a commit may take: what was proposed has an unknown
-//! outcome, and is in the log all the same.
+//! Tests in which a disk stalls for longer than the commit timeout. The proposer does not learn the
+//! outcome, but the entry is still committed.
 
 use std::time::Duration;
 
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 
-/// One flush usually: longer than the pause between two looks at a condition.
+/// The normal duration of a flush. It is longer than the interval at which conditions are polled.
 const USUAL: Duration = Duration::from_millis(20);
 
-/// One flush, while the disk stalls. Longer than a commit may take.
+/// The duration of a flush while the disk stalls. It exceeds the commit timeout.
 const STALL: Duration = Duration::from_secs(45);
 
-/// What the actor is not told in time comes true all the same, the end of its job too: the job was
-/// to be placed anew, and then turns out to have ended.
+/// A commit that times out still takes effect, even the one that ends the job. The job actor tries
+/// to place the job again, and then finds that it has ended.
 #[test]
 fn a_job_whose_end_came_through_too_late_to_be_told_gives_up_its_locks() {
     simulate(async {
@@ -24,8 +24,8 @@ fn a_job_whose_end_came_through_too_late_to_be_told_gives_up_its_locks() {
         cluster.wait_for_state("it holds its lock", |state| state.locks.contains_key(&job)).await;
         cluster.slow_flushes(leader, STALL);
         cluster.wait_for_state("it has ended", |state| !state.unfinished.contains(&job)).await;
-        // The commit of the end is given up after 30 s, and its flush takes longer than that: the
-        // actor still tries to place the job.
+        // The final commit times out after 30 s and its flush takes longer, so the actor is still
+        // trying to place the job.
         let has_actor = |cluster: &SimCluster| {
             cluster.system(leader).actors().into_iter().any(|actor| actor.kind == "job")
         };
@@ -44,8 +44,8 @@ fn jobs_go_on_and_end_once_when_commits_are_late() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let leader = MachineNumber(1);
-        // From the first entry after the submission to beyond the last of the job, each has its
-        // turn to be late.
+        // Delay each log entry in turn, from the first one after the submission to past the job's
+        // last one.
         for n_entries in 1..12 {
             cluster.slow_flushes(leader, USUAL);
             let client = cluster.client();

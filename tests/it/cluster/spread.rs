@@ -1,4 +1,4 @@
-//! Jobs that other candidates carry out for the master.
+//! Tests of jobs that other master candidates run for the master.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const SECOND: MachineNumber = MachineNumber(2);
 const THIRD: MachineNumber = MachineNumber(3);
 const ALL: [MachineNumber; 3] = [FIRST, SECOND, THIRD];
 
-/// Three candidates that carry jobs out in turns.
+/// Builds a cluster of three master candidates that take turns running jobs.
 async fn spread(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 3, 3).await;
     cluster.until_holders(3, 0).await;
@@ -23,7 +23,7 @@ async fn spread(seed: u64) -> SimCluster {
     cluster
 }
 
-/// The jobs that a machine carries out for another one.
+/// Returns the jobs that `machine` runs on behalf of the master.
 fn hosted(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
     let actors = cluster.system(machine).actors().into_iter();
     let of_others = actors.filter(|actor| actor.path.kind() == "hosted-job");
@@ -31,7 +31,7 @@ fn hosted(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
     of_others.filter_map(|actor| id(actor.path.as_str())).collect()
 }
 
-/// Jobs that act on the third machine for so long, one for each machine to carry out.
+/// Starts one delay job per machine and waits until all of them are running.
 async fn long_jobs(cluster: &SimCluster, duration_ms: u64) -> Vec<JobId> {
     let client = cluster.client();
     let mut jobs = Vec::new();
@@ -72,7 +72,7 @@ fn jobs_on_other_nodes_see_what_was_done_under_their_locks_before() {
     simulate(async {
         let cluster = spread(702).await;
         let client = cluster.client();
-        // Each can only be right if it sees what the one before has done, somewhere else.
+        // Each job succeeds only if it sees the result of the previous one, which ran elsewhere.
         for _ in 0..4 {
             client.done(ops::create("web1", SECOND)).await;
             client.done(ops::remove("web1")).await;

@@ -1,4 +1,4 @@
-//! Histories in which one replica of a disk misses writes.
+//! Tests in which one replica of a disk misses writes.
 //!
 //! `web1` runs on the second node, and has its other replica on the third.
 
@@ -39,7 +39,7 @@ async fn set_link(cluster: &SimCluster, link: FakeLink) {
     cluster.disks().set_link(disk, link).await.expect("a world in memory");
 }
 
-/// Lets the guest write, and returns the nodes that have writes of their own.
+/// Lets the guest write, and returns the nodes whose replica has writes that its peer lacks.
 async fn write(cluster: &SimCluster) -> Vec<String> {
     guests_write(cluster.guests(), cluster.disks()).await;
     let disks = cluster.disks().disks().await.expect("a world in memory").into_iter();
@@ -89,7 +89,8 @@ fn resolve(keep: MachineNumber) -> InstanceResolveSplitBrain {
     }
 }
 
-/// The primary node has written alone and died. Nobody could tell the secondary one.
+/// The primary node has written without its peer and then crashed. The secondary node was isolated
+/// and does not know that it is stale.
 async fn with_stale_secondary(seed: u64) -> SimCluster {
     let mut cluster = mirrored(seed).await;
     cluster.isolate(THIRD);
@@ -181,7 +182,7 @@ fn a_fenced_guest_continues_while_no_job_can_run() {
         set_link(&cluster, FakeLink::Cut).await;
         assert!(write(&cluster).await.is_empty());
         wait_for_record(&cluster, Some((THIRD, StaleReason::Behind))).await;
-        // Simulated time, for the answer's way back.
+        // Wait (in simulated time) for the reply to reach the node.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert_eq!(write(&cluster).await, ["node2_example"]);
     });

@@ -1,5 +1,5 @@
-//! What is looked at when a job is submitted, and again when it runs: dependencies that count back,
-//! ids beside names, urgencies.
+//! Tests of the checks at job submission and at job start: relative dependencies, UUIDs that
+//! accompany names, and priorities.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, PRIORITIES_SUBMITTED};
@@ -101,7 +101,7 @@ fn an_id_is_compared_again_when_the_job_runs() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        // Nothing of that name when it is submitted; another one than was meant when it runs.
+        // The name is unknown at submission, and belongs to a different UUID when the job runs.
         let startup = job(&json!({
             "OP_ID": "OP_INSTANCE_STARTUP", "instance_name": "web1",
             "instance_uuid": "00000000-0000-4000-8000-00000000000a", "depends": [[-1, []]]
@@ -117,7 +117,8 @@ fn an_id_is_compared_again_when_the_job_runs() {
     });
 }
 
-/// The master takes a job while it has lost the others and does not know yet; nobody is told of it.
+/// The master accepts a job before it notices that it has lost its quorum, so the client never
+/// learns the job's id.
 #[test]
 fn a_job_that_is_committed_when_its_client_has_given_up_never_begins() {
     simulate(async {

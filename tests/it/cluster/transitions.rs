@@ -1,4 +1,4 @@
-//! What became of guests is in the log: it outlives daemons and leaders.
+//! Tests that guest state transitions are logged and survive daemon restarts and leader changes.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::InstanceUuid;

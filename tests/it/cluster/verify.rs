@@ -1,4 +1,4 @@
-//! The master knows what is wrong with the cluster, since when, and after what.
+//! Tests of cluster verification: each finding has a start time and a probable cause.
 
 use std::time::Duration;
 

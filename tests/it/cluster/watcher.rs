@@ -1,4 +1,4 @@
-//! The master starts instances again that should run and do not.
+//! Tests of the watcher, which restarts instances that should be running but are not.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use gantry_tests::{MachineNumber, SimCluster, ops};
 const FIRST: MachineNumber = MachineNumber(1);
 const SECOND: MachineNumber = MachineNumber(2);
 
-/// Longer than an instance that was started once takes to be started again.
+/// Longer than the watcher's delay before it restarts an instance that it has restarted once.
 const LONG: Duration = Duration::from_secs(120);
 
 async fn with_web1(seed: u64, on: MachineNumber) -> SimCluster {

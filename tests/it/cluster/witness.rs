@@ -1,4 +1,4 @@
-//! A witness: two candidates go on without each other because of it, and it is never the master.
+//! Tests of a witness, which lets either of two candidates keep a quorum but is never the master.
 
 use std::time::Duration;
 

@@ -1,38 +1,37 @@
-//! Comparing two JSON schemas: can readers of the one read what writers of the other write?
+//! Compares two versions of a JSON schema to check that each can read what the other writes.
 //!
-//! Made for what schemars generates from serde's types. Words for people (titles, descriptions,
-//! defaults) do not matter; whatever it does not know must be equal.
+//! This handles the schemas that schemars generates from serde types. Annotations (titles,
+//! descriptions, defaults) are ignored; unknown keywords must be equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde_json::{Map, Value};
 
-/// One thing that old and new do not agree on.
+/// One incompatible difference between the old and the new schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Incompatibility {
-    /// Where: names of fields and variants from the root, with dots.
+    /// The dot-separated names of the fields and variants, starting at the root.
     pub(super) path: String,
-    /// What.
     pub(super) change: Change,
 }
 
-/// What kind of disagreement.
+/// The kind of an incompatibility.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A field is gone, or has another name.
+    /// A field was removed or renamed.
     FieldRemoved,
-    /// A field came that old writers do not write.
+    /// A required field was added, which old writers do not write.
     RequiredFieldAdded,
-    /// A field must be there that old writers may leave out.
+    /// A field that old writers may omit is now required.
     BecameRequired,
-    /// A variant is gone, or has another name.
+    /// A variant was removed or renamed.
     VariantRemoved,
-    /// A variant came that old readers do not know.
+    /// A variant was added, which old readers do not know.
     VariantAdded,
-    /// It is of another type.
+    /// The value has a different type.
     TypeChanged,
-    /// Other values are allowed.
+    /// The set of allowed values has changed.
     ConstraintChanged,
 }
 
@@ -51,15 +50,15 @@ impl fmt::Display for Incompatibility {
     }
 }
 
-/// What makes the old and the new version of a format unable to read each other. Empty: every
-/// change between them is that of words, or an added field that may be absent.
+/// Lists the incompatibilities between the old and the new version of `format`. The list is empty
+/// if only annotations changed or optional fields were added.
 pub(super) fn compare(old: &Value, new: &Value, format: &str) -> Vec<Incompatibility> {
     let mut walk = Walk { old, new, seen: BTreeSet::new(), found: Vec::new() };
     walk.schema("$", &old["formats"][format]["schema"], &new["formats"][format]["schema"]);
     walk.found
 }
 
-/// Keywords that say nothing about what is valid.
+/// Keywords that do not affect validation.
 const WORDS: [&str; 9] = [
     "$schema",
     "$defs",
@@ -72,7 +71,7 @@ const WORDS: [&str; 9] = [
     "readOnly",
 ];
 
-/// Keywords that are walked into.
+/// Keywords that are compared structurally, not by equality.
 const WALKED: [&str; 11] = [
     "type",
     "properties",
@@ -217,8 +216,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The variants of an enum as serde writes it: a plain name, or an object whose only field is
-    /// the name. `None` when it is not one.
+    /// Returns the variants of an enum as serde writes it: each is a plain name, or an object whose
+    /// only field is the name. Returns `None` if `schema` is not an enum.
     fn variants(&self, is_old: bool, schema: &'a Map<String, Value>) -> Option<Variants<'a>> {
         let root = if is_old { self.old } else { self.new };
         let mut variants = BTreeMap::new();
@@ -236,14 +235,14 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// By name: what it carries, if anything.
+/// The schema of each variant's payload, if it has one, by variant name.
 type Variants<'a> = BTreeMap<String, Option<&'a Value>>;
 
 fn reference(schema: &Value) -> Option<&str> {
     schema.get("$ref")?.as_str()
 }
 
-/// Follows references; what points nowhere stays as it is.
+/// Follows `$ref`s. A dangling reference is returned unchanged.
 fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     let target = reference(schema)
         .and_then(|name| name.strip_prefix('#'))
@@ -263,7 +262,7 @@ fn names(schema: &Map<String, Value>) -> Option<Vec<String>> {
     }
 }
 
-/// Types and plain values that are allowed.
+/// Returns the types and constant values that `schema` allows.
 fn types(schema: &Map<String, Value>) -> BTreeSet<String> {
     ["type", "enum", "const"]
         .into_iter()

@@ -1,4 +1,4 @@
-//! The schemas of all formats in one document, and its comparison with the files that lock it.
+//! Collects the schemas of all formats in one document and compares it with the lock files.
 
 use std::path::Path;
 use std::{fs, io};
@@ -8,16 +8,16 @@ use serde_json::{Map, Value, json};
 
 use super::compare::compare;
 
-/// Set to `1` it writes the lock again.
+/// The environment variable that, when set to `1`, makes the test rewrite the lock file.
 pub(super) const BLESS_VARIABLE: &str = "GANTRY_BLESS";
 
-/// The formats of this program.
+/// The lock file with the current formats.
 pub(super) const CURRENT: &str = "formats.json";
 
-/// The formats of the newest release; missing before the first.
+/// The lock file with the formats of the latest release. It does not exist before the first one.
 pub(super) const RELEASED: &str = "released.json";
 
-/// Longest line of a lock, in bytes. Most fields have a line of their own then.
+/// Maximum length of a line in a lock file, in bytes. With it, most fields get their own line.
 const LINE_BYTES_MAX: usize = 100;
 
 /// Collects formats.
@@ -35,7 +35,7 @@ impl Formats {
         self
     }
 
-    /// All of them, and every named type once.
+    /// Returns one document with all formats, in which each named type is defined once.
     pub(super) fn document(mut self) -> Value {
         let mut types = self.generator.take_definitions(true);
         types.values_mut().for_each(strip_words);
@@ -50,7 +50,7 @@ fn strip_words(schema: &mut Value) {
     schema.remove("description");
     for (key, value) in schema {
         match (key.as_str(), value) {
-            // Keyed by names of fields, which may be called like a keyword.
+            // The keys are field names, which may be the same as a keyword.
             ("properties", Value::Object(named)) => named.values_mut().for_each(strip_words),
             ("oneOf" | "anyOf" | "allOf" | "prefixItems", Value::Array(list)) => {
                 list.iter_mut().for_each(strip_words);
@@ -61,8 +61,8 @@ fn strip_words(schema: &mut Value) {
     }
 }
 
-/// Compares the formats with the locks in `dir`. With `bless` the present formats are written
-/// there, unless a released program could not read them.
+/// Compares `formats` with the lock files in `dir`. With `bless`, updates the current lock file,
+/// unless the formats are incompatible with the latest release.
 pub(super) fn verify(dir: &Path, formats: &Value, bless: bool) -> Result<(), String> {
     if let Some(released) = read(&dir.join(RELEASED))? {
         check_released(&released, formats)?;

@@ -1,12 +1,11 @@
-//! Schema lock: what is stored, and what holders of the log send each other, does not change by
-//! accident.
+//! Schema lock: prevents accidental changes to stored formats and to messages between Raft members.
 //!
 //! `formats.json` has the schema of every format, and each named type once. After a change the test
 //! fails until `GANTRY_BLESS=1` has written the file again. Nothing has been released, so every
 //! change is allowed. A release copies the file to `released.json`; from then on a format must stay
-//! compatible with that, or get a higher version.
+//! compatible with that file, or get a higher version.
 //!
-//! Deliberately absent: messages between commands and daemons, which are not locked.
+//! Messages between commands and daemons are not locked.
 
 mod compare;
 mod lock;
@@ -23,7 +22,8 @@ use serde_json::Value;
 
 use self::lock::{BLESS_VARIABLE, Formats, verify};
 
-/// Everything that the store writes or sends. What the log makes true has the state level.
+/// Returns every format that the store writes or sends. The formats of log entries and of the state
+/// that they build use the state level as their version.
 fn formats() -> Value {
     Formats::default()
         .with::<Entry>("entry", STATE_LEVEL)
@@ -47,7 +47,7 @@ fn every_format_is_what_the_lock_says() {
     verify(&dir, &formats(), bless).expect("the formats are locked");
 }
 
-// What a reader does not know is refused by its level, so the level is all that must never change.
+// A reader rejects an unknown state by its level, so only the level's format must never change.
 #[test]
 fn of_the_state_only_its_level_belongs_to_the_format_of_a_head() {
     let types = &formats()["$defs"];

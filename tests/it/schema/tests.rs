@@ -1,4 +1,4 @@
-//! What the comparison finds, and when the lock may be written.
+//! Tests of the schema comparison and of the rules for updating the lock file.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ fn changes<A: JsonSchema, B: JsonSchema>() -> Vec<(String, Change)> {
     found.into_iter().map(|found| (found.path, found.change)).collect()
 }
 
-/// Declares types of the same name in modules of their own, as versions of one.
+/// Declares several versions of the same types, each version in its own module.
 macro_rules! versions {
     ($($version:ident { $($item:item)* })*) => { $(
         #[expect(dead_code, reason = "only their schemas are looked at")]
@@ -138,7 +138,7 @@ fn words_for_people_are_not_locked() {
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is looked at")]
     struct Told {
-        /// A field that is called like a keyword.
+        /// A field with the name of a keyword.
         description: String,
     }
     let schema = &of::<Told>(1)["$defs"]["Told"];

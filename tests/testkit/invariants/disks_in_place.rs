@@ -1,5 +1,4 @@
-//! Disks exist where the configuration says, whole and of their size; mirrored ones on both nodes.
-//! Holds once no job is left to do.
+//! Invariant: every disk exists on the configured nodes, complete and with the configured size.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::DiskTemplate;
@@ -7,7 +6,7 @@ use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;
 
-/// Once no job is left to do.
+/// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
     let mut wrong = Vec::new();

@@ -1,4 +1,4 @@
-//! A lock that somebody holds exclusively is held by nobody else.
+//! Invariant: a lock that one job holds exclusively is held by no other job.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::locks::{LockMember, LockMode, LockName, LockRow};
 
-/// In the log: at every revision.
+/// Checks the locks in the cluster state. This holds at every revision.
 #[must_use]
 pub fn in_state(state: &ClusterState) -> Vec<String> {
     let held = state
@@ -16,7 +16,7 @@ pub fn in_state(state: &ClusterState) -> Vec<String> {
     conflicts(held.collect())
 }
 
-/// In the lock table, as it is shown to people.
+/// Checks the rows of the lock table that users see.
 #[must_use]
 pub fn in_rows(rows: &[LockRow]) -> Vec<String> {
     let held = rows.iter().flat_map(|row| {

@@ -1,11 +1,11 @@
-//! A guest never runs twice. What the world noticed itself is in its violations; this is the look
-//! at what runs now.
+//! Invariant: a guest never runs on two nodes at once. The fake hypervisor records past violations
+//! itself; this module checks the guests that are running now.
 
 use std::collections::BTreeMap;
 
 use gantry_hv::fake::FakeRunning;
 
-/// At any time.
+/// Checks the invariant. It holds at all times.
 #[must_use]
 pub fn check(running: &[FakeRunning]) -> Vec<String> {
     let mut places: BTreeMap<_, Vec<&str>> = BTreeMap::new();

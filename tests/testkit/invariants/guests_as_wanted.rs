@@ -1,5 +1,5 @@
-//! What is to run runs, in the run that was begun last and where it belongs, and nothing else does.
-//! Holds once no job is left to do, unless guests end by themselves.
+//! Invariant: every instance that is up runs on its primary node with its latest run epoch, and no
+//! other instance runs.
 
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
@@ -7,7 +7,8 @@ use gantry_model::config::AdminState;
 
 use super::name_in_worlds;
 
-/// Once no job is left to do.
+/// Checks the invariant. It only holds once all jobs have ended, and if no guest has stopped on its
+/// own.
 #[must_use]
 pub fn check(state: &ClusterState, running: &[FakeRunning]) -> Vec<String> {
     let mut wrong = Vec::new();

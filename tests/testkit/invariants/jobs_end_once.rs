@@ -1,5 +1,5 @@
-//! Every acknowledged job ends exactly once: it is never lost, and once it has ended nothing of it
-//! changes any more.
+//! Invariant: every acknowledged job ends exactly once. It is never lost, and its record does not
+//! change after it has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use gantry_engine::state::ClusterState;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
 
-/// The ends that were seen, over all boots of the leader.
+/// The jobs that were seen to end, across all restarts of the leader.
 #[derive(Default)]
 pub struct History {
     ended: BTreeMap<JobId, Arc<JobRecord>>,
 }
 
 impl History {
-    /// Looks at a state; to be shown every one.
+    /// Checks that no ended job has changed. Call it with every state.
     pub fn observe(&mut self, state: &ClusterState) -> Vec<String> {
         let mut wrong = Vec::new();
         for (id, record) in &state.jobs {
@@ -38,7 +38,7 @@ impl History {
     }
 }
 
-/// Once no job is left to do.
+/// Checks that every acknowledged job exists and has ended. Call it once the cluster is idle.
 #[must_use]
 pub fn all_ended(state: &ClusterState, acknowledged: &BTreeSet<JobId>) -> Vec<String> {
     let mut wrong = Vec::new();

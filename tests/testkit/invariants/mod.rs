@@ -1,7 +1,7 @@
-//! What must hold of every cluster, whatever happens to it. One file each.
+//! The invariants of a cluster, one per file.
 //!
-//! Pure functions from what is seen to what is wrong, in words; no word is no violation. Some hold
-//! at every revision, the others once no job is left to do.
+//! Each check takes observed state and returns a description of every violation. Some invariants
+//! hold at every revision, the others only once all jobs have ended.
 
 pub mod disks_in_place;
 pub mod exclusive_owners;

@@ -1,6 +1,5 @@
-//! Nothing is left of what was taken back or removed: no disk and no guest that the configuration
-//! does not have. Holds once no job is left to do. What a job says that it could not take back is
-//! for people to see to.
+//! Invariant: rollbacks and removals leave no disk or guest behind that the configuration lacks.
+//! A disk is exempt if a job has told the operator that it could not be removed.
 
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
@@ -8,7 +7,7 @@ use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;
 
-/// Once no job is left to do.
+/// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeRunning]) -> Vec<String> {
     let mut wrong = Vec::new();

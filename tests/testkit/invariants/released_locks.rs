@@ -1,16 +1,16 @@
-//! A finished job holds no lock and waits for none.
+//! Invariant: a finished job holds no lock and waits for none.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::jobs::locks::LockRow;
 
-/// In the log: at every revision.
+/// Checks the locks in the cluster state. This holds at every revision.
 #[must_use]
 pub fn in_state(state: &ClusterState) -> Vec<String> {
     let finished = state.locks.keys().filter(|job| !state.unfinished.contains(*job));
     finished.map(|job| format!("job {job} has ended and holds locks in the log")).collect()
 }
 
-/// In the lock table, once no job is left to do.
+/// Checks the rows of the lock table. This only holds once all jobs have ended.
 #[must_use]
 pub fn in_rows(state: &ClusterState, rows: &[LockRow]) -> Vec<String> {
     let mut wrong = Vec::new();

@@ -1,6 +1,5 @@
-//! Of a mirrored disk the primary node has the replica that is used, if one is, and that has
-//! everything. That no two are used at once is noticed by the world itself, at any time; this holds
-//! once no job is left to do.
+//! Invariant: if a replica of a mirrored disk is in use, it is on the primary node and in sync.
+//! The fake storage itself detects two replicas that are in use at once.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::MirrorRole;
@@ -8,14 +7,14 @@ use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;
 
-/// Once no job is left to do.
+/// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
     let mut wrong = Vec::new();
     for found in disks {
         let Some(replica) = found.replica else { continue };
         let owner = state.instances.values().find(|i| i.disks.iter().any(|d| d.uuid == found.disk));
-        // What belongs to nobody is another invariant's business.
+        // A different invariant reports orphaned disks.
         let Some(instance) = owner else { continue };
         let is_home = name_in_worlds(state, instance.primary) == found.node;
         let fits = match replica.role {
