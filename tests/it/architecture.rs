@@ -159,55 +159,56 @@ fn imports() -> BTreeMap<String, Vec<String>> {
 }
 
 #[test]
-fn every_arrow_between_our_crates_is_allowed() {
+fn every_dependency_between_our_crates_is_allowed() {
     let imports = imports();
     let ours: Vec<&String> = imports.keys().collect();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (package, names) in &imports {
         if WIRING.contains(&package.as_str()) {
             continue;
         }
         let allowed = ALLOWED.iter().find(|(name, _)| name == package);
         let Some((_, allowed)) = allowed else {
-            wrong.push(format!("{package} is not in the table of this test"));
+            violations.push(format!("{package} is not in the table of this test"));
             continue;
         };
         for name in names.iter().filter(|name| ours.contains(name)) {
             if !allowed.contains(&name.as_str()) {
-                wrong.push(format!("{package} must not depend on {name}"));
+                violations.push(format!("{package} must not depend on {name}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
-fn no_crate_uses_what_it_must_not_know() {
+fn no_crate_depends_on_a_banned_crate() {
     let imports = imports();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (package, banned) in BANNED {
         let names = imports.get(*package).expect("the crate exists");
         for name in banned.iter().filter(|name| names.iter().any(|used| used == *name)) {
-            wrong.push(format!("{package} must not know {name}"));
+            violations.push(format!("{package} must not depend on {name}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 /// The features are the test-only next version, the schemas, the conformance suites and the
 /// scripted runner. If another crate enabled them, they would be compiled into the program.
 #[test]
-fn what_is_for_tests_is_turned_on_by_the_tests_alone() {
+fn test_features_are_enabled_only_by_tests() {
     let metadata = MetadataCommand::new().no_deps().exec().expect("the manifests can be read");
     for feature in ["next-version", "schema"] {
         let mut turned_on_by = Vec::new();
         for package in &metadata.packages {
-            let wants = |features: &[String]| features.iter().any(|f| f.contains(feature));
-            if package.dependencies.iter().any(|dependency| wants(&dependency.features)) {
+            let has_feature =
+                |features: &[String]| features.iter().any(|name| name.contains(feature));
+            if package.dependencies.iter().any(|dependency| has_feature(&dependency.features)) {
                 turned_on_by.push(package.name.to_string());
             }
             let default = package.features.get("default").cloned().unwrap_or_default();
-            assert!(!wants(&default), "{} has {feature} by default", package.name);
+            assert!(!has_feature(&default), "{} has {feature} by default", package.name);
         }
         assert_eq!(turned_on_by, ["gantry-tests"], "{feature}");
     }

@@ -9,7 +9,7 @@ const SEED: u64 = 1;
 const ANOTHER: u64 = 8;
 
 #[test]
-fn one_seed_is_one_run_in_which_nothing_goes_wrong() {
+fn a_run_is_deterministic_and_has_no_violations() {
     let first = sim::run(SEED, None);
     assert!(first.violations.is_empty(), "{}", first.violations.join("\n"));
     assert!(first.histories > 0, "it did nothing");

@@ -41,16 +41,16 @@ fn root() -> PathBuf {
 fn sources() -> Vec<(String, String)> {
     let root = root();
     let mut found = Vec::new();
-    let mut open: Vec<PathBuf> =
+    let mut pending_dirs: Vec<PathBuf> =
         ["actors", "transport", "hv", "storage", "cli", "tests", "benches"]
             .iter()
             .map(|dir| root.join(dir))
             .collect();
-    while let Some(dir) = open.pop() {
+    while let Some(dir) = pending_dirs.pop() {
         for entry in fs::read_dir(&dir).expect("a directory of ours") {
             let path = entry.expect("an entry").path();
             if path.is_dir() && !path.ends_with("node_modules") {
-                open.push(path);
+                pending_dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let name = path.strip_prefix(&root).expect("below the root");
                 let text = fs::read_to_string(&path).expect("a source file is text");
@@ -77,31 +77,31 @@ fn lines_are_not_long() {
 
 /// Without `biased`, tokio uses its own RNG, and a seed would no longer determine the trace.
 #[test]
-fn every_select_says_in_which_order_it_looks() {
-    let mut dicing = Vec::new();
+fn every_select_is_biased() {
+    let mut unbiased = Vec::new();
     for (name, text) in sources() {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         for (number, pair) in lines.windows(2).enumerate() {
             if pair[0].ends_with(concat!("select", "! {")) && pair[1] != "biased;" {
-                dicing.push(format!("{name}:{}", number + 1));
+                unbiased.push(format!("{name}:{}", number + 1));
             }
         }
     }
-    assert!(dicing.is_empty(), "not biased:\n{}", dicing.join("\n"));
+    assert!(unbiased.is_empty(), "not biased:\n{}", unbiased.join("\n"));
 }
 
 #[test]
-fn every_module_begins_by_saying_what_it_is() {
-    let silent: Vec<String> = sources()
+fn every_module_starts_with_a_doc_comment() {
+    let undocumented: Vec<String> = sources()
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//!"))
         .map(|(name, _)| name)
         .collect();
-    assert!(silent.is_empty(), "no module documentation:\n{}", silent.join("\n"));
+    assert!(undocumented.is_empty(), "no module documentation:\n{}", undocumented.join("\n"));
 }
 
 #[test]
-fn no_module_has_a_name_that_says_nothing() {
+fn no_module_has_a_vague_name() {
     let bad: Vec<String> = sources()
         .into_iter()
         .map(|(name, _)| name)
@@ -115,7 +115,7 @@ fn no_module_has_a_name_that_says_nothing() {
 }
 
 #[test]
-fn nothing_is_left_to_be_done_or_switched_off() {
+fn there_are_no_stubs_or_disabled_checks() {
     let words = [
         concat!("to", "do!("),
         concat!("unimple", "mented!("),
@@ -138,14 +138,15 @@ fn nothing_is_left_to_be_done_or_switched_off() {
 
 /// Help texts, messages, and the manual.
 #[test]
-fn what_people_read_is_plain_english() {
+fn user_facing_text_is_plain_english() {
     let root = root();
-    let mut open = vec![root.join("cli/commands/tests/commands/snapshots"), root.join("docs")];
+    let mut pending_dirs =
+        vec![root.join("cli/commands/tests/commands/snapshots"), root.join("docs")];
     let mut files = vec![root.join("README.md")];
-    while let Some(dir) = open.pop() {
+    while let Some(dir) = pending_dirs.pop() {
         for entry in fs::read_dir(&dir).expect("a directory of ours") {
             let path = entry.expect("an entry").path();
-            if path.is_dir() { open.push(path) } else { files.push(path) }
+            if path.is_dir() { pending_dirs.push(path) } else { files.push(path) }
         }
     }
     assert!(files.len() > 50, "the texts have moved");
@@ -161,7 +162,7 @@ fn what_people_read_is_plain_english() {
 }
 
 #[test]
-fn every_row_of_ganeti_that_a_test_covers_can_be_looked_up() {
+fn every_covered_ganeti_row_is_documented() {
     let list = fs::read_to_string(root().join("docs/ganeti-rows.md")).expect("the list");
     let known: BTreeSet<&str> = list.lines().filter_map(|line| line.split(' ').nth(1)).collect();
     let mut found = Vec::new();
@@ -180,8 +181,9 @@ fn every_parameter_of_a_real_hypervisor_has_an_observed_effect() {
     use gantry_model::params::HypervisorKind;
     let table = fs::read_to_string(root().join("docs/parameters.md")).expect("the table");
     let real = HypervisorKind::ALL.into_iter().filter(|kind| *kind != HypervisorKind::Fake);
-    let rows = real
-        .flat_map(|kind| kind.specs().iter().map(move |it| format!("| {kind} | {} |", it.name)));
+    let rows = real.flat_map(|kind| {
+        kind.specs().iter().map(move |spec| format!("| {kind} | {} |", spec.name))
+    });
     let missing: Vec<String> = rows.filter(|row| !table.contains(row)).collect();
     assert!(missing.is_empty(), "docs/parameters.md lacks {missing:#?}");
 }

@@ -174,17 +174,17 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
-    pub(super) fn new(cluster: SimCluster, dice: Dice, shape: &Shape) -> Self {
+    pub(super) fn new(cluster: SimCluster, rng: Dice, config: &Shape) -> Self {
         let administrator = cluster.client();
         Self {
             cluster,
-            dice,
-            machines: (1..=shape.n_nodes).map(MachineNumber).collect(),
+            dice: rng,
+            machines: (1..=config.n_nodes).map(MachineNumber).collect(),
             agenda: Vec::new(),
             paused: BTreeSet::new(),
             with_guests: BTreeSet::new(),
             cut_off: BTreeSet::new(),
-            upgrades: shape.upgrades,
+            upgrades: config.upgrades,
             administrator,
             counts: BTreeMap::new(),
             wrong: Vec::new(),
@@ -196,8 +196,8 @@ impl Trouble {
         let (Some(kind), Some(victim)) = (self.dice.one_of(&FaultKind::ALL), self.victim()) else {
             return;
         };
-        let runs = !self.cluster.is_down(victim) && !self.paused.contains(&victim);
-        if !runs || (kind == FaultKind::Upgrade && !self.upgrades) {
+        let is_running = !self.cluster.is_down(victim) && !self.paused.contains(&victim);
+        if !is_running || (kind == FaultKind::Upgrade && !self.upgrades) {
             return;
         }
         *self.counts.entry(kind).or_default() += 1;
@@ -219,7 +219,9 @@ impl Trouble {
                 self.ends(End::Resume(victim));
             }
             FaultKind::Partition => {
-                if let Some(other) = self.dice.one_of(&self.machines).filter(|m| *m != victim) {
+                if let Some(other) =
+                    self.dice.one_of(&self.machines).filter(|machine| *machine != victim)
+                {
                     self.cut(victim, other);
                 }
             }
@@ -264,23 +266,23 @@ impl Trouble {
     /// Picks a machine, favoring the leader: most safety rules concern the work that a leader has
     /// in flight when another one takes over.
     fn victim(&mut self) -> Option<MachineNumber> {
-        let any = self.dice.one_of(&self.machines);
-        if self.dice.hits(AIMED) { self.cluster.leader().or(any) } else { any }
+        let random = self.dice.one_of(&self.machines);
+        if self.dice.hits(AIMED) { self.cluster.leader().or(random) } else { random }
     }
 
     /// Schedules the end of a fault after a random duration.
     fn ends(&mut self, end: End) {
         let [shortest, longest] = LASTS;
-        let lasts = self.dice.between(shortest, longest);
+        let duration = self.dice.between(shortest, longest);
         // Most faults are short.
-        let lasts = if self.dice.hits(600) { lasts / 8 } else { lasts };
-        self.agenda.push((Instant::now() + lasts, end));
+        let duration = if self.dice.hits(600) { duration / 8 } else { duration };
+        self.agenda.push((Instant::now() + duration, end));
     }
 
-    async fn cut_power(&mut self, machine: MachineNumber, torn_by: Option<u64>) {
+    async fn cut_power(&mut self, machine: MachineNumber, tear_seed: Option<u64>) {
         self.paused.remove(&machine);
         self.cluster.rejoin(machine);
-        self.cluster.lose_power(machine, torn_by).await;
+        self.cluster.lose_power(machine, tear_seed).await;
         self.ends(End::Start(machine));
     }
 
@@ -295,20 +297,20 @@ impl Trouble {
     /// log only arrive after it has been replaced.
     fn hand_over(&mut self, to: MachineNumber) {
         let client = self.administrator.clone();
-        let heir = self.cluster.node(to);
+        let new_master = self.cluster.node(to);
         let mut next = None;
         if self.dice.hits(500) {
             next = self.dice.one_of(&self.machines).map(|next| self.cluster.node(next));
             for other in self.machines.clone() {
                 if other != to && self.cluster.store_of(other).is_none() {
                     self.cluster.partition_one_way(to, other);
-                    let late = self.dice.between(HELD_BACK / 2, HELD_BACK);
-                    self.agenda.push((Instant::now() + late, End::Heal(to, other)));
+                    let delay = self.dice.between(HELD_BACK / 2, HELD_BACK);
+                    self.agenda.push((Instant::now() + delay, End::Heal(to, other)));
                 }
             }
         }
         tokio::task::spawn_local(async move {
-            drop(client.fail_master_over(heir).await);
+            drop(client.fail_master_over(new_master).await);
             if let Some(next) = next {
                 drop(client.fail_master_over(next).await);
             }
@@ -328,25 +330,25 @@ impl Trouble {
         if self.dice.hits(500) {
             others = self.dice.one_of(&others).into_iter().collect();
         }
-        let is_mute = self.dice.hits(500);
+        let drops_outgoing = self.dice.hits(500);
         for other in others {
-            let (from, to) = if is_mute { (victim, other) } else { (other, victim) };
+            let (from, to) = if drops_outgoing { (victim, other) } else { (other, victim) };
             self.cluster.partition_one_way(from, to);
             self.ends(End::Heal(from, to));
         }
     }
 
-    fn cut(&mut self, a: MachineNumber, b: MachineNumber) {
-        self.cluster.partition(a, b);
-        self.ends(End::Heal(a, b));
+    fn cut(&mut self, first: MachineNumber, second: MachineNumber) {
+        self.cluster.partition(first, second);
+        self.ends(End::Heal(first, second));
     }
 
     fn split(&mut self) {
-        let (some, others): (Vec<_>, Vec<_>) =
+        let (first_group, second_group): (Vec<_>, Vec<_>) =
             self.machines.clone().into_iter().partition(|_| self.dice.hits(500));
-        for a in &some {
-            for b in &others {
-                self.cut(*a, *b);
+        for first in &first_group {
+            for second in &second_group {
+                self.cut(*first, *second);
             }
         }
     }
@@ -367,9 +369,9 @@ impl Trouble {
     }
 
     fn jump_clock(&mut self, machine: MachineNumber) {
-        let by = self.dice.between(Duration::ZERO, JUMP_MAX).as_micros();
-        let by = i64::try_from(by).unwrap_or_default();
-        self.cluster.jump_clock(machine, if self.dice.hits(500) { by } else { -by });
+        let offset_us = self.dice.between(Duration::ZERO, JUMP_MAX).as_micros();
+        let offset_us = i64::try_from(offset_us).unwrap_or_default();
+        self.cluster.jump_clock(machine, if self.dice.hits(500) { offset_us } else { -offset_us });
     }
 
     fn crash_in_call(&mut self, machine: MachineNumber) {
@@ -396,7 +398,8 @@ impl Trouble {
             guests_write(self.cluster.guests(), self.cluster.disks()).await;
         }
         let now = Instant::now();
-        let due: Vec<End> = self.agenda.extract_if(.., |(at, _)| *at <= now).map(|e| e.1).collect();
+        let due: Vec<End> =
+            self.agenda.extract_if(.., |(at, _)| *at <= now).map(|(_, end)| end).collect();
         for end in due {
             self.end(end).await;
         }
@@ -412,11 +415,11 @@ impl Trouble {
             } else if self.cluster.change_if_told(machine) {
                 self.start(machine).await;
             } else if self.cluster.has_stopped(machine) {
-                let why = self.cluster.store_of(machine).and_then(Store::failure);
-                let why = why.unwrap_or_default();
+                let reason = self.cluster.store_of(machine).and_then(Store::failure);
+                let reason = reason.unwrap_or_default();
                 // No disk in the simulation is restored from an old backup.
-                assert!(!why.contains("they have lost a part of the log"), "{why}");
-                tracing::info!(machine = machine.0, why, "its log has stopped");
+                assert!(!reason.contains("they have lost a part of the log"), "{reason}");
+                tracing::info!(machine = machine.0, reason, "its log has stopped");
                 self.cluster.crash(machine);
                 self.start_later(machine);
             }
@@ -424,10 +427,10 @@ impl Trouble {
     }
 
     fn start_later(&mut self, machine: MachineNumber) {
-        let is_this = |end: &End| matches!(end, End::Start(other) if *other == machine);
-        if !self.agenda.iter().any(|(_, end)| is_this(end)) {
-            let [soon, late] = RESTART;
-            let at = Instant::now() + self.dice.between(soon, late);
+        let starts_machine = |end: &End| matches!(end, End::Start(other) if *other == machine);
+        if !self.agenda.iter().any(|(_, end)| starts_machine(end)) {
+            let [shortest, longest] = RESTART;
+            let at = Instant::now() + self.dice.between(shortest, longest);
             self.agenda.push((at, End::Start(machine)));
         }
     }
@@ -445,7 +448,7 @@ impl Trouble {
                     self.cluster.resume(machine);
                 }
             }
-            End::Heal(a, b) => self.cluster.heal(a, b),
+            End::Heal(first, second) => self.cluster.heal(first, second),
             End::Rejoin(machine) => {
                 if !self.paused.contains(&machine) {
                     self.cluster.rejoin(machine);
@@ -562,7 +565,7 @@ mod tests {
     use super::CALLS;
 
     #[test]
-    fn agents_die_in_calls_that_there_are() {
+    fn every_call_in_the_list_exists() {
         assert!(CALLS.iter().all(|call| NodeCall::ALL.contains(call)), "{CALLS:?}");
     }
 }

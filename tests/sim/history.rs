@@ -58,17 +58,19 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn submitted(&self, mark: &str, told: Told) {
-        self.book().submissions.insert(mark.to_owned(), told);
+    pub(super) fn submitted(&self, marker: &str, reply: Told) {
+        self.book().submissions.insert(marker.to_owned(), reply);
     }
 
     /// Records the final status that a client saw for a job.
     pub(super) fn ended(&self, job: JobId, status: JobStatus) {
-        let mut book = self.book();
-        if let Some(before) = book.ends.insert(job, status)
+        let mut records = self.book();
+        if let Some(before) = records.ends.insert(job, status)
             && before != status
         {
-            book.wrong.push(format!("job {job} was said to have ended as {before} and {status}"));
+            records
+                .wrong
+                .push(format!("job {job} was said to have ended as {before} and {status}"));
         }
     }
 
@@ -77,8 +79,8 @@ impl History {
     }
 
     /// Records a violation that a client observed directly.
-    pub(super) fn wrong(&self, what: String) {
-        self.book().wrong.push(what);
+    pub(super) fn wrong(&self, violation: String) {
+        self.book().wrong.push(violation);
     }
 
     /// How many submissions there were.
@@ -89,51 +91,55 @@ impl History {
     /// Returns the contradictions between the replies and `state`. Call it once all jobs have
     /// ended.
     pub(super) fn check(&self, state: &ClusterState) -> Vec<String> {
-        let book = self.book();
-        let mut wrong = book.wrong.clone();
-        wrong.extend(marks(&book, state));
-        for (job, told) in &book.ends {
+        let records = self.book();
+        let mut violations = records.wrong.clone();
+        violations.extend(marks(&records, state));
+        for (job, reported) in &records.ends {
             let status = state.jobs.get(job).map(|job| job.status());
-            if status != Some(*told) {
-                wrong.push(format!("job {job} was said to have ended as {told} and is {status:?}"));
+            if status != Some(*reported) {
+                violations.push(format!(
+                    "job {job} was said to have ended as {reported} and is {status:?}"
+                ));
             }
         }
-        for (name, known) in &book.own {
+        for (name, known) in &records.own {
             let found = state.instances.values().find(|instance| instance.name.as_str() == name);
-            let exists = [Known::No, Known::Yes][usize::from(found.is_some())];
+            let exists = if found.is_some() { Known::Yes } else { Known::No };
             if known.exists != Known::Maybe && known.exists != exists {
-                wrong.push(format!("{name} should exist: {:?}, does: {exists:?}", known.exists));
+                violations
+                    .push(format!("{name} should exist: {:?}, does: {exists:?}", known.exists));
             }
             let Some(found) = found else { continue };
-            let is_up = [Known::No, Known::Yes][usize::from(found.admin_state == AdminState::Up)];
+            let is_up = if found.admin_state == AdminState::Up { Known::Yes } else { Known::No };
             if known.is_up != Known::Maybe && known.is_up != is_up {
-                wrong.push(format!("{name} should be up: {:?}, is: {is_up:?}", known.is_up));
+                violations.push(format!("{name} should be up: {:?}, is: {is_up:?}", known.is_up));
             }
         }
-        wrong
+        violations
     }
 }
 
 /// Checks that an accepted submission became exactly one job, a rejected one none, and an
 /// unanswered one at most one.
-fn marks(book: &Book, state: &ClusterState) -> Vec<String> {
-    let mut found: BTreeMap<&str, Vec<JobId>> = BTreeMap::new();
+fn marks(records: &Book, state: &ClusterState) -> Vec<String> {
+    let mut jobs_by_marker: BTreeMap<&str, Vec<JobId>> = BTreeMap::new();
     for job in state.jobs.values() {
-        if let Some(mark) = job.ops.first().and_then(|op| op.input.common.comment.as_deref()) {
-            found.entry(mark).or_default().push(job.id);
+        if let Some(marker) = job.ops.first().and_then(|op| op.input.common.comment.as_deref()) {
+            jobs_by_marker.entry(marker).or_default().push(job.id);
         }
     }
-    let mut wrong = Vec::new();
-    for (mark, told) in &book.submissions {
-        let jobs = found.get(mark.as_str()).map(Vec::as_slice).unwrap_or_default();
-        let is_right = match told {
+    let mut violations = Vec::new();
+    for (marker, reply) in &records.submissions {
+        let jobs = jobs_by_marker.get(marker.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let is_consistent = match reply {
             Told::Job(job) => jobs == [*job],
             Told::Refused => jobs.is_empty(),
             Told::Nothing => jobs.len() <= 1,
         };
-        if !is_right {
-            wrong.push(format!("submission {mark} was answered {told:?} and became {jobs:?}"));
+        if !is_consistent {
+            violations
+                .push(format!("submission {marker} was answered {reply:?} and became {jobs:?}"));
         }
     }
-    wrong
+    violations
 }

@@ -79,8 +79,8 @@ fn main() -> ExitCode {
             .with_writer(io::stderr)
             .init();
     }
-    let is_well = if args.prove { prove(&args) } else { explore(&args) };
-    if is_well.unwrap_or(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let passed = if args.prove { prove(&args) } else { explore(&args) };
+    if passed.unwrap_or(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs many seeds in parallel.
@@ -93,23 +93,23 @@ struct Runner {
 
 impl Runner {
     fn new(args: &Args, runs: Vec<(u64, Option<Guard>)>) -> Self {
-        let all = || thread::available_parallelism().map_or(1, Into::into);
+        let n_cpus = || thread::available_parallelism().map_or(1, Into::into);
         let until = args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-        Self { runs, threads: args.threads.unwrap_or_else(all).max(1), until }
+        Self { runs, threads: args.threads.unwrap_or_else(n_cpus).max(1), until }
     }
 
     /// Runs the seeds until `should_stop` returns true for an outcome, or the deadline passes.
-    fn run(&self, last: impl Fn(Option<Guard>, &sim::Outcome) -> bool + Sync) {
+    fn run(&self, should_stop: impl Fn(Option<Guard>, &sim::Outcome) -> bool + Sync) {
         let next = AtomicUsize::new(0);
         let ended = AtomicBool::new(false);
         let work = || {
             while self.until.is_none_or(|until| Instant::now() < until) {
-                let at = next.fetch_add(1, Ordering::Relaxed);
-                let Some(&(seed, without)) = self.runs.get(at) else { return };
+                let index = next.fetch_add(1, Ordering::Relaxed);
+                let Some(&(seed, without)) = self.runs.get(index) else { return };
                 if ended.load(Ordering::Relaxed) {
                     return;
                 }
-                if last(without, &sim::run(seed, without)) {
+                if should_stop(without, &sim::run(seed, without)) {
                     ended.store(true, Ordering::Relaxed);
                 }
             }
@@ -139,8 +139,8 @@ fn prove(args: &Args) -> io::Result<bool> {
                 found.insert(guard, format!("in a story: {}", story.wrong));
             }
         } else if !found.contains_key(&guard) {
-            let all = seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
-            found.extend(violations(&Runner::new(args, all), true));
+            let runs = seeds(args).into_iter().map(|seed| (seed, Some(guard))).collect();
+            found.extend(violations(&Runner::new(args, runs), true));
         }
         let text = found.get(&guard).map_or("NOTHING FOUND", String::as_str);
         writeln!(io::stdout(), "without {}, {text}", guard.name())?;
@@ -150,13 +150,13 @@ fn prove(args: &Args) -> io::Result<bool> {
 
 /// Returns the first violation found for each disabled guard. With `stop_at_first`, no new run
 /// starts once a violation is found.
-fn violations(runner: &Runner, suffices: bool) -> BTreeMap<Guard, String> {
+fn violations(runner: &Runner, stop_at_first: bool) -> BTreeMap<Guard, String> {
     let found = Mutex::new(BTreeMap::new());
     runner.run(|without, run| {
         let (Some(guard), Some(first)) = (without, run.violations.first()) else { return false };
         let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
         found.entry(guard).or_insert_with(|| format!("with seed {}: {first}", run.seed));
-        suffices
+        stop_at_first
     });
     found.into_inner().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,17 +15,17 @@ static HOOK: Once = Once::new();
 /// Runs one simulation. Returns its result (`None` if it panicked) and all panics on its thread.
 pub(super) fn watch<T>(simulation: impl FnOnce() -> T) -> (Option<T>, Vec<String>) {
     HOOK.call_once(|| {
-        let usual = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            let noted = SEEN.with_borrow_mut(|seen| match seen {
+            let is_recorded = SEEN.with_borrow_mut(|seen| match seen {
                 Some(seen) => {
                     seen.push(format!("panic: {info}"));
                     true
                 }
                 None => false,
             });
-            if !noted {
-                usual(info);
+            if !is_recorded {
+                previous_hook(info);
             }
         }));
     });

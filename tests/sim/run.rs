@@ -46,20 +46,21 @@ pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
 
 async fn simulation(seed: u64) -> Outcome {
     let begun = Instant::now();
-    let mut dice = Dice::new(derived_seed(seed, "simulation", 0));
-    let shape = Shape::draw(&mut dice);
-    tracing::info!(?shape, seed, "a cluster");
-    let cluster = SimCluster::build(seed, shape.n_nodes, shape.network.clone(), shape.pool).await;
-    set_up(&cluster, &shape);
+    let mut rng = Dice::new(derived_seed(seed, "simulation", 0));
+    let config = Shape::draw(&mut rng);
+    tracing::info!(?config, seed, "a cluster");
+    let cluster =
+        SimCluster::build(seed, config.n_nodes, config.network.clone(), config.pool).await;
+    set_up(&cluster, &config);
     let history = History::default();
     let (close, closing) = watch::channel(false);
-    let workers: Vec<JoinHandle<()>> = (0..shape.n_clients)
+    let workers: Vec<JoinHandle<()>> = (0..config.n_clients)
         .map(|number| {
-            let doors = (1..=shape.n_nodes).map(|at| cluster.client_at(MachineNumber(at)));
+            let clients = (1..=config.n_nodes).map(|node| cluster.client_at(MachineNumber(node)));
             let worker = Worker {
                 number,
-                dice: Dice::new(dice.next()),
-                doors: doors.collect(),
+                dice: Dice::new(rng.next()),
+                doors: clients.collect(),
                 history: history.clone(),
                 closing: closing.clone(),
                 own: Default::default(),
@@ -68,48 +69,48 @@ async fn simulation(seed: u64) -> Outcome {
             tokio::task::spawn_local(worker.work())
         })
         .collect();
-    let mut trouble = Trouble::new(cluster, Dice::new(dice.next()), &shape);
-    let until = Instant::now() + shape.trouble;
+    let mut injector = Trouble::new(cluster, Dice::new(rng.next()), &config);
+    let deadline = Instant::now() + config.trouble;
     let mut next_fault = Instant::now();
-    while Instant::now() < until {
+    while Instant::now() < deadline {
         tokio::time::sleep(LOOK).await;
-        trouble.tend().await;
+        injector.tend().await;
         if Instant::now() >= next_fault {
-            trouble.strike().await;
-            next_fault = Instant::now() + dice.between(Duration::ZERO, shape.fault_every * 2);
+            injector.strike().await;
+            next_fault = Instant::now() + rng.between(Duration::ZERO, config.fault_every * 2);
         }
     }
-    trouble.mend().await;
+    injector.mend().await;
     close.send_replace(true);
-    let mut violations = peace(&mut trouble, &workers).await;
-    violations.append(&mut trouble.wrong);
+    let mut violations = peace(&mut injector, &workers).await;
+    violations.append(&mut injector.wrong);
     if violations.is_empty() {
-        violations = judge(&trouble.cluster, shape.n_nodes, &history).await;
+        violations = judge(&injector.cluster, config.n_nodes, &history).await;
     }
     if tracing::enabled!(tracing::Level::TRACE) {
-        for event in trouble.cluster.trace() {
+        for event in injector.cluster.trace() {
             tracing::trace!(?event, "on the network");
         }
     }
     Outcome {
         seed,
         simulated: begun.elapsed(),
-        faults: trouble.counts,
-        acknowledged: u64::try_from(trouble.cluster.state().jobs.len()).unwrap_or(u64::MAX),
+        faults: injector.counts,
+        acknowledged: u64::try_from(injector.cluster.state().jobs.len()).unwrap_or(u64::MAX),
         histories: u64::try_from(history.len()).unwrap_or(u64::MAX),
-        takeovers: trouble.cluster.n_reigns(),
+        takeovers: injector.cluster.n_reigns(),
         violations,
         digest: trouble.cluster.trace_digest(),
     }
 }
 
 /// Submits the run's configuration changes. They race with the faults and are not retried.
-fn set_up(cluster: &SimCluster, shape: &Shape) {
+fn set_up(cluster: &SimCluster, config: &Shape) {
     let mut ops: Vec<OpCode> = Vec::new();
-    if shape.witness {
-        ops.push(ops::witness(MachineNumber(shape.n_nodes)).into());
+    if config.witness {
+        ops.push(ops::witness(MachineNumber(config.n_nodes)).into());
     }
-    if shape.spreads {
+    if config.spreads {
         ops.push(ops::place_jobs(JobPlacement::Spread).into());
     }
     let client = cluster.client();
@@ -120,28 +121,29 @@ fn set_up(cluster: &SimCluster, shape: &Shape) {
 }
 
 /// Checks liveness: once all faults have ended, every client gets its replies and every job ends.
-async fn peace(trouble: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String> {
-    let until = Instant::now() + PEACE_MAX;
-    let mut calm_since = Instant::now();
+async fn peace(injector: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String> {
+    let deadline = Instant::now() + PEACE_MAX;
+    let mut idle_since = Instant::now();
     loop {
-        trouble.tend().await;
+        injector.tend().await;
         let n_busy = workers.iter().filter(|worker| !worker.is_finished()).count();
-        let idle = trouble.cluster.leader().is_some_and(|leader| {
-            let store = trouble.cluster.store_of(leader);
+        let idle = injector.cluster.leader().is_some_and(|leader| {
+            let store = injector.cluster.store_of(leader);
             store.is_some_and(|store| store.snapshot().unfinished.is_empty())
         });
-        if n_busy > 0 || !idle || !trouble.all_run() {
-            calm_since = Instant::now();
-        } else if calm_since.elapsed() > CALM {
+        if n_busy > 0 || !idle || !injector.all_run() {
+            idle_since = Instant::now();
+        } else if idle_since.elapsed() > CALM {
             return Vec::new();
         }
-        if Instant::now() > until {
-            let state = trouble.cluster.leader().map(|_| trouble.cluster.state());
-            let left = state.map(|state| state.unfinished.iter().copied().collect::<Vec<_>>());
-            let all_run = trouble.all_run();
+        if Instant::now() > deadline {
+            let state = injector.cluster.leader().map(|_| injector.cluster.state());
+            let unfinished =
+                state.map(|state| state.unfinished.iter().copied().collect::<Vec<_>>());
+            let all_run = injector.all_run();
             return vec![format!(
-                "no peace after {PEACE_MAX:?}: {n_busy} clients wait, unfinished jobs: {left:?}, \
-                 all machines run: {all_run}"
+                "no peace after {PEACE_MAX:?}: {n_busy} clients wait, \
+                 unfinished jobs: {unfinished:?}, all machines run: {all_run}"
             )];
         }
         tokio::time::sleep(LOOK).await;
@@ -150,21 +152,21 @@ async fn peace(trouble: &mut Trouble, workers: &[JoinHandle<()>]) -> Vec<String>
 
 /// Checks the invariants and the clients' history, and returns the violations.
 async fn judge(cluster: &SimCluster, n_nodes: usize, history: &History) -> Vec<String> {
-    let mut wrong = lost_machines(cluster, n_nodes).await;
+    let mut violations = lost_machines(cluster, n_nodes).await;
     // Check the history first: the repair finishes removals that failed halfway.
-    wrong.extend(history.check(&cluster.state()));
-    wrong.extend(cluster.clear_up().await);
-    wrong.extend(cluster.wrongs().await);
-    wrong
+    violations.extend(history.check(&cluster.state()));
+    violations.extend(cluster.clear_up().await);
+    violations.extend(cluster.wrongs().await);
+    violations
 }
 
 /// Checks that every node reaches the master, because any node must accept any command.
 async fn lost_machines(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
-    let mut wrong = Vec::new();
-    for door in (1..=n_nodes).map(MachineNumber) {
-        if let Err(error) = cluster.client_at(door).query(Resource::Cluster, &[], &[]).await {
-            let why = ErrorChain(&error);
-            wrong.push(format!("machine {} does not reach the master: {why}", door.0));
+    let mut violations = Vec::new();
+    for machine in (1..=n_nodes).map(MachineNumber) {
+        if let Err(error) = cluster.client_at(machine).query(Resource::Cluster, &[], &[]).await {
+            let reason = ErrorChain(&error);
+            violations.push(format!("machine {} does not reach the master: {reason}", machine.0));
         }
     }
     wrong

@@ -37,35 +37,35 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        let n_nodes = dice.one_of(&SIZES).unwrap_or(1);
+    pub(super) fn draw(rng: &mut Dice) -> Self {
+        let n_nodes = rng.one_of(&SIZES).unwrap_or(1);
         // In most clusters every node is a candidate.
-        let all = u32::try_from(n_nodes).unwrap_or(1);
-        let pool = if dice.hits(300) {
-            1 + u32::try_from(dice.below(n_nodes)).unwrap_or_default()
+        let full_pool = u32::try_from(n_nodes).unwrap_or(1);
+        let pool = if rng.hits(300) {
+            1 + u32::try_from(rng.below(n_nodes)).unwrap_or_default()
         } else {
-            all
+            full_pool
         };
         let [shortest, longest] = TROUBLE;
-        let [often, seldom] = FAULT_EVERY;
+        let [interval_min, interval_max] = FAULT_EVERY;
         Self {
             n_nodes,
             pool,
-            network: network(dice),
-            n_clients: 1 + dice.below(CLIENTS_MAX),
-            trouble: dice.between(shortest, longest),
-            fault_every: dice.between(often, seldom),
-            upgrades: dice.hits(250),
-            witness: n_nodes > 1 && dice.hits(250),
-            spreads: dice.hits(400),
+            network: network(rng),
+            n_clients: 1 + rng.below(CLIENTS_MAX),
+            trouble: rng.between(shortest, longest),
+            fault_every: rng.between(interval_min, interval_max),
+            upgrades: rng.hits(250),
+            witness: n_nodes > 1 && rng.hits(250),
+            spreads: rng.hits(400),
         }
     }
 }
 
 /// Draws a network: a reliable LAN, a lossy LAN or a WAN.
-fn network(dice: &mut Dice) -> SimConfig {
+fn network(rng: &mut Dice) -> SimConfig {
     let quiet = SimConfig::default();
-    match dice.below(3) {
+    match rng.below(3) {
         0 => quiet,
         1 => SimConfig { loss_per_mille: 30, duplicate_per_mille: 30, ..quiet },
         _ => SimConfig {

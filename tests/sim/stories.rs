@@ -54,7 +54,9 @@ async fn a_voter_is_told_late_to_forget() -> bool {
     let node = cluster.node(victim);
     let votes = |cluster: &SimCluster| {
         let store = cluster.leader().and_then(|leader| cluster.store_of(leader));
-        store.is_some_and(|store| store.members().voters.iter().flatten().any(|n| *n == node))
+        store.is_some_and(|store| {
+            store.members().voters.iter().flatten().any(|voter| *voter == node)
+        })
     };
     let first = cluster.leader().expect("somebody leads");
     // Packets in flight are still delivered later, as long as the connection lives (two seconds).
@@ -65,8 +67,8 @@ async fn a_voter_is_told_late_to_forget() -> bool {
     let store = cluster.store_of(first).expect("it runs");
     // Of the four that are left, only three vote.
     let mut voters = store.members().voters.into_iter().flatten();
-    let heir = voters.find(|voter| *voter != cluster.node(first)).expect("there are others");
-    store.transfer_leadership(heir, Duration::from_secs(1)).await.expect("it can lead");
+    let new_leader = voters.find(|voter| *voter != cluster.node(first)).expect("there are others");
+    store.transfer_leadership(new_leader, Duration::from_secs(1)).await.expect("it can lead");
     cluster.client().submit_one(drained(false)).await;
     cluster.wait_until("it votes again", votes).await;
     cluster.heal(first, victim);
@@ -90,12 +92,12 @@ async fn a_master_that_is_cut_off_denies_a_job() -> bool {
     let client = cluster.client_at(MachineNumber(if first.0 == 2 { 3 } else { 2 }));
     let job = client.submit_one(ops::delay(1)).await;
     client.wait(job).await.expect_success();
-    let said = cluster.client_at(first).jobs(vec![job]).await;
+    let reply = cluster.client_at(first).jobs(vec![job]).await;
     for other in others() {
         cluster.heal(first, other);
     }
     cluster.client_at(first).jobs(vec![job]).await.expect("it asks the master");
     cluster.assert_all_well().await;
     // A missing reply is acceptable; a fault denies that the job exists.
-    said.expect_err("it cannot know").fault().is_some()
+    reply.expect_err("it cannot know").fault().is_some()
 }

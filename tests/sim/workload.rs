@@ -74,7 +74,7 @@ impl Operation {
     ];
 
     /// Draws an operation that suits the instance's expected state, so that most jobs succeed.
-    fn draw(dice: &mut Dice, known: OwnInstance) -> Self {
+    fn draw(rng: &mut Dice, known: OwnInstance) -> Self {
         let sensible: &[Self] = match (known.exists, known.is_up) {
             (Known::No, _) => &[Self::Create],
             (Known::Yes, Known::No) => {
@@ -91,21 +91,27 @@ impl Operation {
             ],
             _ => &Self::ALL,
         };
-        dice.one_of(sensible).unwrap_or(Self::Create)
+        rng.one_of(sensible).unwrap_or(Self::Create)
     }
 
     /// Builds the opcode. A new instance goes on `primary`, and half of the new instances are
     /// mirrored to `other`. Disk changes use `other` as their target.
-    fn opcode(self, name: &str, [on, other]: [MachineNumber; 2], dice: &mut Dice) -> OpCode {
+    fn opcode(
+        self,
+        name: &str,
+        primary: MachineNumber,
+        other: MachineNumber,
+        rng: &mut Dice,
+    ) -> OpCode {
         match self {
-            Self::Create if on != other && dice.hits(500) => {
-                ops::mirrored(ops::create(name, on), other).into()
+            Self::Create if primary != other && rng.hits(500) => {
+                ops::mirrored(ops::create(name, primary), other).into()
             }
-            Self::Create => ops::create(name, on).into(),
+            Self::Create => ops::create(name, primary).into(),
             Self::Migrate => ops::migrate(name).into(),
             Self::Failover => ops::failover(name).into(),
             Self::Grow => ops::grow(name).into(),
-            Self::ChangeDisks => match dice.below(6) {
+            Self::ChangeDisks => match rng.below(6) {
                 0 => ops::replace_disks(name, ReplaceMode::OnPrimary, other).into(),
                 1 => ops::replace_disks(name, ReplaceMode::OnSecondary, other).into(),
                 2 => ops::replace_disks(name, ReplaceMode::NewSecondary, other).into(),
@@ -116,7 +122,7 @@ impl Operation {
             Self::Startup => ops::startup(name).into(),
             Self::Shutdown => ops::shutdown(name).into(),
             Self::Reboot => {
-                ops::reboot(name, dice.one_of(&RebootType::ALL).unwrap_or(RebootType::Hard)).into()
+                ops::reboot(name, rng.one_of(&RebootType::ALL).unwrap_or(RebootType::Hard)).into()
             }
             Self::Remove => ops::remove(name).into(),
         }
@@ -173,44 +179,46 @@ impl Worker {
     }
 
     async fn work_on_own(&mut self) {
-        let at = self.dice.below(OWN);
-        let name = format!("own{}-{at}", self.number);
-        let known = self.own[at];
+        let index = self.dice.below(OWN);
+        let name = format!("own{}-{index}", self.number);
+        let known = self.own[index];
         let operation = Operation::draw(&mut self.dice, known);
-        let places = self.places();
-        let op = operation.opcode(&name, places, &mut self.dice);
+        let primary = self.machine();
+        let other = self.machine();
+        let op = operation.opcode(&name, primary, other, &mut self.dice);
         let status = match self.submit(op).await {
             Told::Job(job) => self.end_of(job).await,
             Told::Refused => JobStatus::Canceled,
             // The job may still be created and run at any time, so the state is now unknown.
             Told::Nothing => {
-                self.own[at] = OwnInstance { exists: Known::Maybe, is_up: Known::Maybe };
-                self.history.own(&name, self.own[at]);
+                self.own[index] = OwnInstance { exists: Known::Maybe, is_up: Known::Maybe };
+                self.history.own(&name, self.own[index]);
                 return;
             }
         };
-        self.own[at] = operation.learn(known, status);
-        self.history.own(&name, self.own[at]);
+        self.own[index] = operation.learn(known, status);
+        self.history.own(&name, self.own[index]);
     }
 
     async fn work_on_shared(&mut self) {
         let name = format!("shared{}", self.dice.below(SHARED));
         let operation = self.dice.one_of(&Operation::ALL).unwrap_or(Operation::Create);
-        let places = self.places();
-        let op = operation.opcode(&name, places, &mut self.dice);
+        let primary = self.machine();
+        let other = self.machine();
+        let op = operation.opcode(&name, primary, other, &mut self.dice);
         if let Told::Job(job) = self.submit(op).await {
             self.end_of(job).await;
         }
     }
 
     async fn wait_a_moment(&mut self) {
-        let ms = u64::try_from(self.dice.below(DELAY_MS_MAX)).unwrap_or_default();
-        let on = self.machine();
+        let duration_ms = u64::try_from(self.dice.below(DELAY_MS_MAX)).unwrap_or_default();
+        let machine = self.machine();
         let op: OpCode = match self.dice.below(10) {
             // This is rejected until every Raft member supports the next state level.
             0 => TestNext { note: "simulated".to_owned() }.into(),
-            1..=5 => ops::delay(ms).into(),
-            _ => ops::delay_on(on, ms).into(),
+            1..=5 => ops::delay(duration_ms).into(),
+            _ => ops::delay_on(machine, duration_ms).into(),
         };
         if let Told::Job(job) = self.submit(op).await {
             self.end_of(job).await;
@@ -220,18 +228,12 @@ impl Worker {
     /// Submits a job and tries to cancel it.
     async fn change_its_mind(&mut self) {
         let name = format!("shared{}", self.dice.below(SHARED));
-        let on = self.machine();
-        let Told::Job(job) = self.submit(ops::create(&name, on).into()).await else { return };
+        let machine = self.machine();
+        let Told::Job(job) = self.submit(ops::create(&name, machine).into()).await else { return };
         tokio::time::sleep(self.dice.between(Duration::ZERO, Duration::from_millis(200))).await;
         // The job's final status shows whether the cancellation came in time.
         drop(self.door().cancel_job(job, false).await);
         self.end_of(job).await;
-    }
-
-    /// Where an instance is to be, and where the secondary replicas of its disks.
-    fn places(&mut self) -> [MachineNumber; 2] {
-        let on = self.machine();
-        [on, self.machine()]
     }
 
     fn machine(&mut self) -> MachineNumber {
@@ -239,13 +241,13 @@ impl Worker {
     }
 
     fn door(&mut self) -> Client {
-        let at = self.dice.below(self.doors.len());
-        (*self.doors[at]).clone()
+        let index = self.dice.below(self.doors.len());
+        (*self.doors[index]).clone()
     }
 
     async fn submit(&mut self, op: OpCode) -> Told {
-        let mark = format!("client {} operation {}", self.number, self.n_done);
-        let common = OpCommon { comment: Some(mark.clone()), ..OpCommon::default() };
+        let marker = format!("client {} operation {}", self.number, self.n_done);
+        let common = OpCommon { comment: Some(marker.clone()), ..OpCommon::default() };
         let job = NewJob { ops: vec![OpRequest { op, common }] };
         // Only master candidates accept jobs, and the set of candidates changes.
         let answers = loop {
@@ -255,13 +257,13 @@ impl Worker {
             }
             tokio::time::sleep(NO_ANSWER_PAUSE).await;
         };
-        let told = match answers.as_deref() {
+        let reply = match answers.as_deref() {
             Ok([Ok(job)]) => Told::Job(*job),
             Ok([Err(_)]) => Told::Refused,
             Ok(_) | Err(_) => Told::Nothing,
         };
-        self.history.submitted(&mark, told);
-        told
+        self.history.submitted(&marker, reply);
+        reply
     }
 
     /// Waits for a job to end, switching to a random machine whenever one does not reply.
@@ -279,8 +281,8 @@ impl Worker {
                     Err(error) => {
                         if error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity)
                         {
-                            let why = ErrorChain(&error);
-                            self.history.wrong(format!("job {job} was forgotten: {why}"));
+                            let reason = ErrorChain(&error);
+                            self.history.wrong(format!("job {job} was forgotten: {reason}"));
                             return JobStatus::Error;
                         }
                         break;

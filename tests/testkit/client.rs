@@ -61,7 +61,7 @@ pub struct SimClient {
 
 impl std::fmt::Debug for SimClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimClient").field("id", &self.id).field("door", &self.door).finish()
+        f.debug_struct("SimClient").field("id", &self.id).field("entry_node", &self.door).finish()
     }
 }
 
@@ -77,25 +77,27 @@ impl SimClient {
     /// Creates the cluster's client number `number`, which talks to `entry_node`.
     pub(crate) fn enter(
         network: &SimNetwork,
-        (seed, number): (u64, u64),
+        seed: u64,
+        number: u64,
         role: Role,
-        door: NodeId,
+        entry_node: NodeId,
         acknowledged: Acknowledged,
     ) -> Self {
         let id = NodeId(derived_uuid(seed, "client", number));
         let boot = BootId(derived_uuid(seed, "client boot", number));
         let link = network.start(id, role, boot, Arc::new(TakesNothing));
-        link.know(door, vec![network.addr(door)]);
-        let carrier = link.clone();
-        let transport =
-            InProcess::new(format!("client {number}"), move |envelope| carrier.ask(door, envelope));
+        link.know(entry_node, vec![network.addr(entry_node)]);
+        let sender = link.clone();
+        let transport = InProcess::new(format!("client {number}"), move |envelope| {
+            sender.ask(entry_node, envelope)
+        });
         let next = AtomicU64::new(0);
         let request_ids = Arc::new(move || {
             let request = next.fetch_add(1, Ordering::Relaxed);
             derived_uuid(seed, "request", number * 1_000_000 + request)
         });
         let client = Client::over(Arc::new(transport)).with_request_ids(request_ids);
-        Self { client, network: network.clone(), link, id, door, acknowledged }
+        Self { client, network: network.clone(), link, id, door: entry_node, acknowledged }
     }
 
     /// The client's id on the network.

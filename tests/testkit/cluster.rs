@@ -124,8 +124,8 @@ impl SimCluster {
     /// Lets a machine join with a token, and starts it.
     async fn add_machine(&mut self, number: MachineNumber) {
         let name = node_name(number);
-        let wanted = TokenIssue::new(name.clone(), TOKEN_VALID);
-        let issued = self.client().issue_token(&wanted).await;
+        let issue = TokenIssue::new(name.clone(), TOKEN_VALID);
+        let issued = self.client().issue_token(&issue).await;
         let token = issued.expect("a token").token;
         let request = self.join_request(&token, number.0 as u64);
         let joined = self.join(request).await.expect("joins");
@@ -142,12 +142,12 @@ impl SimCluster {
     pub async fn readd(&mut self, machine: MachineNumber) -> Joined {
         self.crash(machine);
         self.machine_mut(machine).lose_disks();
-        let mut wanted = TokenIssue::new(node_name(machine), TOKEN_VALID);
-        wanted.readd = Some(Box::default());
-        let issued = self.client().issue_token(&wanted).await;
+        let mut issue = TokenIssue::new(node_name(machine), TOKEN_VALID);
+        issue.readd = Some(Box::default());
+        let issued = self.client().issue_token(&issue).await;
         let token = issued.expect("a token").token;
         let request = self.join_request(&token, 1_000 + machine.0 as u64);
-        let joined = self.join(request).await.expect("comes again");
+        let joined = self.join(request).await.expect("rejoins");
         self.machine_mut(machine).come_again(&joined);
         joined
     }
@@ -238,8 +238,9 @@ impl SimCluster {
     #[must_use]
     pub fn has_left(&self, machine: MachineNumber) -> bool {
         let machine = self.machine(machine);
-        let told = machine.running.as_ref().is_some_and(|running| *running.left.borrow());
-        told && machine.is_forgotten()
+        let was_told_to_leave =
+            machine.running.as_ref().is_some_and(|running| *running.left.borrow());
+        was_told_to_leave && machine.is_forgotten()
     }
 
     /// The certificate authorities that the machine was last told to trust.
@@ -300,24 +301,27 @@ impl SimCluster {
     /// # Panics
     /// On timeout.
     pub async fn until_holders(&mut self, n_voters: usize, n_learners: usize) {
-        let until = Instant::now() + SOON;
+        let deadline = Instant::now() + SOON;
         loop {
             let running = self.machines.iter().filter(|machine| !machine.is_down());
-            let changes: Vec<_> = running.filter(|m| m.must_change()).map(|m| m.number).collect();
-            for number in &changes {
+            let to_restart: Vec<_> = running
+                .filter(|machine| machine.must_change())
+                .map(|machine| machine.number)
+                .collect();
+            for number in &to_restart {
                 self.machine_mut(*number).change();
                 self.restart(*number).await;
             }
             let leader = self.leader().and_then(|leader| self.store_of(leader));
-            let is_so = leader.map(Store::members).is_some_and(|members| {
-                let votes: Vec<usize> = members.voters.iter().map(BTreeSet::len).collect();
-                votes == [n_voters] && members.learners.len() == n_learners
+            let has_members = leader.map(Store::members).is_some_and(|members| {
+                let voter_counts: Vec<usize> = members.voters.iter().map(BTreeSet::len).collect();
+                voter_counts == [n_voters] && members.learners.len() == n_learners
             });
-            if is_so && changes.is_empty() {
+            if has_members && to_restart.is_empty() {
                 return;
             }
             assert!(
-                Instant::now() < until,
+                Instant::now() < deadline,
                 "there are not {n_voters} voters and {n_learners} more"
             );
             tokio::time::sleep(LOOK).await;
@@ -338,10 +342,10 @@ impl SimCluster {
         self.crash(machine);
         // The tasks of the previous boot exit when they are next polled.
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let around = self.around.clone();
-        let holders: Vec<NodeId> =
-            self.machines.iter().filter(|m| m.holds_log).map(Machine::id).collect();
-        self.machine_mut(machine).boot(&around, plan, &holders).await?;
+        let environment = self.around.clone();
+        let raft_members: Vec<NodeId> =
+            self.machines.iter().filter(|machine| machine.holds_log).map(Machine::id).collect();
+        self.machine_mut(machine).boot(&environment, plan, &raft_members).await?;
         if let Some(store) = self.machine(machine).store() {
             self.watching.insert(machine, self.monitor.follow(store));
         }
@@ -425,18 +429,25 @@ impl SimCluster {
 
     /// An administrator's client at any machine.
     #[must_use]
-    pub fn client_at(&self, door: MachineNumber) -> SimClient {
-        self.client_as(Role::Admin, door)
+    pub fn client_at(&self, entry_node: MachineNumber) -> SimClient {
+        self.client_as(Role::Admin, entry_node)
     }
 
     /// A client with the given role, connected to `entry_node`.
     #[must_use]
-    pub fn client_as(&self, role: Role, door: MachineNumber) -> SimClient {
+    pub fn client_as(&self, role: Role, entry_node: MachineNumber) -> SimClient {
         let number = self.next_client.fetch_add(1, Ordering::Relaxed);
-        let around = &self.around;
-        let door = self.machine(door).id();
+        let environment = &self.around;
+        let entry_node = self.machine(entry_node).id();
         let acknowledged = self.acknowledged.clone();
-        SimClient::enter(&around.network, (around.seed, number), role, door, acknowledged)
+        SimClient::enter(
+            &environment.network,
+            environment.seed,
+            number,
+            role,
+            entry_node,
+            acknowledged,
+        )
     }
 
     /// A client with copies of the keys that `victim` had when the cluster was created.
@@ -444,11 +455,11 @@ impl SimCluster {
     pub fn client_with_stolen_keys(
         &self,
         role: Role,
-        of: MachineNumber,
-        door: MachineNumber,
+        victim: MachineNumber,
+        entry_node: MachineNumber,
     ) -> SimClient {
-        let thief = self.client_as(role, door);
-        let certificate = ShownCertificate { holder: self.machine(of).id().0, revision: 1 };
+        let thief = self.client_as(role, entry_node);
+        let certificate = ShownCertificate { holder: self.machine(victim).id().0, revision: 1 };
         self.around.network.certify(thief.id(), certificate);
         thief
     }
@@ -505,9 +516,9 @@ impl SimCluster {
     /// # Panics
     /// If it does not become true within twenty minutes of virtual time.
     pub async fn wait_until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let until = Instant::now() + SOON;
+        let deadline = Instant::now() + SOON;
         while !holds(self) {
-            assert!(Instant::now() < until, "never: {what}");
+            assert!(Instant::now() < deadline, "never: {what}");
             tokio::time::sleep(LOOK).await;
         }
     }

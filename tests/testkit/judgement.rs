@@ -35,20 +35,20 @@ impl SimCluster {
         let guests = self.guests();
         let running = guests.running().await.expect("a world in memory");
         let disks = self.disks().disks().await.expect("a world in memory");
-        let (mut wrong, n_states) = self.monitor.report();
+        let (mut violations, n_states) = self.monitor.report();
         assert!(n_states > 0, "nobody watched the log");
-        wrong.extend(guests.violations().await.expect("a world in memory"));
-        wrong.extend(self.disks().violations().await.expect("a world in memory"));
-        wrong.extend(invariants::exclusive_owners::in_rows(&rows));
-        wrong.extend(invariants::released_locks::in_rows(&state, &rows));
-        wrong.extend(invariants::guest_once::check(&running));
-        wrong.extend(invariants::guests_as_wanted::check(&state, &running));
+        violations.extend(guests.violations().await.expect("a world in memory"));
+        violations.extend(self.disks().violations().await.expect("a world in memory"));
+        violations.extend(invariants::exclusive_owners::in_rows(&rows));
+        violations.extend(invariants::released_locks::in_rows(&state, &rows));
+        violations.extend(invariants::guest_once::check(&running));
+        violations.extend(invariants::guests_as_wanted::check(&state, &running));
         let current = self.not_archived(&state).await;
-        wrong.extend(invariants::jobs_end_once::all_ended(&state, &current));
-        wrong.extend(invariants::disks_in_place::check(&state, &disks));
-        wrong.extend(invariants::replicas_in_role::check(&state, &disks));
-        wrong.extend(invariants::nothing_left::check(&state, &disks, &running));
-        wrong
+        violations.extend(invariants::jobs_end_once::all_ended(&state, &current));
+        violations.extend(invariants::disks_in_place::check(&state, &disks));
+        violations.extend(invariants::replicas_in_role::check(&state, &disks));
+        violations.extend(invariants::nothing_left::check(&state, &disks, &running));
+        violations
     }
 
     /// Asserts that [`Self::wrongs`] finds no violation.
@@ -56,7 +56,7 @@ impl SimCluster {
     /// # Panics
     /// If an invariant is violated.
     pub async fn assert_all_well(&self) {
-        let wrong = self.wrongs().await;
-        assert!(wrong.is_empty(), "seed {}:\n{}", self.around.seed, wrong.join("\n"));
+        let violations = self.wrongs().await;
+        assert!(violations.is_empty(), "seed {}:\n{}", self.around.seed, violations.join("\n"));
     }
 }

@@ -52,26 +52,29 @@ impl Monitor {
         let mut seen = self.seen();
         seen.n_states += 1;
         seen.reigns.insert(state.reign);
-        let mut found = exclusive_owners::in_state(&state);
-        found.extend(released_locks::in_state(&state));
-        let at = state.revision;
+        let mut violations = exclusive_owners::in_state(&state);
+        violations.extend(released_locks::in_state(&state));
+        let current_revision = state.revision;
         let newest = seen.states.last_key_value().map(|(revision, _)| *revision);
-        match seen.states.get(&at) {
-            Some(first) if at.0.is_multiple_of(COMPARED_EVERY) && **first != *state => {
-                found.push("two holders of the log have different states".to_owned());
+        match seen.states.get(&current_revision) {
+            Some(first)
+                if current_revision.0.is_multiple_of(COMPARED_EVERY) && **first != *state =>
+            {
+                violations.push("two holders of the log have different states".to_owned());
             }
             Some(_) => {}
             // An older state adds nothing, and jobs that have ended since would look unfinished.
-            None if newest.is_some_and(|newest| at < newest) => {}
+            None if newest.is_some_and(|newest| current_revision < newest) => {}
             None => {
-                found.extend(seen.ended.observe(&state));
-                seen.states.insert(at, state);
+                violations.extend(seen.ended.observe(&state));
+                seen.states.insert(current_revision, state);
                 if seen.states.len() > STATES_KEPT {
                     seen.states.pop_first();
                 }
             }
         }
-        seen.violations.extend(found.into_iter().map(|text| format!("at {at}: {text}")));
+        seen.violations
+            .extend(violations.into_iter().map(|text| format!("at {current_revision}: {text}")));
     }
 
     /// Returns the violations so far, and the number of states that were checked.

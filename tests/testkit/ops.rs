@@ -34,9 +34,9 @@ pub fn instance_name(name: &str) -> InstanceName {
 
 /// Creates an instance with one empty disk on the fake storage, and starts it.
 #[must_use]
-pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
+pub fn create(name: &str, primary: MachineNumber) -> InstanceCreate {
     InstanceCreate {
-        pnode: Some(node_name(on)),
+        pnode: Some(node_name(primary)),
         disks: vec![DiskRequest { size: MiB(64), ..DiskRequest::default() }],
         os_type: Some("noop".to_owned()),
         ..InstanceCreate::new(instance_name(name), DiskTemplate::Fake)
@@ -45,9 +45,9 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
 
 /// Changes a creation so that the disk has a replica on `secondary`.
 #[must_use]
-pub fn mirrored(op: InstanceCreate, other: MachineNumber) -> InstanceCreate {
+pub fn mirrored(op: InstanceCreate, secondary: MachineNumber) -> InstanceCreate {
     InstanceCreate {
-        snode: Some(node_name(other)),
+        snode: Some(node_name(secondary)),
         disk_template: DiskTemplate::FakeMirrored,
         ..op
     }
@@ -55,10 +55,10 @@ pub fn mirrored(op: InstanceCreate, other: MachineNumber) -> InstanceCreate {
 
 /// Like [`create`], but copies `image` onto the disk.
 #[must_use]
-pub fn create_from_image(name: &str, on: MachineNumber, image: &Path) -> InstanceCreate {
+pub fn create_from_image(name: &str, primary: MachineNumber, image: &Path) -> InstanceCreate {
     let image = image.display().to_string();
     let osparams = BTreeMap::from([("os-image".to_owned(), image)]);
-    InstanceCreate { osparams, ..create(name, on) }
+    InstanceCreate { osparams, ..create(name, primary) }
 }
 
 /// Starts an instance.
@@ -176,11 +176,11 @@ pub fn remove(name: &str) -> InstanceRemove {
 
 /// Grows a disk by `amount_mib`.
 #[must_use]
-pub fn grow_disk(instance: &str, disk: u32, amount: u64) -> InstanceGrowDisk {
+pub fn grow_disk(instance: &str, disk: u32, amount_mib: u64) -> InstanceGrowDisk {
     InstanceGrowDisk {
         instance_name: instance_name(instance),
         disk,
-        amount: MiB(amount),
+        amount: MiB(amount_mib),
         absolute: false,
         wait_for_sync: true,
         ignore_ipolicy: false,

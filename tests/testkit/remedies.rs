@@ -21,12 +21,12 @@ fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDi
 /// Whether a migration of this instance was interrupted: a guest exists on a node other than the
 /// primary, or a disk is still in dual-primary mode.
 fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
-    let home = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
+    let primary = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
     let is_shared = |disk: &FakeDisk| {
         let role = disk.replica.and_then(|replica| replica.role);
         role == Some(MirrorRole::Shared) && instance.disks.iter().any(|own| own.uuid == disk.disk)
     };
-    world.guests_of(instance).any(|guest| Some(&guest.node) != home.as_ref())
+    world.guests_of(instance).any(|guest| Some(&guest.node) != primary.as_ref())
         || world.disks.iter().any(is_shared)
 }
 
@@ -46,22 +46,28 @@ impl Worlds {
 fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<OpCode> {
     let name = instance.name.as_str();
     let executes = world.guests_of(instance).any(|guest| guest.executes);
-    let is_there = world.guests_of(instance).next().is_some();
+    let has_guest = world.guests_of(instance).next().is_some();
     if is_replica_removed(state, instance, &world.disks) {
         return vec![ops::remove(name).into()];
     }
-    let of_guest = match instance.admin_state == AdminState::Up {
-        true if executes && is_replica_moved(state, instance, world) => {
+    let is_up = instance.admin_state == AdminState::Up;
+    let guest_repairs = if is_up && executes {
+        if is_replica_moved(state, instance, world) {
             vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
+        } else {
+            Vec::new()
         }
-        true if executes => Vec::new(),
-        // What is left of a move that never came to its moment.
-        true if is_there => vec![ops::shutdown(name).into(), ops::startup(name).into()],
-        true => vec![ops::startup(name).into()],
-        false if is_there => vec![ops::shutdown(name).into()],
-        false => Vec::new(),
+    } else if is_up && has_guest {
+        // The guest is left over from a migration that never reached its switchover.
+        vec![ops::shutdown(name).into(), ops::startup(name).into()]
+    } else if is_up {
+        vec![ops::startup(name).into()]
+    } else if has_guest {
+        vec![ops::shutdown(name).into()]
+    } else {
+        Vec::new()
     };
-    finish_growth(state, instance, &world.disks).into_iter().chain(of_guest).collect()
+    finish_growth(state, instance, &world.disks).into_iter().chain(guest_repairs).collect()
 }
 
 /// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
@@ -91,16 +97,16 @@ impl SimCluster {
         let disks = self.disks().disks().await.expect("a world in memory");
         let world = Worlds { running, disks };
         let state = self.state();
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         for instance in state.instances.values() {
             for op in remedies(&state, instance, &world) {
                 let end = self.client().submit_and_wait(op).await;
                 if let Some(fault) = end.fault {
                     let name = &instance.name;
-                    wrong.push(format!("{name} cannot be put right: {}", fault.one_line()));
+                    violations.push(format!("{name} cannot be put right: {}", fault.one_line()));
                 }
             }
         }
-        wrong
+        violations
     }
 }

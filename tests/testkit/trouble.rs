@@ -17,8 +17,8 @@ const FROZEN: Duration = Duration::from_secs(3);
 
 impl SimCluster {
     /// Drops all packets between two machines.
-    pub fn partition(&self, a: MachineNumber, b: MachineNumber) {
-        self.around.network.partition(self.machine(a).id(), self.machine(b).id());
+    pub fn partition(&self, first: MachineNumber, second: MachineNumber) {
+        self.around.network.partition(self.machine(first).id(), self.machine(second).id());
     }
 
     /// Drops the packets from `from` to `to`, but not those in the other direction.
@@ -27,8 +27,8 @@ impl SimCluster {
     }
 
     /// Ends a partition.
-    pub fn heal(&self, a: MachineNumber, b: MachineNumber) {
-        self.around.network.heal(self.machine(a).id(), self.machine(b).id());
+    pub fn heal(&self, first: MachineNumber, second: MachineNumber) {
+        self.around.network.heal(self.machine(first).id(), self.machine(second).id());
     }
 
     /// Drops all packets to and from a machine.
@@ -81,9 +81,9 @@ impl SimCluster {
     ///
     /// # Panics
     /// If the fake hypervisor or storage cannot be updated.
-    pub async fn lose_power(&mut self, machine: MachineNumber, torn_by: Option<u64>) {
+    pub async fn lose_power(&mut self, machine: MachineNumber, tear_seed: Option<u64>) {
         if let Some(running) = &self.machine(machine).running {
-            running.power.cut_torn(torn_by);
+            running.power.cut_torn(tear_seed);
         }
         self.crash(machine);
         self.management().has_ended(self.machine(machine).name.as_str());
@@ -93,8 +93,8 @@ impl SimCluster {
     }
 
     /// Sets how long each flush of a machine's log takes.
-    pub fn slow_flushes(&self, machine: MachineNumber, takes: Duration) {
-        self.machine(machine).slow_flushes(takes);
+    pub fn slow_flushes(&self, machine: MachineNumber, duration: Duration) {
+        self.machine(machine).slow_flushes(duration);
     }
 
     /// Makes a machine's log disk fill up after `bytes` more bytes. `None` removes the limit.

@@ -21,32 +21,32 @@ fn numbers(table: &gantry_model::query::Table) -> Vec<serde_json::Value> {
 
 // covers: C87 S226 S230 Q49
 #[test]
-fn an_archived_job_is_not_listed_and_can_still_be_looked_at_even_after_a_crash() {
+fn an_archived_job_is_not_listed_but_can_be_queried_even_after_a_crash() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
         let first = client.done(ops::delay(10)).await.job;
         let second = client.done(ops::delay(10)).await.job;
         // The second node was added by a job too.
-        let all = listed(&client).await.len();
+        let n_jobs = listed(&client).await.len();
         let before = client.jobs(vec![first]).await.expect("it exists");
         let answers = client.archive(vec![first, JobId(99)]).await.expect("an answer");
         assert_eq!(answers[0], Ok(()));
-        let fault = answers[1].clone().expect_err("there is none");
+        let fault = answers[1].clone().expect_err("the job does not exist");
         assert_eq!(fault.code, FaultCode::UnknownEntity);
-        assert_eq!(listed(&client).await.len(), all - 1);
+        assert_eq!(listed(&client).await.len(), n_jobs - 1);
 
         cluster.crash(MachineNumber(1));
         cluster.restart(MachineNumber(1)).await;
         let client = cluster.client();
         assert_eq!(client.jobs(vec![first]).await.expect("it is in the history"), before);
         let end = client.wait(first).await;
-        assert_eq!(end.status, JobStatus::Success, "who waits for it is told");
+        assert_eq!(end.status, JobStatus::Success, "a waiting client gets the result");
         let archived = client.query_archived(&["id", "archived"], &[]).await.expect("a table");
-        assert_eq!(numbers(&archived).len(), all);
-        assert_eq!(listed(&client).await.len(), all - 1);
+        assert_eq!(numbers(&archived).len(), n_jobs);
+        assert_eq!(listed(&client).await.len(), n_jobs - 1);
         let again = client.archive(vec![first]).await.expect("an answer");
-        let fault = again[0].clone().expect_err("it is gone already");
+        let fault = again[0].clone().expect_err("the job is already archived");
         assert!(fault.message.contains("archived already"), "{fault:?}");
         client.archive(vec![second]).await.expect("an answer")[0].clone().expect("archived");
         cluster.assert_all_well().await;
@@ -75,35 +75,35 @@ const A_LOOK: Duration = Duration::from_secs(6 * 60);
 /// Jumps the master's wall clock forward, so that the simulation need not run through that time.
 fn pass_minutes(cluster: &SimCluster, minutes: i64) {
     let master = cluster.system(MachineNumber(1)).platform().sim_node();
-    master.expect("a simulated one").jump_clock(minutes * 60 * 1_000_000);
+    master.expect("a simulated node").jump_clock(minutes * 60 * 1_000_000);
 }
 
 /// The cluster actor's timer archives the jobs without any request.
 // covers: S228
 #[test]
-fn jobs_are_archived_by_themselves_six_hours_after_their_end() {
+fn jobs_are_archived_automatically_six_hours_after_their_end() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         let old = client.done(ops::delay(10)).await.job;
         pass_minutes(&cluster, 20);
         let young = client.done(ops::delay(10)).await.job;
-        let are_there = || {
+        let are_unarchived = || {
             let jobs = &cluster.state().jobs;
             (jobs.contains_key(&old), jobs.contains_key(&young))
         };
 
         pass_minutes(&cluster, 5 * 60 + 30);
         tokio::time::sleep(A_LOOK).await;
-        assert_eq!(are_there(), (true, true), "none is six hours old");
+        assert_eq!(are_unarchived(), (true, true), "none is six hours old");
         pass_minutes(&cluster, 10);
         tokio::time::sleep(A_LOOK).await;
-        assert_eq!(are_there(), (false, true));
+        assert_eq!(are_unarchived(), (false, true));
         let found = client.jobs(vec![old]).await.expect("it is in the history");
         assert_eq!(found[0].status(), JobStatus::Success);
         pass_minutes(&cluster, 10);
         tokio::time::sleep(A_LOOK).await;
-        assert_eq!(are_there(), (false, false));
+        assert_eq!(are_unarchived(), (false, false));
         assert_eq!(cluster.state().history.count, 3, "two jobs and the record of a change");
         cluster.assert_all_well().await;
     });
@@ -111,7 +111,7 @@ fn jobs_are_archived_by_themselves_six_hours_after_their_end() {
 
 // covers: C88 S227
 #[test]
-fn autoarchive_takes_what_is_old_enough() {
+fn autoarchive_archives_only_jobs_that_are_old_enough() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
@@ -141,10 +141,10 @@ fn a_job_may_depend_on_one_that_is_archived() {
             request
         };
         assert_eq!(client.submit_and_wait(after(Vec::new())).await.status, JobStatus::Success);
-        let well = client.submit_and_wait(after(vec![JobStatus::Success])).await;
-        assert_eq!(well.status, JobStatus::Success);
-        let ill = client.submit_and_wait(after(vec![JobStatus::Error])).await;
-        let text = ill.fault.expect("it did not fail").message;
+        let satisfied = client.submit_and_wait(after(vec![JobStatus::Success])).await;
+        assert_eq!(satisfied.status, JobStatus::Success);
+        let unsatisfied = client.submit_and_wait(after(vec![JobStatus::Error])).await;
+        let text = unsatisfied.fault.expect("it did not fail").message;
         assert!(text.contains("is archived and is not known to have ended"), "{text}");
     });
 }

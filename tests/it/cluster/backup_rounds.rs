@@ -36,7 +36,13 @@ fn a_round_backs_up_each_tagged_instance_once_even_if_the_master_restarts() {
             });
             run(&cluster, create).await;
         }
-        let now = cluster.state().instances.values().map(|it| it.ctime.0).max().expect("three");
+        let now = cluster
+            .state()
+            .instances
+            .values()
+            .map(|instance| instance.ctime.0)
+            .max()
+            .expect("three");
         let minute = (now / 60_000_000 + 2) % 1440;
         let add = json!({
             "OP_ID": "OP_REPOSITORY_SET", "name": "main", "place": dir.path(), "tag": "saved",
@@ -59,6 +65,12 @@ fn a_round_backs_up_each_tagged_instance_once_even_if_the_master_restarts() {
         assert_eq!(done.pop().as_deref(), Some("prune"));
         done.sort();
         assert_eq!(done, ["web1", "web3"]);
-        assert!(cluster.state().repositories.values().all(|it| it.done_until.0 > now + 60_000_000));
+        assert!(
+            cluster
+                .state()
+                .repositories
+                .values()
+                .all(|repository| repository.done_until.0 > now + 60_000_000)
+        );
     });
 }

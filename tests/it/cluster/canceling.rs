@@ -21,7 +21,9 @@ const HOLDS_MS: u64 = 60_000;
 async fn set_up(cluster: &SimCluster, n_waiters: usize) -> (JobId, Vec<JobId>) {
     let client = cluster.client();
     let holder = client.submit_one(ops::delay_on(AGENT, HOLDS_MS)).await;
-    cluster.wait_for_state("the lock is in the log", |s| s.locks.contains_key(&holder)).await;
+    cluster
+        .wait_for_state("the lock is in the log", |state| state.locks.contains_key(&holder))
+        .await;
     let mut waiters = Vec::new();
     for _ in 0..n_waiters {
         let waiter = client.submit_one(ops::delay_on(AGENT, 1)).await;
@@ -70,15 +72,15 @@ fn a_job_that_waits_for_locks_ends_at_once_and_leaves_the_queue() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let (holder, waiters) = set_up(&cluster, 2).await;
-        let begun = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         let client = cluster.client();
         assert_eq!(
             client.cancel_job(waiters[0], false).await.expect("answered"),
             Canceled::Stopped
         );
-        assert!(begun.elapsed() < Duration::from_secs(1));
+        assert!(start.elapsed() < Duration::from_secs(1));
         assert_eq!(status(&cluster, waiters[0]), JobStatus::Canceled);
-        assert_eq!(queue(&cluster).await, waiters[1..], "its request still stands in the queue");
+        assert_eq!(queue(&cluster).await, waiters[1..], "its request is still in the queue");
         client.wait(holder).await.expect_success();
         client.wait(waiters[1]).await.expect_success();
         cluster.assert_all_well().await;
@@ -87,7 +89,7 @@ fn a_job_that_waits_for_locks_ends_at_once_and_leaves_the_queue() {
 
 // covers: C89 Q34 Q33
 #[test]
-fn a_job_in_the_queue_ends_at_once_and_so_do_those_that_depend_on_it() {
+fn a_queued_job_is_canceled_at_once_together_with_its_dependents() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let (holder, _) = set_up(&cluster, 0).await;
@@ -111,23 +113,25 @@ fn a_job_in_the_queue_ends_at_once_and_so_do_those_that_depend_on_it() {
 
 // covers: C89 Q34 Q35
 #[test]
-fn a_job_that_acts_is_not_stopped_but_begins_no_other_opcode() {
+fn a_running_job_is_not_stopped_but_starts_no_further_opcode() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        let two = [ops::delay_on(AGENT, 5_000).into(), ops::delay_on(AGENT, 5_000).into()];
-        let submitted = client.submit(vec![NewJob { ops: two.to_vec() }]).await.expect("answered");
+        let delays = [ops::delay_on(AGENT, 5_000).into(), ops::delay_on(AGENT, 5_000).into()];
+        let submitted =
+            client.submit(vec![NewJob { ops: delays.to_vec() }]).await.expect("answered");
         let job = *submitted[0].as_ref().expect("accepted");
-        cluster.wait_for_state("it acts", |s| s.locks.contains_key(&job)).await;
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         let killed = client.cancel_job(job, true).await.expect_err("a kill is refused");
         assert_eq!(killed.fault().map(|fault| fault.code), Some(FaultCode::WrongState));
         assert_eq!(client.cancel_job(job, false).await.expect("answered"), Canceled::Acts);
         assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
         let state = cluster.state();
         let record = state.jobs.get(&job).expect("submitted");
-        let ends: Vec<JobStatus> = record.ops.iter().map(|op| op.status).collect();
-        assert_eq!(ends, [JobStatus::Success, JobStatus::Canceled]);
-        let unknown = client.cancel_job(JobId(99), false).await.expect_err("there is none");
+        let statuses: Vec<JobStatus> = record.ops.iter().map(|op| op.status).collect();
+        assert_eq!(statuses, [JobStatus::Success, JobStatus::Canceled]);
+        let unknown =
+            client.cancel_job(JobId(99), false).await.expect_err("the job does not exist");
         assert_eq!(unknown.fault().map(|fault| fault.code), Some(FaultCode::UnknownEntity));
         cluster.assert_all_well().await;
     });
@@ -142,8 +146,9 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
         cluster.arm(CrashPlan { victim: LEADER, at, acts_itself: false });
         let client = cluster.client();
         let waiter = waiters[0];
-        let asker = client.clone();
-        let answer = tokio::task::spawn_local(async move { asker.cancel_job(waiter, false).await });
+        let canceler = client.clone();
+        let answer =
+            tokio::task::spawn_local(async move { canceler.cancel_job(waiter, false).await });
         if at.is_some() {
             cluster.wait_until("the leader dies", |cluster| cluster.is_down(LEADER)).await;
             cluster.restart(LEADER).await;
@@ -162,7 +167,7 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
 
 // covers: Q34
 #[test]
-fn a_cancel_survives_the_leader_at_every_flush() {
+fn a_cancel_survives_a_leader_crash_at_every_flush() {
     let points = cancel_with_crash(None);
     // At least one entry is flushed, to the log file and to the state file.
     assert!(points.len() >= 2, "{points:?}");
@@ -173,7 +178,7 @@ fn a_cancel_survives_the_leader_at_every_flush() {
 
 // covers: C93 Q31 L63
 #[test]
-fn a_job_that_waits_becomes_urgent_and_passes_the_others() {
+fn a_waiting_job_with_raised_priority_overtakes_the_others() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         let (_, waiters) = set_up(&cluster, 3).await;
@@ -192,7 +197,8 @@ fn a_job_that_waits_becomes_urgent_and_passes_the_others() {
         }
         let ended = client.change_job_priority(waiters[2], 0).await.expect("answered");
         assert_eq!(ended, PriorityChanged::Finished);
-        let refused = client.change_job_priority(waiters[2], 20).await.expect_err("no urgency");
+        let refused =
+            client.change_job_priority(waiters[2], 20).await.expect_err("invalid priority");
         assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));
         cluster.assert_all_well().await;
     });

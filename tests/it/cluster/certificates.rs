@@ -22,31 +22,33 @@ fn rotate() -> ClusterRenewCrypto {
 }
 
 async fn key_for(client: &SimClient) -> Result<ClusterKeyHanded, Fault> {
-    let asked = client.ask(&cluster_path(), &ClusterKeyFetch {}, ANSWER).await;
-    asked.unwrap_or_else(|error| Err(Fault::from_ask(error.ask_error().expect("an answer"))))
+    let reply = client.ask(&cluster_path(), &ClusterKeyFetch {}, ANSWER).await;
+    reply.unwrap_or_else(|error| Err(Fault::from_ask(error.ask_error().expect("an answer"))))
 }
 
 // covers: O16 K14
 #[test]
-fn a_rotation_goes_on_without_a_node_that_is_off_and_ends_when_it_is_back() {
+fn a_rotation_continues_without_a_down_node_and_completes_when_it_returns() {
     simulate(async {
         let mut cluster = SimCluster::new(11, 3).await;
         let old = cluster.state().trust.bundle();
-        let off = MachineNumber(3);
-        cluster.crash(off);
+        let down = MachineNumber(3);
+        cluster.crash(down);
         cluster.client().done(rotate()).await;
         let trust = cluster.state().trust.clone();
         let retiring = trust.retiring.clone().expect("one node is off");
-        assert_eq!(retiring.pending, BTreeSet::from([cluster.node(off)]));
+        assert_eq!(retiring.pending, BTreeSet::from([cluster.node(down)]));
         assert_eq!(retiring.authority.certificate, old);
         assert_ne!(trust.bundle(), old);
         assert_eq!(cluster.believed(MachineNumber(2)), trust.bundle());
 
-        cluster.restart(off).await;
-        let asked = cluster.system(off).actor_ref::<QueryTrust>(cluster_path());
-        let view = asked.ask(QueryTrust {}, ANSWER).await.expect("answered").expect("not refused");
+        cluster.restart(down).await;
+        let master = cluster.system(down).actor_ref::<QueryTrust>(cluster_path());
+        let view = master.ask(QueryTrust {}, ANSWER).await.expect("answered").expect("not refused");
         assert_eq!(view.bundle, trust.bundle());
-        cluster.wait_for_state("the old one is gone", |s| s.trust.retiring.is_none()).await;
+        cluster
+            .wait_for_state("the old CA is retired", |state| state.trust.retiring.is_none())
+            .await;
         cluster.assert_all_well().await;
     });
 }
@@ -57,14 +59,12 @@ fn a_rotation_survives_a_crash_of_the_leader_in_the_middle() {
         let mut cluster = SimCluster::new(12, 3).await;
         let old = cluster.state().trust.bundle();
         let job = cluster.client().submit_one(rotate()).await;
-        cluster
-            .wait_for_state("two authorities are believed", |state| state.trust.other.is_some())
-            .await;
+        cluster.wait_for_state("both CAs are trusted", |state| state.trust.other.is_some()).await;
         cluster.restart(MachineNumber(1)).await;
-        let ended = |state: &gantry_engine::state::ClusterState| {
+        let has_ended = |state: &gantry_engine::state::ClusterState| {
             state.jobs.get(&job).is_some_and(|job| job.status().is_final())
         };
-        cluster.wait_for_state("the job has ended", ended).await;
+        cluster.wait_for_state("the job has ended", has_ended).await;
         let trust = cluster.state().trust.clone();
         assert_ne!(trust.bundle(), old);
         assert!(trust.other.is_none() && trust.retiring.is_none(), "{trust:?}");
@@ -73,26 +73,26 @@ fn a_rotation_survives_a_crash_of_the_leader_in_the_middle() {
 }
 
 #[test]
-fn the_cluster_key_is_for_full_candidates_that_ask_the_leader_themselves() {
+fn only_current_master_candidates_get_the_cluster_key() {
     simulate(async {
         let cluster = SimCluster::new(13, 2).await;
-        let stranger = cluster.client_as(Role::Candidate, MachineNumber(1));
-        let refused = key_for(&stranger).await.expect_err("it is no node of the cluster");
+        let client = cluster.client_as(Role::Candidate, MachineNumber(1));
+        let refused = key_for(&client).await.expect_err("the client is not a node of the cluster");
         assert_eq!(refused.code, FaultCode::Forbidden);
 
         // As a master candidate, the client gets the key directly from the leader.
         let mut member: Node =
             cluster.state().nodes.values().next().expect("a node").as_ref().clone();
-        member.uuid = stranger.id().into();
+        member.uuid = client.id().into();
         member.name = NodeName::new("candidate2").expect("valid");
         member.master_candidate = true;
         let command = |deltas| Command::Config { reign: cluster.state().reign, deltas };
         let add = command(vec![ConfigDelta::NodeAdd(Box::new(member.clone()))]);
         let added = cluster.store().propose(add, ANSWER).await.expect("committed");
         assert_eq!(added.applied, Applied::Done);
-        let handed = key_for(&stranger).await.expect("it is a full candidate");
-        assert_eq!(handed.generation, KeyGeneration(1));
-        assert_eq!(handed.key.len(), 32);
+        let reply = key_for(&client).await.expect("it is a full candidate");
+        assert_eq!(reply.generation, KeyGeneration(1));
+        assert_eq!(reply.key.len(), 32);
 
         // After a demotion it is refused, although its certificate still has the candidate role.
         let remove = command(vec![ConfigDelta::NodeRemove { node: member.uuid }]);
@@ -100,20 +100,18 @@ fn the_cluster_key_is_for_full_candidates_that_ask_the_leader_themselves() {
         member.master_candidate = false;
         let add = command(vec![ConfigDelta::NodeAdd(Box::new(member))]);
         cluster.store().propose(add, ANSWER).await.expect("committed");
-        let refused = key_for(&stranger).await.expect_err("not a candidate any more");
+        let refused = key_for(&client).await.expect_err("not a candidate any more");
         assert_eq!(refused.code, FaultCode::Forbidden);
     });
 }
 
 #[test]
-fn a_new_authority_is_never_sealed_with_the_old_cluster_key() {
+fn a_new_ca_is_never_sealed_with_the_old_cluster_key() {
     simulate(async {
         let cluster = SimCluster::new(14, 2).await;
         let old = cluster.state().trust.key_generation;
         let job = cluster.client().submit_one(rotate()).await;
-        cluster
-            .wait_for_state("there is a new authority", |state| state.trust.other.is_some())
-            .await;
+        cluster.wait_for_state("there is a new CA", |state| state.trust.other.is_some()).await;
         assert!(cluster.state().secrets.values().all(|secret| secret.generation > old));
         cluster.client().wait(job).await.expect_success();
     });

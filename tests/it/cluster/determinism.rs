@@ -15,9 +15,9 @@ struct Seen {
 
 fn run(seed: u64) -> Seen {
     simulate(async move {
-        let rough =
+        let lossy =
             SimConfig { loss_per_mille: 20, duplicate_per_mille: 20, ..SimConfig::default() };
-        let mut cluster = SimCluster::on_network(seed, 3, rough).await;
+        let mut cluster = SimCluster::on_network(seed, 3, lossy).await;
         let client = cluster.client();
         let creations = [("web1", 1), ("web2", 2), ("web3", 3)]
             .map(|(name, node)| ops::create(name, MachineNumber(node)));
@@ -31,8 +31,8 @@ fn run(seed: u64) -> Seen {
             ends.push(client.wait(job).await);
         }
         cluster.assert_all_well().await;
-        let guests = cluster.guests().running().await.expect("a world in memory");
-        let disks = cluster.disks().disks().await.expect("a world in memory");
+        let guests = cluster.guests().running().await.expect("an in-memory fake");
+        let disks = cluster.disks().disks().await.expect("an in-memory fake");
         Seen {
             trace: cluster.trace(),
             ends,
@@ -43,14 +43,15 @@ fn run(seed: u64) -> Seen {
 }
 
 #[test]
-fn one_seed_gives_one_run_and_another_seed_another() {
+fn the_same_seed_repeats_a_run_and_another_seed_does_not() {
     let first = run(7);
     let again = run(7);
     assert!(first.trace.len() > 50, "{}", first.trace.len());
-    let differs = first.trace.iter().zip(&again.trace).position(|(a, b)| a != b);
-    if let Some(at) = differs {
-        let shown = at.saturating_sub(3)..(at + 3).min(again.trace.len());
-        panic!("at {at}: {:#?} or {:#?}", &first.trace[shown.clone()], &again.trace[shown]);
+    let first_difference =
+        first.trace.iter().zip(&again.trace).position(|(left, right)| left != right);
+    if let Some(index) = first_difference {
+        let context = index.saturating_sub(3)..(index + 3).min(again.trace.len());
+        panic!("at {index}: {:#?} or {:#?}", &first.trace[context.clone()], &again.trace[context]);
     }
     assert_eq!(first, again);
     assert_ne!(first.trace, run(8).trace);

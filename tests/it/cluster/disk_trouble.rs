@@ -42,8 +42,8 @@ fn stop() -> OpCode {
 }
 
 async fn set_links(disks: &FakeStore, link: FakeLink) {
-    for disk in disks.disks().await.expect("a world in memory") {
-        disks.set_link(disk.disk, link).await.expect("a world in memory");
+    for disk in disks.disks().await.expect("an in-memory fake") {
+        disks.set_link(disk.disk, link).await.expect("an in-memory fake");
     }
 }
 
@@ -80,7 +80,7 @@ impl Case {
         let mut cluster = self.set_up().await;
         cluster.arm(CrashPlan { victim, at: Some(at), acts_itself: false });
         let job = self.begin(&cluster);
-        cluster.wait_until("it dies", |cluster| cluster.is_down(victim)).await;
+        cluster.wait_until("the victim crashes", |cluster| cluster.is_down(victim)).await;
         let context = format!("{victim:?}, power {loses_power}: {:?}", cluster.disarm().0.last());
         if loses_power {
             cluster.lose_power(victim, None).await;
@@ -96,20 +96,20 @@ impl Case {
         let cluster = self.set_up().await;
         let guests = cluster.guests().clone();
         let disks = cluster.disks().clone();
-        let passed = AtomicUsize::new(0);
+        let n_effects = AtomicUsize::new(0);
         let hook = Arc::new(move || {
             let step = async {
-                if passed.fetch_add(1, Ordering::Relaxed) == at {
+                if n_effects.fetch_add(1, Ordering::Relaxed) == at {
                     set_links(&disks, FakeLink::Failing).await;
                 }
                 guests_write(&guests, &disks).await;
             };
-            tokio::task::unconstrained(step).now_or_never().expect("worlds in memory do not wait");
+            tokio::task::unconstrained(step).now_or_never().expect("in-memory fakes never block");
             Verdict::Go
         });
-        let same = hook.clone();
+        let disk_hook = hook.clone();
         cluster.guests().injector().set_crash_hook(Some(Arc::new(move |_, _| hook())));
-        cluster.disks().injector().set_crash_hook(Some(Arc::new(move |_, _| same())));
+        cluster.disks().injector().set_crash_hook(Some(Arc::new(move |_, _| disk_hook())));
         let job = self.begin(&cluster);
         for link in [FakeLink::Cut, FakeLink::Up] {
             tokio::time::sleep(UNNOTICED).await;
@@ -135,13 +135,13 @@ impl Case {
 
 async fn assert_repairable(cluster: &SimCluster, context: &str) {
     cluster.wait_until_idle().await;
-    let mut wrong = cluster.clear_up().await;
+    let mut problems = cluster.clear_up().await;
     if cluster.state().instances.values().any(|instance| instance.secondary.is_some()) {
         let end = cluster.client().submit_and_wait(ops::resync("web1")).await;
-        wrong.extend(end.fault.map(|fault| fault.one_line()));
+        problems.extend(end.fault.map(|fault| fault.one_line()));
     }
-    wrong.extend(cluster.wrongs().await);
-    assert!(wrong.is_empty(), "{context}:\n{}", wrong.join("\n"));
+    problems.extend(cluster.wrongs().await);
+    assert!(problems.is_empty(), "{context}:\n{}", problems.join("\n"));
 }
 
 fn replace(mode: ReplaceMode) -> InstanceReplaceDisks {
@@ -174,7 +174,7 @@ cases! {
 
 /// The secondary replica still looks up to date for some seconds after the guest has stopped.
 #[test]
-fn the_last_writes_of_a_stopped_guest_are_not_given_up() {
+fn the_last_writes_of_a_stopped_guest_are_not_lost() {
     for op in [OpCode::from(ops::failover("web1")), replace(ReplaceMode::OnPrimary).into()] {
         simulate(async {
             let cluster = Case { before: vec![mirrored()], op: op.clone() }.set_up().await;

@@ -69,7 +69,8 @@ fn a_tenant_has_a_limit_of_unfinished_jobs() {
     simulate(async {
         let cluster = flooded(4, of_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
         let more = vec![NewJob { ops: vec![of_tenant(ops::delay(1), "bob")] }];
-        let refused = cluster.client().submit(more).await.expect_err("it has 50");
+        let refused =
+            cluster.client().submit(more).await.expect_err("the tenant already has 50 jobs");
         assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::QueueFull));
     });
 }
@@ -102,8 +103,8 @@ fn a_job_that_gets_its_lock_waits_for_a_slot() {
 /// Queues ten minutes of Bob's jobs on the first node. Returns a later job that needs both nodes.
 async fn convoy(cluster: &SimCluster) -> JobId {
     let client = cluster.client();
-    let of_bob = NewJob { ops: vec![of_tenant(ops::delay_on(FIRST, 60_000), "bob")] };
-    client.submit(vec![of_bob; 10]).await.expect("accepted");
+    let bobs_job = NewJob { ops: vec![of_tenant(ops::delay_on(FIRST, 60_000), "bob")] };
+    client.submit(vec![bobs_job; 10]).await.expect("accepted");
     let mut wide = ops::delay_on(FIRST, 1);
     wide.on_nodes.extend(ops::delay_on(SECOND, 1).on_nodes);
     let job = client.submit_one(wide).await;
@@ -112,7 +113,7 @@ async fn convoy(cluster: &SimCluster) -> JobId {
 }
 
 #[test]
-fn others_pass_a_job_that_waits_for_the_lock_of_a_tenant() {
+fn others_overtake_a_job_that_waits_for_the_lock_of_a_tenant() {
     simulate(async {
         let cluster = SimCluster::new(7, 2).await;
         convoy(&cluster).await;
@@ -124,7 +125,7 @@ fn others_pass_a_job_that_waits_for_the_lock_of_a_tenant() {
 }
 
 #[test]
-fn a_job_that_lets_others_pass_waits_for_only_one_job_of_the_tenant() {
+fn an_overtaken_job_waits_for_only_one_job_of_the_tenant() {
     simulate(async {
         let cluster = SimCluster::new(8, 2).await;
         let wide = convoy(&cluster).await;

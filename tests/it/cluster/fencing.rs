@@ -28,34 +28,34 @@ async fn automatic(seed: u64) -> SimCluster {
 
 /// Four nodes, of which the first three are voters. `web1` runs on `primary`, and its secondary is
 /// the fourth.
-async fn with_voters(seed: u64, home: MachineNumber) -> SimCluster {
+async fn with_voters(seed: u64, primary: MachineNumber) -> SimCluster {
     let mut cluster = SimCluster::with_pool(seed, 4, 3).await;
     cluster.until_holders(3, 0).await;
     // Otherwise the fourth node would restart to replace a candidate that leaves the pool.
-    let other = NodeSetParams { master_capable: Some(false), ..ops::modify_node(FOURTH) };
-    cluster.client().done(other).await;
-    make_automatic(&cluster, home, FOURTH).await;
+    let not_capable = NodeSetParams { master_capable: Some(false), ..ops::modify_node(FOURTH) };
+    cluster.client().done(not_capable).await;
+    make_automatic(&cluster, primary, FOURTH).await;
     cluster
 }
 
-async fn make_automatic(cluster: &SimCluster, home: MachineNumber, other: MachineNumber) {
+async fn make_automatic(cluster: &SimCluster, primary: MachineNumber, secondary: MachineNumber) {
     let client = cluster.client();
     let ndparams = Some(BTreeMap::from([("oob_program".to_owned(), OOB_PROGRAM.to_owned())]));
-    client.done(NodeSetParams { ndparams, ..ops::modify_node(home) }).await;
-    client.done(ops::mirrored(ops::create("web1", home), other)).await;
-    let wanted = ClusterSetParams { auto_failover: Some(true), ..ClusterSetParams::default() };
-    client.done(wanted).await;
+    client.done(NodeSetParams { ndparams, ..ops::modify_node(primary) }).await;
+    client.done(ops::mirrored(ops::create("web1", primary), secondary)).await;
+    let enable = ClusterSetParams { auto_failover: Some(true), ..ClusterSetParams::default() };
+    client.done(enable).await;
 }
 
 async fn runs_on(cluster: &SimCluster) -> Vec<String> {
-    let running = cluster.guests().running().await.expect("a world in memory");
+    let running = cluster.guests().running().await.expect("an in-memory fake");
     running.into_iter().map(|guest| guest.node).collect()
 }
 
 async fn until_it_runs_on(cluster: &SimCluster, node: &str) {
-    let until = Instant::now() + BOUND;
+    let deadline = Instant::now() + BOUND;
     while runs_on(cluster).await != [node] {
-        assert!(Instant::now() < until, "it runs on {:?}", runs_on(cluster).await);
+        assert!(Instant::now() < deadline, "the guest runs on {:?}", runs_on(cluster).await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -63,14 +63,14 @@ async fn until_it_runs_on(cluster: &SimCluster, node: &str) {
 /// The statuses of the jobs that fencing has submitted.
 fn ends(cluster: &SimCluster) -> Vec<JobStatus> {
     let state = cluster.state();
-    let reasons = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
+    let is_fencing_job = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
         job.ops[0].input.common.reason.iter().any(|reason| reason.source == FENCING)
     };
-    state.jobs.values().filter(reasons).map(|job| job.status()).collect()
+    state.jobs.values().filter(is_fencing_job).map(|job| job.status()).collect()
 }
 
 #[test]
-fn a_node_loses_its_power_and_its_instance_runs_on_the_other_one() {
+fn an_instance_fails_over_when_its_node_loses_power() {
     simulate(async {
         let mut cluster = automatic(1).await;
         cluster.lose_power(SECOND, None).await;
@@ -85,28 +85,28 @@ fn a_node_loses_its_power_and_its_instance_runs_on_the_other_one() {
 }
 
 #[test]
-fn a_node_that_is_only_cut_off_is_switched_off_first() {
+fn a_partitioned_node_is_powered_off_first() {
     simulate(async {
         let cluster = automatic(2).await;
         cluster.isolate(SECOND);
         until_it_runs_on(&cluster, "node3_example").await;
         assert!(cluster.is_down(SECOND));
-        let asked = cluster.management().asked();
-        assert_eq!(asked, ["power-off node2.example", "power-status node2.example"]);
+        let commands = cluster.management().asked();
+        assert_eq!(commands, ["power-off node2.example", "power-status node2.example"]);
         cluster.assert_all_well().await;
     });
 }
 
 #[test]
-fn an_instance_stays_where_its_machine_cannot_be_proven_off() {
+fn an_instance_stays_if_its_machine_cannot_be_proven_off() {
     simulate(async {
         let cluster = automatic(3).await;
         cluster.management().mute("node2.example", true);
         cluster.isolate(SECOND);
         tokio::time::sleep(Duration::from_secs(180)).await;
-        assert_eq!(runs_on(&cluster).await, ["node2_example"], "it may run on, and does");
-        let ended = ends(&cluster);
-        assert!(ended.len() >= 4 && ended.iter().all(|status| *status == JobStatus::Error));
+        assert_eq!(runs_on(&cluster).await, ["node2_example"], "the guest keeps running");
+        let statuses = ends(&cluster);
+        assert!(statuses.len() >= 4 && statuses.iter().all(|status| *status == JobStatus::Error));
         assert!(!cluster.state().nodes[&cluster.node(SECOND)].offline);
         // Once the management controller answers again, the failover proceeds.
         cluster.management().mute("node2.example", false);
@@ -117,11 +117,11 @@ fn an_instance_stays_where_its_machine_cannot_be_proven_off() {
 }
 
 #[test]
-fn a_job_that_waits_for_the_dead_machine_is_not_in_the_way() {
+fn a_job_that_waits_for_the_dead_machine_does_not_block_the_failover() {
     simulate(async {
         let mut cluster = automatic(4).await;
         let job = cluster.client().submit_one(ops::delay_on(SECOND, 3_600_000)).await;
-        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         cluster.lose_power(SECOND, None).await;
         until_it_runs_on(&cluster, "node3_example").await;
         assert_eq!(cluster.client().wait(job).await.status, JobStatus::Error);
@@ -130,7 +130,7 @@ fn a_job_that_waits_for_the_dead_machine_is_not_in_the_way() {
 }
 
 #[test]
-fn a_node_that_starts_again_soon_is_left_alone() {
+fn a_node_that_restarts_quickly_is_not_fenced() {
     simulate(async {
         let mut cluster = automatic(5).await;
         cluster.crash(SECOND);
@@ -144,7 +144,7 @@ fn a_node_that_starts_again_soon_is_left_alone() {
 }
 
 #[test]
-fn what_the_master_ran_goes_on_when_its_machine_dies() {
+fn an_instance_on_the_master_fails_over_when_that_machine_dies() {
     simulate(async {
         let mut cluster = with_voters(6, FIRST).await;
         cluster.lose_power(FIRST, None).await;
@@ -152,12 +152,12 @@ fn what_the_master_ran_goes_on_when_its_machine_dies() {
         cluster.wait_until_idle().await;
         assert_eq!(ends(&cluster), [JobStatus::Success; 2]);
         assert!(cluster.state().nodes[&cluster.node(FIRST)].offline);
-        assert_eq!(cluster.guests().violations().await.expect("a world in memory"), [""; 0]);
+        assert_eq!(cluster.guests().violations().await.expect("an in-memory fake"), [""; 0]);
     });
 }
 
 #[test]
-fn a_master_that_dies_between_leaves_the_rest_to_the_next_one() {
+fn the_next_master_finishes_fencing_that_a_crash_interrupted() {
     simulate(async {
         let mut cluster = with_voters(7, SECOND).await;
         let spec = CrashSpec { call: "node.oob", at: CrashAt::AfterEffect };

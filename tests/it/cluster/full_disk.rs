@@ -15,12 +15,12 @@ async fn three(seed: u64) -> SimCluster {
     cluster
 }
 
-async fn silent(cluster: &SimCluster, at: MachineNumber) -> Vec<String> {
-    cluster.client_at(at).cluster().await.expect("an answer").holders.silent
+async fn silent(cluster: &SimCluster, observer: MachineNumber) -> Vec<String> {
+    cluster.client_at(observer).cluster().await.expect("an answer").holders.silent
 }
 
 #[test]
-fn the_others_go_on_and_the_master_says_which_one_is_ill() {
+fn the_others_continue_and_the_master_reports_the_failed_member() {
     simulate(async {
         let mut cluster = three(81).await;
         assert_eq!(silent(&cluster, FIRST).await, [""; 0]);
@@ -41,20 +41,20 @@ fn the_others_go_on_and_the_master_says_which_one_is_ill() {
 }
 
 #[test]
-fn another_takes_over_from_a_master_with_a_full_disk_and_nobody_is_refused() {
+fn another_node_takes_over_from_a_master_with_a_full_disk_and_no_request_fails() {
     simulate(async {
         let mut cluster = three(82).await;
         cluster.fill_log_disk(FIRST, Some(0));
         // One client talks to the node with the full disk, the other to a follower.
-        let there = cluster.client_at(FIRST);
-        let elsewhere = cluster.client_at(SECOND);
+        let leader_client = cluster.client_at(FIRST);
+        let follower_client = cluster.client_at(SECOND);
         let submitted = futures_util::future::join(
-            there.submit_one(ops::create("web1", SECOND)),
-            elsewhere.submit_one(ops::create("web2", THIRD)),
+            leader_client.submit_one(ops::create("web1", SECOND)),
+            follower_client.submit_one(ops::create("web2", THIRD)),
         );
         let (first, second) = submitted.await;
-        there.wait(first).await.expect_success();
-        elsewhere.wait(second).await.expect_success();
+        leader_client.wait(first).await.expect_success();
+        follower_client.wait(second).await.expect_success();
         assert_ne!(cluster.leader(), Some(FIRST));
         cluster.fill_log_disk(FIRST, None);
         cluster.restart(FIRST).await;

@@ -5,9 +5,9 @@ use gantry_tests::sim::STORIES;
 
 // covers: S6
 #[test]
-fn stories_end_well_and_badly_without_their_guards() {
+fn scenarios_pass_with_their_guards_and_fail_without_them() {
     for story in STORIES {
         assert!(!story.goes_wrong(None), "{}", story.wrong);
-        assert!(story.goes_wrong(Some(story.guard)), "without it, not: {}", story.wrong);
+        assert!(story.goes_wrong(Some(story.guard)), "passes without its guard: {}", story.wrong);
     }
 }

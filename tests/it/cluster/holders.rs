@@ -27,15 +27,16 @@ async fn three_and_one(seed: u64) -> SimCluster {
 }
 
 fn learners(cluster: &SimCluster) -> Vec<NodeUuid> {
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("there is a leader");
     let members = cluster.store_of(leader).expect("it has power").members();
     members.learners.into_iter().collect()
 }
 
-async fn wait_for_another(cluster: &SimCluster, than: MachineNumber) -> MachineNumber {
-    let another = |cluster: &SimCluster| cluster.leader().is_some_and(|leader| leader != than);
-    cluster.wait_until("another one leads", another).await;
-    cluster.leader().expect("just now")
+async fn wait_for_another(cluster: &SimCluster, old_leader: MachineNumber) -> MachineNumber {
+    let has_new_leader =
+        |cluster: &SimCluster| cluster.leader().is_some_and(|leader| leader != old_leader);
+    cluster.wait_until("another node is the leader", has_new_leader).await;
+    cluster.leader().expect("there is a leader")
 }
 
 // covers: P30 P31 P32
@@ -53,12 +54,14 @@ fn nodes_become_candidates_until_the_pool_is_full() {
 }
 
 #[test]
-fn an_even_number_of_candidates_has_one_that_holds_the_log_without_a_vote() {
+fn with_an_even_number_of_candidates_one_is_a_learner() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(52, 2, 10).await;
         cluster.until_holders(1, 1).await;
         cluster
-            .wait_until("the other holds it", |cluster| learners(cluster) == [cluster.node(SECOND)])
+            .wait_until("the second node is a learner", |cluster| {
+                learners(cluster) == [cluster.node(SECOND)]
+            })
             .await;
         cluster.assert_all_well().await;
     });
@@ -66,7 +69,7 @@ fn an_even_number_of_candidates_has_one_that_holds_the_log_without_a_vote() {
 
 // covers: Q20
 #[test]
-fn another_takes_over_when_the_leader_dies_and_no_job_is_lost() {
+fn another_node_takes_over_when_the_leader_dies_and_no_job_is_lost() {
     simulate(async {
         let mut cluster = three_and_one(53).await;
         let client = cluster.client_at(SECOND);
@@ -85,7 +88,7 @@ fn another_takes_over_when_the_leader_dies_and_no_job_is_lost() {
 
 // covers: C116 P33
 #[test]
-fn a_candidate_that_is_removed_does_not_hold_the_log_first() {
+fn a_candidate_leaves_the_raft_group_before_it_is_removed() {
     simulate(async {
         let mut cluster = three_and_one(54).await;
         let before = cluster.state().trust.key_generation;
@@ -94,9 +97,9 @@ fn a_candidate_that_is_removed_does_not_hold_the_log_first() {
         // The fourth node replaces it.
         cluster.until_holders(3, 0).await;
         client.wait(job).await.expect_success();
-        cluster.wait_until("it has left", |cluster| cluster.has_left(THIRD)).await;
+        cluster.wait_until("the node has left", |cluster| cluster.has_left(THIRD)).await;
         cluster
-            .wait_until("there is another key", |cluster| {
+            .wait_until("the key is rotated", |cluster| {
                 cluster.state().trust.key_generation > before
             })
             .await;
@@ -121,7 +124,7 @@ fn a_dead_voter_can_be_removed() {
 
 // covers: C113 O27 P32 P33
 #[test]
-fn a_candidate_that_is_drained_does_not_hold_the_log_when_the_job_ends() {
+fn a_drained_candidate_is_no_raft_member_when_the_job_ends() {
     simulate(async {
         let mut cluster = three_and_one(56).await;
         let before = cluster.state().trust.key_generation;
@@ -129,7 +132,9 @@ fn a_candidate_that_is_drained_does_not_hold_the_log_when_the_job_ends() {
             NodeSetParams { drained: Some(true), auto_promote: true, ..ops::modify_node(THIRD) };
         let client = cluster.client_at(THIRD);
         let job = client.submit_one(op).await;
-        cluster.wait_until("the fourth is to hold it", |c| c.must_change(FOURTH)).await;
+        cluster
+            .wait_until("the fourth node is promoted", |cluster| cluster.must_change(FOURTH))
+            .await;
         cluster.until_holders(3, 0).await;
         let end = client.wait(job).await.expect_success();
         let lines: Vec<&str> = end.log.iter().map(|line| line.text.as_str()).collect();
@@ -139,9 +144,10 @@ fn a_candidate_that_is_drained_does_not_hold_the_log_when_the_job_ends() {
         let voters: Vec<_> = members.voters.into_iter().flatten().collect();
         assert!(!voters.contains(&cluster.node(THIRD)) && voters.contains(&cluster.node(FOURTH)));
         let rotated = |cluster: &SimCluster| cluster.state().trust.key_generation > before;
-        cluster.wait_until("there is another key", rotated).await;
-        let told = |c: &SimCluster| c.must_change(THIRD) || c.store_of(THIRD).is_none();
-        cluster.wait_until("it must put the log away", told).await;
+        cluster.wait_until("the key is rotated", rotated).await;
+        let is_demoted =
+            |cluster: &SimCluster| cluster.must_change(THIRD) || cluster.store_of(THIRD).is_none();
+        cluster.wait_until("the third node is demoted", is_demoted).await;
         cluster.until_holders(3, 0).await;
         assert!(cluster.store_of(THIRD).is_none());
         cluster.assert_all_well().await;
@@ -150,7 +156,7 @@ fn a_candidate_that_is_drained_does_not_hold_the_log_when_the_job_ends() {
 
 // covers: C113 P35 P37
 #[test]
-fn a_dead_voter_that_is_marked_offline_votes_no_more_and_comes_back_without_the_log() {
+fn a_dead_voter_that_is_marked_offline_loses_its_vote_and_returns_without_the_log() {
     simulate(async {
         let mut cluster = three_and_one(57).await;
         cluster.crash(THIRD);
@@ -168,7 +174,7 @@ fn a_dead_voter_that_is_marked_offline_votes_no_more_and_comes_back_without_the_
         assert!(refused.message.contains("fails to report its version"), "{}", refused.message);
         cluster.restart(THIRD).await;
         client.done(offline(false)).await;
-        cluster.wait_until("it must put the log away", |c| c.must_change(THIRD)).await;
+        cluster.wait_until("the third node is demoted", |cluster| cluster.must_change(THIRD)).await;
         cluster.until_holders(3, 0).await;
         assert!(cluster.store_of(THIRD).is_none());
         client.done(ops::create("web1", THIRD)).await;
@@ -178,7 +184,7 @@ fn a_dead_voter_that_is_marked_offline_votes_no_more_and_comes_back_without_the_
 
 // covers: C26 O12 P31
 #[test]
-fn a_larger_pool_has_more_holders() {
+fn a_larger_pool_has_more_raft_members() {
     simulate(async {
         let mut cluster = three_and_one(58).await;
         let client = cluster.client();
@@ -192,7 +198,7 @@ fn a_larger_pool_has_more_holders() {
 
 // covers: C13 P81
 #[test]
-fn the_master_hands_over_and_jobs_go_on() {
+fn jobs_continue_when_the_master_hands_over() {
     simulate(async {
         let mut cluster = three_and_one(59).await;
         let client = cluster.client_at(SECOND);
@@ -232,7 +238,7 @@ fn only_a_candidate_that_answers_becomes_the_master() {
 
 // covers: C13 P81
 #[test]
-fn of_two_candidates_the_one_without_a_vote_can_become_the_master() {
+fn the_learner_of_two_candidates_can_become_the_master() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(61, 2, 10).await;
         cluster.until_holders(1, 1).await;
@@ -252,7 +258,7 @@ fn of_two_candidates_the_one_without_a_vote_can_become_the_master() {
 /// The founding node is demoted and then receives the log again, while the master freezes partway.
 /// Wherever that truncates the log, the founder must not become the leader with its part.
 #[test]
-fn a_founder_with_a_part_of_the_log_leads_nobody() {
+fn a_founder_with_a_partial_log_does_not_become_the_leader() {
     for after in (0..8).map(|step| Duration::from_millis(5 * step)) {
         simulate(async move {
             let mut cluster = SimCluster::with_pool(62, 2, 10).await;
@@ -274,24 +280,31 @@ fn a_founder_with_a_part_of_the_log_leads_nobody() {
             client.done(drain(true)).await;
             cluster.until_holders(1, 0).await;
             client.done(drain(false)).await;
-            cluster.wait_until("it is to hold the log again", |c| c.must_change(FIRST)).await;
-            let jobs = cluster.state().last_job;
+            cluster
+                .wait_until("the first node is promoted again", |cluster| {
+                    cluster.must_change(FIRST)
+                })
+                .await;
+            let last_job = cluster.state().last_job;
             let frozen = cluster.freeze_after(SECOND, after);
             cluster.until_holders(1, 1).await;
             frozen.await.expect("no panic");
             cluster.until_holders(1, 1).await;
             assert_eq!(cluster.leader(), Some(SECOND), "frozen after {after:?}");
-            assert!(cluster.state().last_job >= jobs);
-            client.fail_master_over(cluster.node(FIRST)).await.expect("it has all of it now");
+            assert!(cluster.state().last_job >= last_job);
+            client
+                .fail_master_over(cluster.node(FIRST))
+                .await
+                .expect("the node has the whole log now");
             cluster.assert_all_well().await;
         });
     }
 }
 
 /// Submits 1 ms jobs until `should_stop` is set.
-async fn submit_until(client: SimClient, ends: &Cell<bool>) -> Vec<JobId> {
+async fn submit_until(client: SimClient, should_stop: &Cell<bool>) -> Vec<JobId> {
     let mut jobs = Vec::new();
-    while !ends.get() {
+    while !should_stop.get() {
         jobs.push(client.submit_one(ops::delay(1)).await);
     }
     jobs
@@ -299,32 +312,32 @@ async fn submit_until(client: SimClient, ends: &Cell<bool>) -> Vec<JobId> {
 
 // covers: C13 Q20
 #[test]
-fn what_is_submitted_while_the_master_hands_over_is_done_once() {
+fn jobs_submitted_during_a_handover_run_once() {
     simulate(async {
         let mut cluster = three_and_one(62).await;
-        let ends = Cell::new(false);
-        let submits = || submit_until(cluster.client_at(SECOND), &ends);
-        let hands_over = async {
+        let should_stop = Cell::new(false);
+        let submit = || submit_until(cluster.client_at(SECOND), &should_stop);
+        let hand_over = async {
             let client = cluster.client_at(SECOND);
-            for heir in [THIRD, FIRST, SECOND] {
+            for new_master in [THIRD, FIRST, SECOND] {
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                client.fail_master_over(cluster.node(heir)).await.expect("it takes over");
+                client.fail_master_over(cluster.node(new_master)).await.expect("it takes over");
             }
-            ends.set(true);
+            should_stop.set(true);
         };
-        let ((), first, second, third) = tokio::join!(hands_over, submits(), submits(), submits());
+        let ((), first, second, third) = tokio::join!(hand_over, submit(), submit(), submit());
         cluster.until_holders(3, 0).await;
         let acknowledged: BTreeSet<JobId> = [first, second, third].concat().into_iter().collect();
         assert!(acknowledged.len() > 100, "only {} jobs", acknowledged.len());
         cluster.wait_until_idle().await;
         let state = cluster.state();
-        let all: BTreeSet<JobId> = state.jobs.keys().copied().collect();
+        let all_jobs: BTreeSet<JobId> = state.jobs.keys().copied().collect();
         assert!(acknowledged.iter().all(|job| state.jobs[job].status() == JobStatus::Success));
         // The only other jobs are the ones that added nodes.
-        let more = all
+        let unacknowledged = all_jobs
             .difference(&acknowledged)
             .filter(|job| matches!(state.jobs[*job].ops[0].input.op, OpCode::TestDelay(_)));
-        assert_eq!(more.count(), 0);
+        assert_eq!(unacknowledged.count(), 0);
         cluster.assert_all_well().await;
     });
 }
@@ -335,49 +348,56 @@ fn what_is_submitted_while_the_master_hands_over_is_done_once() {
 fn a_submission_on_its_way_to_a_dead_master_does_not_wait_for_it() {
     simulate(async {
         let cluster = three_and_one(63).await;
-        let ends = Cell::new(false);
+        let should_stop = Cell::new(false);
         let mut gap = Duration::ZERO;
-        let submits = async {
+        let submit = async {
             let client = cluster.client_at(SECOND);
-            while !ends.get() {
+            while !should_stop.get() {
                 let since = Instant::now();
                 client.submit_one(ops::delay(1)).await;
                 gap = gap.max(since.elapsed());
             }
         };
-        let dies = async {
+        let isolate_master = async {
             tokio::time::sleep(Duration::from_millis(500)).await;
-            [SECOND, THIRD].into_iter().for_each(|other| cluster.partition(FIRST, other));
+            for other in [SECOND, THIRD] {
+                cluster.partition(FIRST, other);
+            }
             tokio::time::sleep(Duration::from_secs(5)).await;
-            ends.set(true);
+            should_stop.set(true);
         };
-        tokio::join!(submits, dies);
-        assert!(gap > Duration::from_millis(100), "nobody noticed: {gap:?}");
+        tokio::join!(submit, isolate_master);
+        assert!(gap > Duration::from_millis(100), "the partition had no effect: {gap:?}");
         assert!(gap < PEER_SILENCE * 3 / 4, "{gap:?}");
-        [SECOND, THIRD].into_iter().for_each(|other| cluster.heal(FIRST, other));
+        for other in [SECOND, THIRD] {
+            cluster.heal(FIRST, other);
+        }
         cluster.assert_all_well().await;
     });
 }
 
 #[test]
-fn a_master_that_has_handed_over_answers_nobody_from_its_state() {
+fn a_master_that_has_handed_over_serves_no_stale_reads() {
     simulate(async {
         let cluster = three_and_one(64).await;
         cluster.client().done(ops::delay(1)).await;
         // Slow flushes delay its vote, so it learns late that there is a new leader.
         cluster.slow_flushes(FIRST, Duration::from_millis(800));
         let client = cluster.client();
-        let heir = cluster.node(SECOND);
-        let asked = tokio::task::spawn_local(async move { client.fail_master_over(heir).await });
-        let leads = |cluster: &SimCluster, machine| {
-            let store = cluster.store_of(machine).expect("it holds the log");
+        let new_master = cluster.node(SECOND);
+        let handover =
+            tokio::task::spawn_local(async move { client.fail_master_over(new_master).await });
+        let is_leader = |cluster: &SimCluster, machine| {
+            let store = cluster.store_of(machine).expect("a Raft member");
             *store.leadership().borrow() == Leadership::Leader
         };
-        cluster.wait_until("the heir leads", |cluster| leads(cluster, SECOND)).await;
-        assert!(leads(&cluster, FIRST), "it knows already");
-        assert!(!cluster.store_of(FIRST).expect("it holds the log").holds_lease());
+        cluster
+            .wait_until("the second node is the leader", |cluster| is_leader(cluster, SECOND))
+            .await;
+        assert!(is_leader(&cluster, FIRST), "the old leader has already stepped down");
+        assert!(!cluster.store_of(FIRST).expect("a Raft member").holds_lease());
         cluster.slow_flushes(FIRST, Duration::ZERO);
-        drop(asked.await.expect("no panic"));
+        drop(handover.await.expect("no panic"));
         cluster.assert_all_well().await;
     });
 }

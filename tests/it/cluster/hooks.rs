@@ -46,12 +46,12 @@ fn warnings(end: &JobEnd) -> Vec<&str> {
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("a world in memory").len()
+    cluster.guests().running().await.expect("an in-memory fake").len()
 }
 
 // covers: Q3 X98 X119
 #[test]
-fn scripts_that_refuse_are_all_named_and_nothing_is_done() {
+fn failed_pre_hooks_are_all_reported_and_abort_the_opcode() {
     simulate(async {
         let cluster = with_stopped().await;
         cluster.scripts(MASTER).put(PRE, "10-quota", Some("over quota"));
@@ -71,15 +71,15 @@ fn scripts_that_refuse_are_all_named_and_nothing_is_done() {
         assert_eq!(fault.hooks, expected);
         assert_eq!((end.status, n_running(&cluster).await), (JobStatus::Error, 0));
         assert_eq!(cluster.state().instances, before);
-        let asked = once(&["instance-start-pre.d/10-ask", "instance-start-pre.d/20-owner"]);
-        assert_eq!(runs(&cluster, OTHER), asked, "nobody is told of what was not done");
+        let pre_hooks = once(&["instance-start-pre.d/10-ask", "instance-start-pre.d/20-owner"]);
+        assert_eq!(runs(&cluster, OTHER), pre_hooks, "post hooks do not run after an abort");
         cluster.assert_all_well().await;
     });
 }
 
 /// A broken or compromised node must not be able to veto its own removal from service.
 #[test]
-fn a_node_is_marked_offline_whatever_its_scripts_say() {
+fn a_node_is_marked_offline_regardless_of_its_hooks() {
     simulate(async {
         let cluster = SimCluster::new(3, 2).await;
         cluster.scripts(OTHER).put("node-modify-pre.d", "10-stay", Some("no"));
@@ -93,7 +93,7 @@ fn a_node_is_marked_offline_whatever_its_scripts_say() {
 
 // covers: Q6 Q7 X98 X99
 #[test]
-fn scripts_that_fail_afterwards_are_a_warning() {
+fn a_failed_post_hook_is_a_warning() {
     simulate(async {
         let cluster = with_stopped().await;
         cluster.scripts(OTHER).put(POST, "10-dns", Some("no server"));
@@ -104,19 +104,19 @@ fn scripts_that_fail_afterwards_are_a_warning() {
                         server";
         assert_eq!(warnings(&end), [expected]);
         assert_eq!(runs(&cluster, MASTER), once(&["config-update-post.d/10-backup"]));
-        let told = cluster.scripts(OTHER).runs();
-        assert_eq!(told.len(), 2, "the second runs all the same");
-        let said = |name: &str| told[0].environment()[std::ffi::OsStr::new(name)].clone();
-        assert_eq!(said("GANETI_DATA_DIR"), "/simulated/node2.example");
-        assert_eq!(said("GANETI_HOOKS_PHASE"), "post");
-        assert_eq!(said("GANETI_POST_INSTANCE_STATUS"), "up");
+        let post_hooks = cluster.scripts(OTHER).runs();
+        assert_eq!(post_hooks.len(), 2, "the second script still runs");
+        let env_var = |name: &str| post_hooks[0].environment()[std::ffi::OsStr::new(name)].clone();
+        assert_eq!(env_var("GANETI_DATA_DIR"), "/simulated/node2.example");
+        assert_eq!(env_var("GANETI_HOOKS_PHASE"), "post");
+        assert_eq!(env_var("GANETI_POST_INSTANCE_STATUS"), "up");
         cluster.assert_all_well().await;
     });
 }
 
 // covers: O91 Q4
 #[test]
-fn a_dry_run_asks_scripts_and_does_nothing() {
+fn a_dry_run_runs_only_pre_hooks() {
     simulate(async {
         let cluster = with_stopped().await;
         cluster.scripts(OTHER).put(PRE, "10-ask", None);
@@ -143,7 +143,9 @@ fn a_dry_run_asks_scripts_and_does_nothing() {
 // covers: X98
 #[test]
 fn an_agent_that_dies_while_scripts_run_does_not_run_them_again() {
-    for (directory, at) in [PRE, POST].into_iter().flat_map(|d| CrashAt::ALL.map(|at| (d, at))) {
+    for (directory, at) in
+        [PRE, POST].into_iter().flat_map(|directory| CrashAt::ALL.map(|at| (directory, at)))
+    {
         simulate(async {
             let mut cluster = with_stopped().await;
             cluster.scripts(OTHER).put(directory, "10-script", None);
@@ -195,8 +197,8 @@ fn run_with_crash(at: Option<usize>) -> Vec<String> {
             }
         };
         assert_eq!(end.status, JobStatus::Success, "{:?}: {:?}", points.last(), end.fault);
-        let all = once(&["instance-start-pre.d/10-script", "instance-start-post.d/10-script"]);
-        assert_eq!(runs(&cluster, OTHER), all, "{:?}", points.last());
+        let expected = once(&["instance-start-pre.d/10-script", "instance-start-post.d/10-script"]);
+        assert_eq!(runs(&cluster, OTHER), expected, "{:?}", points.last());
         cluster.assert_all_well().await;
         points
     })
@@ -204,7 +206,7 @@ fn run_with_crash(at: Option<usize>) -> Vec<String> {
 
 // covers: X98
 #[test]
-fn a_master_that_dies_at_any_point_has_each_script_run_once() {
+fn each_script_runs_once_wherever_the_master_crashes() {
     let n_points = run_with_crash(None).len();
     assert!(n_points > 20, "the hooks are steps of their own: {n_points}");
     for at in 0..n_points {

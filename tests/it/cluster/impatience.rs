@@ -21,7 +21,7 @@ async fn with_deaf_guest() -> (SimCluster, InstanceUuid) {
     let cluster = SimCluster::new(31, 2).await;
     cluster.client().done(ops::create("web1", NODE)).await;
     let instance = *cluster.state().instances.keys().next().expect("one instance");
-    cluster.guests().set_deaf(instance, true).await.expect("the world takes it");
+    cluster.guests().set_deaf(instance, true).await.expect("an in-memory fake");
     (cluster, instance)
 }
 
@@ -30,7 +30,7 @@ fn shutdown(seconds: u64) -> InstanceShutdown {
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("a world in memory").len()
+    cluster.guests().running().await.expect("an in-memory fake").len()
 }
 
 fn wanted(cluster: &SimCluster) -> AdminState {
@@ -39,15 +39,15 @@ fn wanted(cluster: &SimCluster) -> AdminState {
 
 /// Waits until a job is waiting for the guest to shut down.
 async fn until_it_waits(cluster: &SimCluster) {
-    let waits = |state: &gantry_engine::state::ClusterState| {
+    let awaits_guest = |state: &gantry_engine::state::ClusterState| {
         state.unfinished.iter().any(|job| state.jobs[job].awaits_guest())
     };
-    cluster.wait_for_state("a job waits for the guest", waits).await;
+    cluster.wait_for_state("a job waits for the guest", awaits_guest).await;
 }
 
 // covers: O37 C74
 #[test]
-fn every_later_opcode_that_would_end_the_guest_sooner_wins_over_the_first() {
+fn a_later_opcode_with_a_shorter_timeout_overrides_the_first() {
     let reboot = |seconds: u64| {
         let mut op = ops::reboot("web1", RebootType::Hard);
         op.shutdown_timeout = Millis(seconds * 1_000).into();
@@ -55,19 +55,19 @@ fn every_later_opcode_that_would_end_the_guest_sooner_wins_over_the_first() {
     };
     let mut remove = ops::remove("web1");
     remove.shutdown_timeout = Millis(0).into();
-    let firsts: [OpCode; 2] = [shutdown(3_600).into(), reboot(3_600).into()];
-    let laters: [OpCode; 3] = [shutdown(0).into(), reboot(0).into(), remove.into()];
-    for first in &firsts {
-        for later in &laters {
+    let first_ops: [OpCode; 2] = [shutdown(3_600).into(), reboot(3_600).into()];
+    let later_ops: [OpCode; 3] = [shutdown(0).into(), reboot(0).into(), remove.into()];
+    for first in &first_ops {
+        for later in &later_ops {
             simulate(async {
                 let (cluster, _) = with_deaf_guest().await;
                 let client = cluster.client();
                 let first = client.submit_one(first.clone()).await;
                 until_it_waits(&cluster).await;
-                let begun = Instant::now();
+                let start = Instant::now();
                 client.done(later.clone()).await;
                 client.wait(first).await.expect_success();
-                assert!(begun.elapsed() < AT_ONCE, "{}: {:?}", later.summary(), begun.elapsed());
+                assert!(start.elapsed() < AT_ONCE, "{}: {:?}", later.summary(), start.elapsed());
                 cluster.assert_all_well().await;
             });
         }
@@ -75,20 +75,20 @@ fn every_later_opcode_that_would_end_the_guest_sooner_wins_over_the_first() {
 }
 
 #[test]
-fn a_later_request_with_more_patience_or_that_only_tries_changes_nothing() {
+fn a_later_request_with_a_longer_timeout_or_a_dry_run_changes_nothing() {
     simulate(async {
         let (cluster, _) = with_deaf_guest().await;
         let client = cluster.client();
-        let begun = Instant::now();
+        let start = Instant::now();
         let first = client.submit_one(shutdown(60)).await;
         until_it_waits(&cluster).await;
         let common = OpCommon { dry_run: true, ..OpCommon::default() };
-        let trial = client.submit_one(OpRequest { op: shutdown(0).into(), common }).await;
+        let dry_run = client.submit_one(OpRequest { op: shutdown(0).into(), common }).await;
         let later = client.submit_one(shutdown(600)).await;
         client.wait(first).await.expect_success();
-        let took = begun.elapsed();
+        let took = start.elapsed();
         assert!(took >= Duration::from_secs(60) && took < Duration::from_secs(62), "{took:?}");
-        for job in [trial, later] {
+        for job in [dry_run, later] {
             client.wait(job).await.expect_success();
         }
         assert_eq!(n_running(&cluster).await, 0);
@@ -108,13 +108,13 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
             assert_eq!(wanted(&cluster), AdminState::Down);
             // Give the request time to reach the node, which then asks the guest to shut down.
             tokio::time::sleep(AT_ONCE).await;
-            let begun = Instant::now();
+            let start = Instant::now();
             let canceled = client.cancel_job(job, false).await.expect("answered");
-            assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
-            let Canceled::GaveUp(left) = canceled else { panic!("{canceled:?}") };
+            assert!(start.elapsed() < AT_ONCE, "{:?}", start.elapsed());
+            let Canceled::GaveUp(message) = canceled else { panic!("{canceled:?}") };
             let expected = "stop instance web1: node node2.example: the guest is still running; \
                             it was asked to shut down and may yet do so";
-            assert_eq!(left, expected);
+            assert_eq!(message, expected);
             assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
             assert_eq!((n_running(&cluster).await, wanted(&cluster)), (1, AdminState::Up));
             // The canceled job leaves nothing behind, so the guest can still be stopped.
@@ -125,18 +125,21 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
 }
 
 #[test]
-fn a_cancel_survives_the_master_and_the_node() {
+fn a_cancel_survives_a_restart_of_the_master_or_the_node() {
     for machine in [MachineNumber(1), NODE] {
         simulate(async {
             let (mut cluster, _) = with_deaf_guest().await;
             let client = cluster.client();
             let job = client.submit_one(shutdown(3_600)).await;
             until_it_waits(&cluster).await;
-            let asker = client.clone();
-            let asked = tokio::task::spawn_local(async move { asker.cancel_job(job, false).await });
-            cluster.wait_for_state("the cancel is in the log", |s| s.jobs[&job].cancel).await;
+            let canceler = client.clone();
+            let cancel =
+                tokio::task::spawn_local(async move { canceler.cancel_job(job, false).await });
+            cluster
+                .wait_for_state("the cancel is in the log", |state| state.jobs[&job].cancel)
+                .await;
             cluster.restart(machine).await;
-            drop(asked.await.expect("no panic"));
+            drop(cancel.await.expect("no panic"));
             assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
             assert_eq!((n_running(&cluster).await, wanted(&cluster)), (1, AdminState::Up));
         });
@@ -144,38 +147,39 @@ fn a_cancel_survives_the_master_and_the_node() {
 }
 
 #[test]
-fn somebody_at_the_machine_need_not_wait_for_a_job() {
+fn a_local_stop_need_not_wait_for_a_job() {
     simulate(async {
         let (cluster, instance) = with_deaf_guest().await;
         let client = cluster.client();
         let job = client.submit_one(shutdown(3_600)).await;
         until_it_waits(&cluster).await;
-        let begun = Instant::now();
-        let desk = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
+        let start = Instant::now();
+        let agent = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
         let stop = StopLocally { instance, timeout: Millis(0), force: true };
-        let notes = desk.ask(stop, AT_ONCE).await.expect("answered").expect("stopped");
+        let notes = agent.ask(stop, AT_ONCE).await.expect("answered").expect("stopped");
         assert_eq!(
             notes,
             ["it was already being stopped; your timeout was applied as an upper limit"]
         );
         client.wait(job).await.expect_success();
-        assert!(begun.elapsed() < AT_ONCE);
+        assert!(start.elapsed() < AT_ONCE);
         assert_eq!(n_running(&cluster).await, 0);
     });
 }
 
 // covers: O38 C76
 #[test]
-fn a_reboot_asks_the_guest_and_gives_it_its_time() {
-    for (reboot_type, took) in [(RebootType::Hard, 7), (RebootType::Full, 7), (RebootType::Soft, 0)]
+fn a_hard_or_full_reboot_waits_for_the_shutdown_timeout() {
+    for (reboot_type, expected_secs) in
+        [(RebootType::Hard, 7), (RebootType::Full, 7), (RebootType::Soft, 0)]
     {
         simulate(async {
             let (cluster, _) = with_deaf_guest().await;
             let mut op = ops::reboot("web1", reboot_type);
             op.shutdown_timeout = Millis(7_000).into();
-            let begun = Instant::now();
+            let start = Instant::now();
             cluster.client().done(op).await;
-            assert_eq!(begun.elapsed().as_secs(), took, "{reboot_type:?}");
+            assert_eq!(start.elapsed().as_secs(), expected_secs, "{reboot_type:?}");
             assert_eq!(n_running(&cluster).await, 1);
             cluster.assert_all_well().await;
         });

@@ -20,17 +20,17 @@ const NEWCOMER: MachineNumber = MachineNumber(3);
 const REPEATED: usize = 20;
 
 async fn token(cluster: &SimCluster, valid_ms: u64) -> String {
-    let wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(valid_ms));
-    let issued = cluster.client().issue_token(&wanted).await;
+    let issue = TokenIssue::new(ops::node_name(NEWCOMER), Millis(valid_ms));
+    let issued = cluster.client().issue_token(&issue).await;
     issued.expect("a token").token
 }
 
-async fn assert_refused(cluster: &SimCluster, request: Join, words: &str) {
+async fn assert_refused(cluster: &SimCluster, request: Join, message: &str) {
     let before = cluster.state();
     for _ in 0..REPEATED {
         let fault = cluster.join(request.clone()).await.expect_err("refused");
         assert_eq!(fault.code, FaultCode::Forbidden, "{fault:?}");
-        assert!(fault.one_line().contains(words), "{}", fault.one_line());
+        assert!(fault.one_line().contains(message), "{}", fault.one_line());
     }
     let now = cluster.state();
     assert_eq!((now.nodes.len(), now.jobs.len()), (before.nodes.len(), before.jobs.len()));
@@ -48,7 +48,7 @@ fn an_expired_token_is_refused() {
 }
 
 #[test]
-fn a_token_that_was_used_is_refused_to_another_key() {
+fn a_used_token_is_refused_for_another_key() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let token = token(&cluster, 60_000).await;
@@ -63,40 +63,40 @@ fn a_token_of_another_cluster_is_refused() {
         let cluster = SimCluster::new(1, 2).await;
         let _own = token(&cluster, 60_000).await;
         let addr = "10.0.0.9:1811".parse().expect("an address");
-        let door = Door { node: cluster.node(MachineNumber(1)).into(), addr };
+        let endpoint = Door { node: cluster.node(MachineNumber(1)).into(), addr };
         let foreign =
-            JoinToken::new(Fingerprint::of(b"another"), [7; 32], vec![door]).expect("valid");
+            JoinToken::new(Fingerprint::of(b"another"), [7; 32], vec![endpoint]).expect("valid");
         assert_refused(&cluster, cluster.join_request(&foreign.to_string(), 3), "not known").await;
     });
 }
 
 // covers: C106 S232
 #[test]
-fn a_node_is_as_it_was_added_and_one_without_vm_capable_takes_no_instance() {
+fn a_node_gets_its_join_options_and_takes_no_instance_unless_vm_capable() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let mut wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
-        wanted.terms.vm_capable = false;
-        wanted.terms.ndparams.ssh_port = Some(2222);
-        wanted.priority = -10;
-        wanted.reason =
+        let mut issue = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
+        issue.terms.vm_capable = false;
+        issue.terms.ndparams.ssh_port = Some(2222);
+        issue.priority = -10;
+        issue.reason =
             vec![Reason { source: "gnt:user".into(), text: "more room".into(), at_ns: 7 }];
-        let token = cluster.client().issue_token(&wanted).await.expect("a token").token;
+        let token = cluster.client().issue_token(&issue).await.expect("a token").token;
         cluster.join(cluster.join_request(&token, 3)).await.expect("joins");
         let state = cluster.state();
         let node = state.node_by_name(&ops::node_name(NEWCOMER)).expect("a member");
         assert!(!node.vm_capable && node.master_capable);
         assert_eq!(node.ndparams.ssh_port, Some(2222));
         let job = state.jobs.values().next_back().expect("the job that added it");
-        let asked = &job.ops[0].input;
-        let fields = asked.input_fields();
+        let request = &job.ops[0].input;
+        let fields = request.input_fields();
         assert_eq!((&fields["OP_ID"], &fields["priority"]), (&"OP_NODE_ADD".into(), &(-10).into()));
-        let terms = &fields["terms"];
+        let options = &fields["terms"];
         assert_eq!(
-            (&terms["vm_capable"], &terms["ndparams"]["ssh_port"]),
+            (&options["vm_capable"], &options["ndparams"]["ssh_port"]),
             (&false.into(), &2222.into())
         );
-        assert_eq!(asked.common.reason, wanted.reason);
+        assert_eq!(request.common.reason, issue.reason);
         let end = cluster.client().submit_and_wait(ops::create("web1", NEWCOMER)).await;
         let fault = end.fault.expect("refused");
         assert!(fault.prerequisite);
@@ -108,15 +108,15 @@ fn a_node_is_as_it_was_added_and_one_without_vm_capable_takes_no_instance() {
 
 // covers: C106
 #[test]
-fn a_token_for_a_node_that_cannot_be_is_refused_at_once() {
+fn a_token_with_invalid_node_parameters_is_refused_at_once() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let n_tokens = cluster.state().tokens.len();
-        let mut wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
-        wanted.terms.ndparams.exclusive_storage = Some(true);
+        let mut issue = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
+        issue.terms.ndparams.exclusive_storage = Some(true);
         let refused = cluster
             .client()
-            .issue_token(&wanted)
+            .issue_token(&issue)
             .await
             .expect_err("not a parameter of a single node");
         assert_eq!(refused.fault().expect("an answer").code, FaultCode::WrongInput);
@@ -136,7 +136,7 @@ fn a_newer_token_for_the_same_name_replaces_the_older() {
 }
 
 #[test]
-fn the_same_request_again_gets_the_same_node_also_after_a_restart_of_the_leader() {
+fn a_repeated_request_gets_the_same_node_even_after_a_restart_of_the_leader() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         let request = cluster.join_request(&token(&cluster, 600_000).await, 3);
@@ -159,11 +159,11 @@ fn a_token_has_one_job_at_a_time() {
         let token = token(&cluster, 600_000).await;
         let [first, other] = [3, 4].map(|key| cluster.join_request(&token, key));
         let busy = cluster.client().submit_one(ops::delay_on(MachineNumber(2), 20_000)).await;
-        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&busy)).await;
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&busy)).await;
         let n_jobs = cluster.state().jobs.len();
         let late = async {
             let is_queued = |state: &ClusterState| state.jobs.len() > n_jobs;
-            cluster.wait_for_state("the first one waits", is_queued).await;
+            cluster.wait_for_state("the first join is queued", is_queued).await;
             let refused = cluster.join(other.clone()).await.expect_err("the token is in use");
             (refused, cluster.join(first.clone()).await)
         };
@@ -177,7 +177,7 @@ fn a_token_has_one_job_at_a_time() {
 }
 
 #[test]
-fn a_request_with_a_field_that_is_too_long_is_refused_by_the_name_of_the_field() {
+fn the_error_for_an_overlong_field_names_the_field() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let good = cluster.join_request(&token(&cluster, 60_000).await, 3);
@@ -199,16 +199,17 @@ fn a_request_with_a_field_that_is_too_long_is_refused_by_the_name_of_the_field()
 
 /// Anyone who has the keys of a removed candidate could receive the token's secret.
 #[test]
-fn a_token_ends_with_a_master_candidate_that_it_names() {
+fn a_token_becomes_invalid_when_a_candidate_that_it_names_is_removed() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 4, 3).await;
         cluster.until_holders(3, 0).await;
-        let newcomer = ops::node_name(MachineNumber(5));
-        let wanted = TokenIssue::new(newcomer, Millis(600_000));
-        let issued = cluster.client().issue_token(&wanted).await.expect("a token");
+        let new_node = ops::node_name(MachineNumber(5));
+        let issue = TokenIssue::new(new_node, Millis(600_000));
+        let issued = cluster.client().issue_token(&issue).await.expect("a token");
         let token: JoinToken = issued.token.parse().expect("a token");
         assert_eq!(token.doors[0].node, cluster.node(MachineNumber(1)).into(), "the master");
-        let named: BTreeSet<NodeUuid> = token.doors.iter().map(|door| door.node.into()).collect();
+        let named: BTreeSet<NodeUuid> =
+            token.doors.iter().map(|endpoint| endpoint.node.into()).collect();
         assert_eq!(named, [1, 2, 3].map(|machine| cluster.node(MachineNumber(machine))).into());
         let request = cluster.join_request(&issued.token, 5);
         cluster.client().done(ops::remove_node(MachineNumber(3))).await;
@@ -223,7 +224,7 @@ fn a_node_that_was_removed_while_it_was_off_leaves_when_it_is_back() {
         cluster.crash(NEWCOMER);
         cluster.client().done(ops::remove_node(NEWCOMER)).await;
         cluster.restart(NEWCOMER).await;
-        cluster.wait_until("it leaves", |cluster| cluster.has_left(NEWCOMER)).await;
+        cluster.wait_until("the node leaves", |cluster| cluster.has_left(NEWCOMER)).await;
         cluster.assert_all_well().await;
     });
 }
@@ -234,7 +235,7 @@ fn a_node_that_is_removed_leaves() {
         let cluster = SimCluster::new(1, 3).await;
         assert!(!cluster.has_left(NEWCOMER));
         cluster.client().done(ops::remove_node(NEWCOMER)).await;
-        cluster.wait_until("it leaves", |cluster| cluster.has_left(NEWCOMER)).await;
+        cluster.wait_until("the node leaves", |cluster| cluster.has_left(NEWCOMER)).await;
         assert_eq!(cluster.state().nodes.len(), 2);
         cluster.assert_all_well().await;
     });

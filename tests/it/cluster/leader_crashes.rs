@@ -32,15 +32,15 @@ fn run(scenario: &Scenario, at: Option<usize>) -> Vec<String> {
     })
 }
 
-fn crash_everywhere(operation: Operation, on: MachineNumber) {
-    let scenario = Scenario::new(operation, on);
+fn crash_everywhere(operation: Operation, primary: MachineNumber) {
+    let scenario = Scenario::new(operation, primary);
     let points = run(&scenario, None);
     // The submission, a step (two entries) and the end are log entries. Each entry has two flushes,
     // and each flush has two failpoints.
     assert!(points.len() >= 14, "{operation:?} passes only {points:?}");
     for at in 0..points.len() {
-        let passed = run(&scenario, Some(at));
-        assert_eq!(passed, points[..=at], "the same seed passes the same points");
+        let reached = run(&scenario, Some(at));
+        assert_eq!(reached, points[..=at], "the same seed passes the same points");
     }
 }
 
@@ -55,7 +55,7 @@ fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -
         cluster.wait_until("the leader dies", |cluster| cluster.is_down(LEADER)).await;
         cluster.restart_into(plan(at)).await;
         if at.is_some() {
-            cluster.wait_until("it dies again", |cluster| cluster.is_down(LEADER)).await;
+            cluster.wait_until("the leader dies again", |cluster| cluster.is_down(LEADER)).await;
             let (points, fired) = cluster.disarm();
             assert!(fired);
             cluster.restart(LEADER).await;
@@ -72,11 +72,11 @@ fn run_with_second_crash(scenario: &Scenario, first: usize, at: Option<usize>) -
 }
 
 #[test]
-fn of_a_creation_and_of_the_recovery_from_that() {
+fn crash_during_create_and_again_during_recovery() {
     let scenario = Scenario::new(Operation::Create, MachineNumber(2));
     let points = run(&scenario, None);
-    let whole = points.iter().position(|point| point == "AfterEffect Create");
-    let first = whole.expect("a disk is made");
+    let disk_created = points.iter().position(|point| point == "AfterEffect Create");
+    let first = disk_created.expect("a disk is made");
     let recovery = run_with_second_crash(&scenario, first, None);
     assert!(recovery.len() >= 16, "{recovery:?}");
     for at in 0..recovery.len() {
@@ -85,106 +85,106 @@ fn of_a_creation_and_of_the_recovery_from_that() {
 }
 
 #[test]
-fn of_a_creation_elsewhere() {
+fn crash_during_create_on_another_node() {
     crash_everywhere(Operation::Create, MachineNumber(2));
 }
 
 #[test]
-fn of_a_creation_on_itself() {
+fn crash_during_create_on_the_leader() {
     crash_everywhere(Operation::Create, LEADER);
 }
 
 #[test]
-fn of_a_creation_on_two_nodes() {
+fn crash_during_mirrored_create() {
     crash_everywhere(Operation::CreateMirrored, MachineNumber(2));
 }
 
 #[test]
-fn of_a_removal_on_two_nodes() {
+fn crash_during_mirrored_remove() {
     crash_everywhere(Operation::RemoveMirrored, LEADER);
 }
 
 #[test]
-fn of_a_failover_from_itself() {
+fn crash_during_failover_from_the_leader() {
     crash_everywhere(Operation::Failover, LEADER);
 }
 
 #[test]
-fn of_a_failover_to_itself() {
+fn crash_during_failover_to_the_leader() {
     crash_everywhere(Operation::Failover, MachineNumber(2));
 }
 
 #[test]
-fn of_a_migration_from_itself() {
+fn crash_during_migration_from_the_leader() {
     crash_everywhere(Operation::Migrate, LEADER);
 }
 
 #[test]
-fn of_a_migration_to_itself() {
+fn crash_during_migration_to_the_leader() {
     crash_everywhere(Operation::Migrate, MachineNumber(2));
 }
 
 #[test]
-fn of_a_migration_that_is_taken_back() {
+fn crash_during_rolled_back_migration() {
     crash_everywhere(Operation::MigrateInVain, MachineNumber(2));
 }
 
 #[test]
-fn of_a_creation_that_is_taken_back() {
+fn crash_during_rolled_back_create() {
     crash_everywhere(Operation::CreateInVain, MachineNumber(2));
 }
 
 #[test]
-fn of_a_creation_that_does_not_start() {
+fn crash_during_create_that_fails_to_start() {
     crash_everywhere(Operation::CreateUnstarted, MachineNumber(2));
 }
 
 #[test]
-fn of_a_startup_elsewhere() {
+fn crash_during_startup_on_another_node() {
     crash_everywhere(Operation::Startup, MachineNumber(2));
 }
 
 #[test]
-fn of_a_startup_on_itself() {
+fn crash_during_startup_on_the_leader() {
     crash_everywhere(Operation::Startup, LEADER);
 }
 
 #[test]
-fn of_a_shutdown_elsewhere() {
+fn crash_during_shutdown_on_another_node() {
     crash_everywhere(Operation::Shutdown, MachineNumber(2));
 }
 
 #[test]
-fn of_a_shutdown_on_itself() {
+fn crash_during_shutdown_on_the_leader() {
     crash_everywhere(Operation::Shutdown, LEADER);
 }
 
 #[test]
-fn of_a_reboot_elsewhere() {
+fn crash_during_reboot_on_another_node() {
     crash_everywhere(Operation::Reboot, MachineNumber(2));
 }
 
 #[test]
-fn of_a_reboot_on_itself() {
+fn crash_during_reboot_on_the_leader() {
     crash_everywhere(Operation::Reboot, LEADER);
 }
 
 #[test]
-fn of_a_full_reboot_elsewhere() {
+fn crash_during_full_reboot_on_another_node() {
     crash_everywhere(Operation::RebootFull, MachineNumber(2));
 }
 
 #[test]
-fn of_a_full_reboot_on_itself() {
+fn crash_during_full_reboot_on_the_leader() {
     crash_everywhere(Operation::RebootFull, LEADER);
 }
 
 #[test]
-fn of_a_removal_elsewhere() {
+fn crash_during_remove_on_another_node() {
     crash_everywhere(Operation::Remove, MachineNumber(2));
 }
 
 #[test]
-fn of_a_removal_on_itself() {
+fn crash_during_remove_on_the_leader() {
     crash_everywhere(Operation::Remove, LEADER);
 }

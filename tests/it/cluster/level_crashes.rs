@@ -18,11 +18,11 @@ fn plan(at: Option<usize>) -> CrashPlan {
 }
 
 async fn risen(cluster: &SimCluster) {
-    let risen = |cluster: &SimCluster| {
+    let is_raised = |cluster: &SimCluster| {
         let leader = cluster.leader().and_then(|leader| cluster.store_of(leader));
         leader.is_some_and(|store| store.snapshot().level == NEXT_LEVEL)
     };
-    cluster.wait_until("the level has risen", risen).await;
+    cluster.wait_until("the level has risen", is_raised).await;
 }
 
 /// Asserts that a command of the new level is accepted, and that the level does not rise further.
@@ -33,22 +33,22 @@ async fn assert_at_next(cluster: &SimCluster) {
             tokio::time::sleep(SOON / 100).await;
             continue;
         };
-        let trial = Command::Trial { reign: store.snapshot().reign, value: 3 };
-        if store.propose(trial, SOON).await.is_ok_and(|done| done.applied == Applied::Done) {
+        let command = Command::Trial { reign: store.snapshot().reign, value: 3 };
+        if store.propose(command, SOON).await.is_ok_and(|done| done.applied == Applied::Done) {
             let state = store.snapshot();
             assert_eq!((state.level, state.trial), (NEXT_LEVEL, 3));
             return;
         }
         tokio::time::sleep(SOON / 100).await;
     }
-    panic!("nobody takes what belongs to the next level");
+    panic!("no leader accepts a command of the next level");
 }
 
 /// Waits for the new level, and restarts the leader if it crashes at failpoint `at`. Then checks
 /// that new commands and jobs work. Returns the failpoints that were reached.
 async fn rise(cluster: &mut SimCluster, at: Option<usize>) -> Vec<String> {
     if at.is_some() {
-        cluster.wait_until("it dies", |cluster| cluster.is_down(LEADER)).await;
+        cluster.wait_until("the leader dies", |cluster| cluster.is_down(LEADER)).await;
     } else {
         risen(cluster).await;
     }
@@ -78,7 +78,7 @@ fn alone(at: Option<usize>) -> Vec<String> {
 }
 
 #[test]
-fn of_a_leader_alone() {
+fn crash_of_a_single_node() {
     let points = alone(None);
     // The takeover, the level change and the marker: each flush has a failpoint before and after.
     assert!(points.len() >= 6, "{points:?}");
@@ -90,12 +90,12 @@ fn of_a_leader_alone() {
 /// Transfers the leadership to the first machine, and waits for its master term to begin.
 async fn lead_again(cluster: &SimCluster) {
     let node = cluster.node(LEADER);
-    cluster.wait_until("somebody leads", |cluster| cluster.leader().is_some()).await;
-    let leader = cluster.leader().expect("just now");
+    cluster.wait_until("there is a leader", |cluster| cluster.leader().is_some()).await;
+    let leader = cluster.leader().expect("there is a leader");
     let store = cluster.store_of(leader).expect("it leads");
     store.transfer_leadership(node, SOON).await.expect("handed over");
     cluster
-        .wait_until("it reigns", |cluster| {
+        .wait_until("the first node is the master", |cluster| {
             cluster.leader() == Some(LEADER) && cluster.state().master == Some(node)
         })
         .await;
@@ -119,7 +119,7 @@ fn of_three(at: Option<usize>) -> Vec<String> {
 }
 
 #[test]
-fn of_one_of_three_holders() {
+fn crash_of_the_leader_of_three_voters() {
     let points = of_three(None);
     // The level change and the marker, each before and after its flush.
     assert!(points.len() >= 4, "{points:?}");

@@ -45,22 +45,25 @@ async fn upgrade(cluster: &mut SimCluster, machine: MachineNumber) {
 }
 
 async fn wait_for_leader(cluster: &SimCluster) -> MachineNumber {
-    cluster.wait_until("somebody leads", |cluster| cluster.leader().is_some()).await;
-    cluster.leader().expect("just now")
+    cluster.wait_until("there is a leader", |cluster| cluster.leader().is_some()).await;
+    cluster.leader().expect("there is a leader")
 }
 
 /// Waits until the level status in the cluster info satisfies `condition`, and returns it.
-async fn standing(cluster: &SimCluster, it_is: impl Fn(&LevelStanding) -> bool) -> LevelStanding {
+async fn standing(
+    cluster: &SimCluster,
+    condition: impl Fn(&LevelStanding) -> bool,
+) -> LevelStanding {
     let client = cluster.client();
     for _ in 0..600 {
         if let Ok(info) = client.cluster().await
-            && it_is(&info.level)
+            && condition(&info.level)
         {
             return info.level;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("never");
+    panic!("the level status never met the condition");
 }
 
 async fn try_trial(cluster: &SimCluster, value: u64) -> Result<Applied, ProposeError> {
@@ -106,12 +109,13 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     assert_eq!(cluster.state().level, STATE_LEVEL);
     upgrade(&mut cluster, SECOND).await;
     upgrade(&mut cluster, FIRST).await;
-    let held = standing(&cluster, |now| now.newest == NEXT_LEVEL && now.held_by.len() == 1).await;
-    assert_eq!(held.level, STATE_LEVEL);
-    let holder = &held.held_by[0];
-    assert_eq!(holder.name.as_ref(), Some(cluster.name(THIRD)));
-    // Whoever leads now: it was asked, or it is the old one itself.
-    assert_eq!(holder.knows, Some(STATE_LEVELS));
+    let blocked =
+        standing(&cluster, |status| status.newest == NEXT_LEVEL && status.held_by.len() == 1).await;
+    assert_eq!(blocked.level, STATE_LEVEL);
+    let blocker = &blocked.held_by[0];
+    assert_eq!(blocker.name.as_ref(), Some(cluster.name(THIRD)));
+    // The leader knows this either because it has asked the old node, or because it is that node.
+    assert_eq!(blocker.knows, Some(STATE_LEVELS));
 
     let client = cluster.client();
     client.done(ops::create("web1", SECOND)).await;
@@ -123,17 +127,22 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     assert!(matches!(error, ProposeError::NotPermitted(_)), "{error}");
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert!(levels(&cluster).values().all(|level| *level == STATE_LEVEL));
-    assert!(ALL.iter().all(|m| cluster.store_of(*m).is_some_and(|s| s.failure().is_none())));
+    assert!(
+        ALL.iter().all(|machine| cluster
+            .store_of(*machine)
+            .is_some_and(|store| store.failure().is_none()))
+    );
 
     let raised = count_rises(&cluster);
     upgrade(&mut cluster, THIRD).await;
-    let risen = standing(&cluster, |now| now.level == NEXT_LEVEL && now.held_by.is_empty()).await;
-    assert_eq!(risen.newest, NEXT_LEVEL);
+    let upgraded =
+        standing(&cluster, |status| status.level == NEXT_LEVEL && status.held_by.is_empty()).await;
+    assert_eq!(upgraded.newest, NEXT_LEVEL);
     // Give the leader time to poll the members' levels again.
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(raised.load(Ordering::Relaxed), 1, "it rises once");
+    assert_eq!(raised.load(Ordering::Relaxed), 1, "the level is raised once");
     cluster
-        .wait_until("all are at it", |cluster| {
+        .wait_until("all members are at the new level", |cluster| {
             levels(cluster).values().filter(|level| **level == NEXT_LEVEL).count() == ALL.len()
         })
         .await;
@@ -142,7 +151,7 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
 }
 
 #[test]
-fn the_level_stays_while_one_holder_is_old_and_rises_when_the_last_is_replaced() {
+fn the_level_stays_while_one_member_is_old_and_rises_when_the_last_is_upgraded() {
     simulate(async {
         let (cluster, _) = rolling_upgrade(11).await;
         let client = cluster.client();
@@ -151,7 +160,9 @@ fn the_level_stays_while_one_holder_is_old_and_rises_when_the_last_is_replaced()
         assert_eq!(try_trial(&cluster, 7).await, Ok(Applied::Done));
         cluster
             .wait_until("all have the field", |cluster| {
-                let trial = |m: &MachineNumber| cluster.store_of(*m).map(|s| s.snapshot().trial);
+                let trial = |machine: &MachineNumber| {
+                    cluster.store_of(*machine).map(|store| store.snapshot().trial)
+                };
                 ALL.iter().all(|machine| trial(machine) == Some(7))
             })
             .await;
@@ -160,7 +171,7 @@ fn the_level_stays_while_one_holder_is_old_and_rises_when_the_last_is_replaced()
 }
 
 #[test]
-fn one_seed_gives_one_upgrade() {
+fn an_upgrade_is_deterministic_for_a_seed() {
     let run = |seed| simulate(async move { rolling_upgrade(seed).await.1 });
     let first = run(12);
     assert_eq!(first, run(12));
@@ -168,17 +179,17 @@ fn one_seed_gives_one_upgrade() {
 }
 
 #[test]
-fn a_holder_that_comes_back_with_the_old_program_refuses_to_start_and_the_others_go_on() {
+fn a_downgraded_member_refuses_to_start_and_the_others_continue() {
     simulate(async {
         let (mut cluster, _) = rolling_upgrade(14).await;
         cluster.install(THIRD, STATE_LEVELS);
         let error = cluster.try_restart(THIRD).await.expect_err("it does not know the level");
         let text = ErrorChain(&error).to_string();
-        let words = format!(
+        let expected = format!(
             "this program supports state levels up to {STATE_LEVEL}, the log is at {NEXT_LEVEL}: \
              upgrade this node's gantry"
         );
-        assert!(text.contains(&words), "{text}");
+        assert!(text.contains(&expected), "{text}");
         wait_for_leader(&cluster).await;
         cluster.client().done(ops::create("web2", FIRST)).await;
         upgrade(&mut cluster, THIRD).await;
@@ -219,7 +230,7 @@ fn not_understood(answer: Result<Bytes, AskError>) -> String {
 }
 
 #[test]
-fn what_an_old_node_has_no_word_for_is_answered_and_nothing_else_suffers() {
+fn an_old_node_rejects_unknown_messages_and_opcodes_and_ignores_unknown_fields() {
     #[derive(Serialize)]
     struct LaterQuery {
         with_clouds: bool,
@@ -249,10 +260,10 @@ fn what_an_old_node_has_no_word_for_is_answered_and_nothing_else_suffers() {
         assert!(reason.contains("OP_FLY"), "{reason}");
         let field = body(&LaterQuery { with_clouds: true });
         let field = client.send(envelope(QueryCluster::WIRE_NAME, field)).await;
-        assert!(field.is_ok(), "a field that is not known is not looked at: {field:?}");
+        assert!(field.is_ok(), "an unknown field is ignored: {field:?}");
 
         client.wait(long).await.expect_success();
-        client.cluster().await.expect("the same connection is as good as before");
+        client.cluster().await.expect("the same connection still works");
         cluster.assert_all_well().await;
     });
 }
@@ -261,18 +272,18 @@ fn what_an_old_node_has_no_word_for_is_answered_and_nothing_else_suffers() {
 fn a_node_joins_only_with_a_program_that_knows_the_level() {
     simulate(async {
         let cluster = SimCluster::new(16, 1).await;
-        let wanted = TokenIssue::new(ops::node_name(SECOND), Millis(60_000));
-        let issued = cluster.client().issue_token(&wanted).await;
+        let issue = TokenIssue::new(ops::node_name(SECOND), Millis(60_000));
+        let issued = cluster.client().issue_token(&issue).await;
         let request = cluster.join_request(&issued.expect("a token").token, 2);
         let other = gantry_model::levels::Levels { lowest: NEXT_LEVEL, newest: NEXT_LEVEL };
         let fault = cluster.join(Join { levels: other, ..request.clone() }).await;
         let fault = fault.expect_err("refused");
         assert_eq!(fault.code, FaultCode::WrongState);
-        let words = format!(
+        let expected = format!(
             "its gantry supports state levels {other}, but the cluster is at level \
                  {STATE_LEVEL}"
         );
-        assert!(fault.message.contains(&words), "{}", fault.message);
+        assert!(fault.message.contains(&expected), "{}", fault.message);
         cluster.join(request).await.expect("the token was not used up");
         assert_eq!(cluster.state().nodes.len(), 2);
     });

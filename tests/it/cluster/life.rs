@@ -21,20 +21,20 @@ async fn column(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<St
 
 /// Waits until the instance list has these values. The observed state lags behind the nodes.
 async fn shows(cluster: &SimCluster, field: &str, expected: &[&str]) {
-    let begun = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     loop {
-        let shown = column(cluster, Resource::Instance, field).await;
-        if shown == expected {
+        let actual = column(cluster, Resource::Instance, field).await;
+        if actual == expected {
             return;
         }
-        let waited = begun.elapsed();
-        assert!(waited < std::time::Duration::from_secs(60), "{shown:?}, not {expected:?}");
+        let waited = start.elapsed();
+        assert!(waited < std::time::Duration::from_secs(60), "{actual:?}, not {expected:?}");
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
 
 async fn n_running(cluster: &SimCluster) -> usize {
-    cluster.guests().running().await.expect("a world in memory").len()
+    cluster.guests().running().await.expect("an in-memory fake").len()
 }
 
 // covers: O34 O36
@@ -44,7 +44,7 @@ fn an_instance_lives_from_creation_to_removal() {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
         client.done(ops::create("web1", SECOND)).await;
-        let running = cluster.guests().running().await.expect("a world in memory");
+        let running = cluster.guests().running().await.expect("an in-memory fake");
         assert_eq!(running.len(), 1);
         assert_eq!(running[0].node, "node2_example");
         shows(&cluster, "status", &["running"]).await;
@@ -70,11 +70,11 @@ fn an_instance_lives_from_creation_to_removal() {
 }
 
 #[test]
-fn a_job_says_what_it_does_and_is_listed() {
+fn a_job_logs_its_progress_and_is_listed() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let end = cluster.client().done(ops::create("web1", SECOND)).await;
-        let said: Vec<&str> = end.log.iter().map(|line| line.text.as_str()).collect();
+        let messages: Vec<&str> = end.log.iter().map(|line| line.text.as_str()).collect();
         let expected = [
             "* disk 0, size 64M",
             "* creating instance disks...",
@@ -82,7 +82,7 @@ fn a_job_says_what_it_does_and_is_listed() {
             "adding disks to cluster config",
             "* starting instance...",
         ];
-        assert_eq!(said, expected);
+        assert_eq!(messages, expected);
         let serials: Vec<u64> = end.log.iter().map(|line| line.serial).collect();
         assert!(serials.is_sorted_by(|a, b| a < b), "{serials:?}");
         assert_eq!(end.results, [serde_json::json!(["node2.example"])]);
@@ -94,13 +94,13 @@ fn a_job_says_what_it_does_and_is_listed() {
 }
 
 #[test]
-fn a_second_instance_of_one_name_is_refused_and_leaves_nothing() {
+fn a_duplicate_instance_name_is_refused_and_leaves_nothing() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.client().done(ops::create("web1", SECOND)).await;
         let again = cluster.client().submit_and_wait(ops::create("web1", MachineNumber(1))).await;
         assert_eq!(again.fault.map(|fault| fault.code), Some(FaultCode::AlreadyExists));
-        assert_eq!(cluster.disks().disks().await.expect("a world in memory").len(), 1);
+        assert_eq!(cluster.disks().disks().await.expect("an in-memory fake").len(), 1);
         cluster.assert_all_well().await;
     });
 }

@@ -15,8 +15,8 @@ use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};
 /// Three nodes, with a stopped instance on the second and on the third. Guest operations are slow.
 async fn set_up() -> SimCluster {
     let cluster = SimCluster::new(1, 3).await;
-    for (name, on) in [("web1", 2), ("web2", 3)] {
-        cluster.client().done(ops::create(name, MachineNumber(on))).await;
+    for (name, node) in [("web1", 2), ("web2", 3)] {
+        cluster.client().done(ops::create(name, MachineNumber(node))).await;
         cluster.client().done(ops::shutdown(name)).await;
     }
     cluster.guests().injector().set_latency(Duration::from_secs(5));
@@ -73,14 +73,14 @@ fn a_node_that_keeps_a_job_waiting_is_marked_offline_by_force() {
         let node = MachineNumber(2);
         let client = cluster.client();
         let job = client.submit_one(ops::delay_on(node, 3_600_000)).await;
-        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         let offline = |force| {
             let op = NodeSetParams { offline: Some(true), force, ..ops::modify_node(node) };
             client.done(op)
         };
         let minute = Duration::from_secs(60);
-        let waits = tokio::time::timeout(minute, offline(false)).await;
-        assert!(waits.is_err(), "an honest job is not broken off");
+        let unforced = tokio::time::timeout(minute, offline(false)).await;
+        assert!(unforced.is_err(), "a running job is not aborted without force");
         tokio::time::timeout(minute, offline(true)).await.expect("within a minute");
         assert!(cluster.state().nodes[&cluster.node(node)].offline);
         assert_eq!(client.wait(job).await.status, JobStatus::Error);
@@ -117,11 +117,11 @@ async fn copying(cluster: &SimCluster, image: &std::path::Path) -> JobId {
     cluster.disks().injector().set_latency(Duration::from_secs(60));
     let op = ops::create_from_image("web3", MachineNumber(2), image);
     let job = cluster.client().submit_one(op).await;
-    let copies = |name: &str| name.starts_with("copy");
+    let is_copy = |name: &str| name.starts_with("copy");
     cluster
         .wait_for_state("the image is being copied", |state| {
             let job = state.jobs.get(&job).expect("submitted");
-            job.ops[0].steps.last().is_some_and(|record| copies(&record.step.name))
+            job.ops[0].steps.last().is_some_and(|record| is_copy(&record.step.name))
         })
         .await;
     job
@@ -153,7 +153,7 @@ fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
 }
 
 #[test]
-fn a_restarted_leader_gives_a_lock_to_nobody_else_before_its_job_has_ended() {
+fn a_restarted_leader_keeps_a_lock_until_its_job_has_ended() {
     simulate(async {
         let mut cluster = set_up().await;
         let client = cluster.client();
@@ -171,19 +171,21 @@ fn a_restarted_leader_gives_a_lock_to_nobody_else_before_its_job_has_ended() {
 
 /// If the mailbox of the lock actor is full, the message that releases the locks is lost.
 #[test]
-fn the_locks_of_a_job_that_has_ended_are_free_although_nobody_was_told() {
+fn the_locks_of_an_ended_job_are_freed_even_if_the_release_is_lost() {
     simulate(async {
         let cluster = set_up().await;
         let client = cluster.client();
         let first = client.submit_one(ops::startup("web1")).await;
-        cluster.wait_for_state("it has locks", |state| state.locks.contains_key(&first)).await;
+        cluster
+            .wait_for_state("the first job has its locks", |state| state.locks.contains_key(&first))
+            .await;
         let second = client.submit_one(ops::shutdown("web1")).await;
         while !client.locks().await.expect("rows").iter().any(|row| !row.pending.is_empty()) {}
         let locks = cluster.system(MachineNumber(1)).actor_ref::<QueryLocks>(locks_path());
         let mut revision = cluster.store().revision_watch();
         // A revision watcher wakes before the entry's proposer, so it can fill the mailbox first.
         while cluster.state().unfinished.contains(&first) {
-            revision.changed().await.expect("the log lives");
+            revision.changed().await.expect("the store is running");
             while locks.tell(QueryLocks {}).is_ok() {}
         }
         let ended = tokio::time::timeout(Duration::from_secs(60), client.wait(second)).await;

@@ -19,11 +19,11 @@ const MASTER: MachineNumber = MachineNumber(1);
 const SOON: Duration = Duration::from_secs(2);
 
 #[test]
-fn a_reader_who_waits_for_a_job_often_keeps_nobody_else_waiting() {
+fn a_reader_with_many_job_waits_delays_no_other_client() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let job = cluster.client().submit_one(ops::delay_on(MachineNumber(2), 600_000)).await;
-        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
+        cluster.wait_for_state("the job runs", |state| state.locks.contains_key(&job)).await;
         let reader = cluster.client_as(Role::Reader, MASTER);
         let wait = Millis(30_000);
         let message = WaitJob { job, known: Some(JobStatus::Running), log_after: u64::MAX, wait };
@@ -35,7 +35,7 @@ fn a_reader_who_waits_for_a_job_often_keeps_nobody_else_waiting() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let client = cluster.client();
         let listed = timeout(SOON, client.query(Resource::Node, &["name"], &[])).await;
-        listed.expect("the master is there").expect("a list");
+        listed.expect("the master answers in time").expect("a list");
         assert!(!waits.is_finished());
         waits.abort();
     });
@@ -52,11 +52,11 @@ fn an_administrator_does_not_wait_for_the_plans_of_readers() {
         assert!((&mut plans).now_or_never().is_none());
         let plan = cluster.client().plan(job(10)).await.expect("a plan");
         assert_eq!(plan.ops.iter().map(|op| op.steps.len()).sum::<usize>(), 10_000);
-        assert!((&mut plans).now_or_never().is_none(), "they take turns");
+        assert!((&mut plans).now_or_never().is_none(), "the reader's plans are still queued");
         for plan in plans.await {
-            plan.expect("its turn comes");
+            plan.expect("a plan");
         }
-        let refused = reader.plan(job(11)).await.expect_err("more than people read");
+        let refused = reader.plan(job(11)).await.expect_err("too many steps");
         let fault = refused.fault().expect("an answer of the master");
         assert_eq!(fault.message, "a plan can have at most 10000 steps");
     });

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 // covers: Q24
 #[test]
-fn three_hundred_jobs_at_once_get_consecutive_ids_and_all_end_well() {
+fn three_hundred_jobs_at_once_get_consecutive_ids_and_all_succeed() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
@@ -32,15 +32,15 @@ fn three_hundred_jobs_at_once_get_consecutive_ids_and_all_end_well() {
 
 // covers: Q28 O12
 #[test]
-fn another_limit_holds_at_once_also_while_the_old_one_is_reached() {
+fn a_new_running_job_limit_applies_at_once_even_if_the_old_one_is_reached() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         client.done(ops::running_jobs(1)).await;
         let jobs = client.submit_ops((0..3).map(|_| ops::delay(60_000))).await.expect("accepted");
         let n_running = |state: &ClusterState| {
-            let begun = jobs.iter().filter(|job| state.jobs[*job].start.is_some());
-            begun.filter(|job| state.unfinished.contains(*job)).count()
+            let started = jobs.iter().filter(|job| state.jobs[*job].start.is_some());
+            started.filter(|job| state.unfinished.contains(*job)).count()
         };
         cluster.wait_for_state("one runs", |state| n_running(state) == 1).await;
         client.done(ops::running_jobs(2)).await;
@@ -51,7 +51,7 @@ fn another_limit_holds_at_once_also_while_the_old_one_is_reached() {
 }
 
 #[test]
-fn jobs_that_are_submitted_while_the_leader_restarts_are_each_made_once() {
+fn jobs_submitted_during_a_leader_restart_are_created_once() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 3, 3).await;
         cluster.until_holders(3, 0).await;
@@ -74,7 +74,7 @@ fn jobs_that_are_submitted_while_the_leader_restarts_are_each_made_once() {
         }
         jobs.sort();
         let expected: Vec<JobId> = (1..=40).map(|n| JobId(before.0 + n)).collect();
-        assert_eq!(jobs, expected, "none is lost, none is made twice");
+        assert_eq!(jobs, expected, "no job is lost or duplicated");
         cluster.assert_all_well().await;
     });
 }
@@ -88,7 +88,7 @@ async fn submit(client: &SimClient, request: u128) -> Vec<Result<JobId, Fault>> 
 }
 
 #[test]
-fn the_same_request_again_gets_the_same_ids_also_after_a_restart() {
+fn a_repeated_request_gets_the_same_ids_even_after_a_restart() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 1).await;
         let first = submit(&cluster.client(), 1).await;
@@ -106,20 +106,20 @@ fn the_same_request_again_gets_the_same_ids_also_after_a_restart() {
 
 #[test]
 fn nodes_create_their_instances_at_the_same_time() {
-    let took = |n_nodes: usize| {
+    let measure = |n_nodes: usize| {
         simulate(async {
             let cluster = SimCluster::with_pool(1, 3, 1).await;
             cluster.disks().injector().set_latency(Duration::from_secs(1));
             let create = |n| ops::create(&format!("web{n}"), MachineNumber(1 + n % n_nodes));
             let client = cluster.client();
-            let begun = tokio::time::Instant::now();
+            let start = tokio::time::Instant::now();
             for job in client.submit_ops((0..12).map(create)).await.expect("accepted") {
                 client.wait(job).await.expect_success();
             }
-            begun.elapsed()
+            start.elapsed()
         })
     };
-    let on_one = took(1);
-    let on_three = took(3);
+    let on_one = measure(1);
+    let on_three = measure(3);
     assert!(on_three * 5 < on_one * 2, "{on_three:?} on three nodes, {on_one:?} on one");
 }

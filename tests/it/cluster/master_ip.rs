@@ -27,7 +27,7 @@ async fn three(seed: u64) -> SimCluster {
     cluster.until_holders(3, 0).await;
     assert!(cluster.master_ip_at().is_empty(), "none is set");
     cluster.client().done(set("192.0.2.250")).await;
-    assert_eq!(cluster.master_ip_at(), [FIRST], "it is there when the job has ended");
+    assert_eq!(cluster.master_ip_at(), [FIRST], "the address is up when the job has ended");
     cluster
 }
 
@@ -37,11 +37,13 @@ fn the_address_follows_when_the_master_dies() {
     simulate(async {
         let mut cluster = three(71).await;
         cluster.crash(FIRST);
-        cluster.wait_until("another has it", |cluster| cluster.master_ip_at().len() == 2).await;
-        let leader = cluster.leader().expect("somebody leads");
+        cluster
+            .wait_until("another node has the address", |cluster| cluster.master_ip_at().len() == 2)
+            .await;
+        let leader = cluster.leader().expect("there is a leader");
         assert_ne!(leader, FIRST);
         tokio::time::sleep(LEFT_BEHIND).await;
-        assert_eq!(cluster.master_ip_at(), [leader], "nobody was there to take it down");
+        assert_eq!(cluster.master_ip_at(), [leader], "the address expires without a daemon");
         cluster.restart(FIRST).await;
         cluster.assert_all_well().await;
         assert_eq!(cluster.master_ip_at(), [leader]);
@@ -49,45 +51,49 @@ fn the_address_follows_when_the_master_dies() {
 }
 
 #[test]
-fn a_daemon_that_comes_back_takes_down_what_its_earlier_life_has_left() {
+fn a_restarted_daemon_removes_the_address_that_it_left_behind() {
     simulate(async {
         let mut cluster = three(72).await;
         cluster.crash(FIRST);
-        cluster.wait_until("another has it", |cluster| cluster.master_ip_at().len() == 2).await;
+        cluster
+            .wait_until("another node has the address", |cluster| cluster.master_ip_at().len() == 2)
+            .await;
         cluster.restart(FIRST).await;
-        let leader = cluster.leader().expect("somebody leads");
-        cluster.wait_until("it is let go", |cluster| cluster.master_ip_at() == [leader]).await;
+        let leader = cluster.leader().expect("there is a leader");
+        cluster
+            .wait_until("the old address is removed", |cluster| cluster.master_ip_at() == [leader])
+            .await;
         cluster.assert_all_well().await;
     });
 }
 
 // covers: P81
 #[test]
-fn a_master_that_is_cut_off_loses_the_address_before_another_has_it() {
+fn a_partitioned_master_loses_the_address_before_another_node_has_it() {
     simulate(async {
         let cluster = three(73).await;
         for other in OTHERS {
             cluster.partition(FIRST, other);
         }
-        let mut both = Duration::ZERO;
+        let mut overlap = Duration::ZERO;
         while cluster.master_ip_at() == [FIRST] || cluster.master_ip_at().len() != 1 {
             if cluster.master_ip_at().len() > 1 {
-                both += Duration::from_millis(1);
+                overlap += Duration::from_millis(1);
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(both <= Duration::from_millis(100), "both have had it for {both:?}");
+        assert!(overlap <= Duration::from_millis(100), "two nodes had the address for {overlap:?}");
         for other in OTHERS {
             cluster.heal(FIRST, other);
         }
         cluster.assert_all_well().await;
-        assert_eq!(cluster.master_ip_at(), [cluster.leader().expect("somebody leads")]);
+        assert_eq!(cluster.master_ip_at(), [cluster.leader().expect("there is a leader")]);
     });
 }
 
 // covers: O14 O15 C29 C30
 #[test]
-fn it_is_taken_down_and_up_by_jobs() {
+fn jobs_deactivate_and_activate_the_address() {
     simulate(async {
         let cluster = three(74).await;
         let client = cluster.client();
@@ -105,7 +111,7 @@ fn it_is_taken_down_and_up_by_jobs() {
 
 // covers: P63 O12
 #[test]
-fn an_interface_that_is_missing_is_a_warning_and_shown() {
+fn a_missing_interface_is_a_warning_and_shown_in_the_cluster_info() {
     simulate(async {
         let cluster = three(75).await;
         cluster.lose_interface("br7");
@@ -114,8 +120,8 @@ fn an_interface_that_is_missing_is_a_warning_and_shown() {
         let end = client.done(ClusterSetParams { master_netdev: netdev, ..Default::default() });
         let lines: Vec<String> = end.await.log.into_iter().map(|line| line.text).collect();
         assert!(lines.iter().any(|line| line.contains("no such interface")), "{lines:?}");
-        let shown = client.cluster().await.expect("an answer").master_ip;
-        assert!(!shown.is_up && shown.trouble.is_some(), "{shown:?}");
+        let status = client.cluster().await.expect("an answer").master_ip;
+        assert!(!status.is_up && status.trouble.is_some(), "{status:?}");
         let refused = client.submit_and_wait(ClusterActivateMasterIp {}).await;
         assert_eq!(refused.status, JobStatus::Error);
         let netdev = Some("br0".to_owned());
@@ -128,37 +134,39 @@ fn an_interface_that_is_missing_is_a_warning_and_shown() {
 /// The value of the environment variable `name` in each run of a hook on a machine.
 fn told(cluster: &SimCluster, machine: MachineNumber, hook: &str, name: &str) -> Vec<String> {
     let runs = cluster.scripts(machine).runs();
-    let of_hook = runs.iter().filter(|run| run.program().starts_with(format!("/fake/{hook}.d")));
+    let hook_runs = runs.iter().filter(|run| run.program().starts_with(format!("/fake/{hook}.d")));
     let value = |run: &Command| run.environment().get(OsStr::new(name)).cloned();
-    of_hook.filter_map(value).map(|value| value.to_string_lossy().into_owned()).collect()
+    hook_runs.filter_map(value).map(|value| value.to_string_lossy().into_owned()).collect()
 }
 
 // covers: X99 W16
 #[test]
-fn scripts_run_where_the_master_comes_to_and_goes_from() {
+fn hooks_run_on_the_old_and_the_new_master() {
     simulate(async {
         let cluster = three(76).await;
         let hooks = ["master-ip-turnup", "master-ip-turndown", "master-failover"];
         for machine in [&[FIRST], &OTHERS[..]].concat() {
-            for directory in hooks.iter().flat_map(|hook| ["pre", "post"].map(|p| (hook, p))) {
-                let (hook, phase) = directory;
-                cluster.scripts(machine).put(&format!("{hook}-{phase}.d"), "10-tell", None);
+            for hook in hooks {
+                for phase in ["pre", "post"] {
+                    cluster.scripts(machine).put(&format!("{hook}-{phase}.d"), "10-tell", None);
+                }
             }
         }
         cluster.isolate(FIRST);
-        let leads = |cluster: &SimCluster| cluster.master_ip_at().iter().any(|at| *at != FIRST);
-        cluster.wait_until("another has the address", leads).await;
+        let has_moved =
+            |cluster: &SimCluster| cluster.master_ip_at().iter().any(|machine| *machine != FIRST);
+        cluster.wait_until("another has the address", has_moved).await;
         tokio::time::sleep(LEFT_BEHIND).await;
-        let heir = cluster.master_ip_at()[0];
+        let new_master = cluster.master_ip_at()[0];
         for phase in ["pre", "post"] {
-            let told = |machine, hook: &str| {
+            let addresses = |machine, hook: &str| {
                 told(&cluster, machine, &format!("{hook}-{phase}"), "GANETI_MASTER_IP")
             };
-            assert_eq!(told(FIRST, "master-ip-turndown"), ["192.0.2.250"]);
-            assert_eq!(told(heir, "master-ip-turnup"), ["192.0.2.250"]);
-            assert_eq!(told(heir, "master-ip-turndown"), [""; 0]);
+            assert_eq!(addresses(FIRST, "master-ip-turndown"), ["192.0.2.250"]);
+            assert_eq!(addresses(new_master, "master-ip-turnup"), ["192.0.2.250"]);
+            assert_eq!(addresses(new_master, "master-ip-turndown"), [""; 0]);
         }
-        let former = told(&cluster, heir, "master-failover-post", "GANETI_OLD_MASTER");
+        let former = told(&cluster, new_master, "master-failover-post", "GANETI_OLD_MASTER");
         assert_eq!(former, ["node1.example"]);
         cluster.rejoin(FIRST);
         cluster.assert_all_well().await;
@@ -166,7 +174,7 @@ fn scripts_run_where_the_master_comes_to_and_goes_from() {
 }
 
 #[test]
-fn a_script_that_refuses_keeps_the_address_away() {
+fn a_failed_pre_hook_keeps_the_address_down() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(77, 3, 3).await;
         cluster.until_holders(3, 0).await;

@@ -25,12 +25,12 @@ fn offline(machine: MachineNumber, offline: bool) -> NodeSetParams {
 async fn die(cluster: &mut SimCluster, machine: MachineNumber) {
     cluster.crash(machine);
     let name = format!("node{}_example", machine.0);
-    cluster.guests().power_cut(&name).await.expect("a world in memory");
-    cluster.disks().power_cut(&name).await.expect("a world in memory");
+    cluster.guests().power_cut(&name).await.expect("an in-memory fake");
+    cluster.disks().power_cut(&name).await.expect("an in-memory fake");
 }
 
 async fn runs_on(cluster: &SimCluster) -> Vec<String> {
-    let running = cluster.guests().running().await.expect("a world in memory");
+    let running = cluster.guests().running().await.expect("an in-memory fake");
     running.into_iter().map(|guest| guest.node).collect()
 }
 
@@ -41,15 +41,15 @@ async fn cell(cluster: &SimCluster, resource: Resource, field: &str) -> Vec<Cell
 
 // covers: S38 S39 S88 C63 C64
 #[test]
-fn there_and_back() {
+fn an_instance_migrates_to_its_secondary_and_fails_back() {
     simulate(async {
         let cluster = with_mirrored(1).await;
         let listed = |value: serde_json::Value| Cell::Value(value);
         let secondaries = cell(&cluster, Resource::Instance, "snodes").await;
         assert_eq!(secondaries, [listed(serde_json::json!(["node1.example"]))]);
-        let beside = cell(&cluster, Resource::Node, "sinst_list").await;
+        let secondary_instances = cell(&cluster, Resource::Node, "sinst_list").await;
         let expected = [serde_json::json!(["web1"]), serde_json::json!([])].map(Cell::Value);
-        assert_eq!(beside, expected);
+        assert_eq!(secondary_instances, expected);
         cluster.client().done(ops::migrate("web1")).await;
         assert_eq!(runs_on(&cluster).await, ["node1_example"]);
         cluster.assert_all_well().await;
@@ -63,12 +63,12 @@ fn there_and_back() {
 
 // covers: S4 S87 I19
 #[test]
-fn a_dead_node_is_marked_offline_and_its_instance_goes_on_elsewhere_and_back() {
+fn an_instance_fails_over_from_a_dead_offline_node_and_migrates_back() {
     simulate(async {
         let mut cluster = with_mirrored(2).await;
         die(&mut cluster, SECOND).await;
-        let silent = cluster.client().submit_and_wait(ops::failover("web1")).await;
-        let text = silent.fault.expect("refused").message;
+        let refused = cluster.client().submit_and_wait(ops::failover("web1")).await;
+        let text = refused.fault.expect("refused").message;
         assert!(text.contains("gnt-node modify --offline yes node2.example"), "{text}");
         assert_eq!(runs_on(&cluster).await, [""; 0]);
 
@@ -88,7 +88,7 @@ fn a_dead_node_is_marked_offline_and_its_instance_goes_on_elsewhere_and_back() {
 
 // covers: I19
 #[test]
-fn what_a_node_still_runs_that_was_given_up_ends_when_it_comes_back() {
+fn an_outdated_guest_on_an_offline_node_is_stopped_when_the_node_returns() {
     simulate(async {
         let cluster = with_mirrored(3).await;
         cluster.partition(FIRST, SECOND);
@@ -96,13 +96,13 @@ fn what_a_node_still_runs_that_was_given_up_ends_when_it_comes_back() {
         let stop = InstanceShutdown { ignore_offline_nodes: true, ..ops::shutdown("web1") };
         cluster.client().done(stop).await;
         cluster.client().done(ops::failover("web1")).await;
-        assert_eq!(runs_on(&cluster).await, ["node2_example"], "nobody could tell it");
+        assert_eq!(runs_on(&cluster).await, ["node2_example"], "the node was unreachable");
 
         cluster.heal(FIRST, SECOND);
         let back = cluster.client().done(offline(SECOND, false)).await;
-        let said: Vec<&str> = back.log.iter().map(|line| line.text.as_str()).collect();
-        let named = "Node node2.example still runs an outdated guest of instance web1";
-        assert!(said.iter().any(|line| line.contains(named)), "{said:?}");
+        let messages: Vec<&str> = back.log.iter().map(|line| line.text.as_str()).collect();
+        let expected = "Node node2.example still runs an outdated guest of instance web1";
+        assert!(messages.iter().any(|line| line.contains(expected)), "{messages:?}");
         assert_eq!(runs_on(&cluster).await, [""; 0]);
         cluster.client().done(ops::startup("web1")).await;
         assert_eq!(runs_on(&cluster).await, ["node1_example"]);
@@ -112,20 +112,20 @@ fn what_a_node_still_runs_that_was_given_up_ends_when_it_comes_back() {
 
 // covers: I17 D87
 #[test]
-fn a_migration_waits_until_the_replicas_are_the_same() {
+fn a_migration_waits_until_the_replicas_are_in_sync() {
     simulate(async {
         let cluster = with_mirrored(4).await;
-        cluster.disks().power_cut("node1_example").await.expect("a world in memory");
+        cluster.disks().power_cut("node1_example").await.expect("an in-memory fake");
         cluster.disks().hold_syncs(true);
         let client = cluster.client();
-        let moving =
+        let migration =
             tokio::task::spawn_local(
                 async move { client.submit_and_wait(ops::migrate("web1")).await },
             );
         tokio::time::sleep(std::time::Duration::from_secs(30)).await;
         assert_eq!(runs_on(&cluster).await, ["node2_example"]);
         cluster.disks().hold_syncs(false);
-        assert_eq!(moving.await.expect("no panic").status, JobStatus::Success);
+        assert_eq!(migration.await.expect("no panic").status, JobStatus::Success);
         assert_eq!(runs_on(&cluster).await, ["node1_example"]);
         cluster.assert_all_well().await;
     });
@@ -151,23 +151,23 @@ fn a_node_that_is_marked_offline_while_it_runs_guests_is_asked_to_stop_them() {
 
 /// The guest may have run on the target, so its old memory may no longer match its disks.
 #[test]
-fn a_guest_whose_new_node_dies_while_it_arrives_is_started_again() {
+fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
     for at in CrashAt::ALL {
         simulate(async {
             let cluster = SimCluster::new(6, 2).await;
             cluster.client().done(ops::mirrored(ops::create("web1", FIRST), SECOND)).await;
             let client = cluster.client();
             cluster.crash_agent_at(SECOND, CrashSpec { call: "instance.resume", at });
-            let moving = tokio::task::spawn_local(async move {
+            let migration = tokio::task::spawn_local(async move {
                 client.submit_and_wait(ops::migrate("web1")).await
             });
-            cluster.wait_until("it dies", |cluster| cluster.is_down(SECOND)).await;
-            cluster.guests().power_cut("node2_example").await.expect("a world in memory");
-            cluster.disks().power_cut("node2_example").await.expect("a world in memory");
+            cluster.wait_until("the target dies", |cluster| cluster.is_down(SECOND)).await;
+            cluster.guests().power_cut("node2_example").await.expect("an in-memory fake");
+            cluster.disks().power_cut("node2_example").await.expect("an in-memory fake");
             cluster.client().done(offline(SECOND, true)).await;
-            assert_eq!(moving.await.expect("no panic").status, JobStatus::Error);
+            assert_eq!(migration.await.expect("no panic").status, JobStatus::Error);
             let executes = |guests: Vec<FakeRunning>| guests.iter().any(|guest| guest.executes);
-            while !executes(cluster.guests().running().await.expect("a world in memory")) {
+            while !executes(cluster.guests().running().await.expect("an in-memory fake")) {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
             assert_eq!(runs_on(&cluster).await, ["node1_example"]);
@@ -185,10 +185,10 @@ fn a_job_does_not_wait_for_a_node_that_has_been_down_for_long() {
         let mut cluster = SimCluster::new(5, 3).await;
         cluster.crash(MachineNumber(3));
         tokio::time::sleep(LONG).await;
-        let begin = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         let somewhere = InstanceCreate { pnode: None, ..ops::create("web1", FIRST) };
         cluster.client().done(somewhere).await;
-        let took = begin.elapsed();
+        let took = start.elapsed();
         assert!(took < std::time::Duration::from_secs(2), "{took:?}");
         // Once the node is back, it can be used again.
         cluster.restart(MachineNumber(3)).await;

@@ -14,20 +14,22 @@ const GOOD: [u32; 2] = [0, 2];
 #[test]
 fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
     // Nodes are added by a token, not by a submission.
-    let submitted = |op: &OpCode| !matches!(op, OpCode::NodeAdd(_));
-    for op in every_opcode().into_iter().filter(submitted) {
+    let can_be_submitted = |op: &OpCode| !matches!(op, OpCode::NodeAdd(_));
+    for op in every_opcode().into_iter().filter(can_be_submitted) {
         simulate(async move {
             let cluster = SimCluster::new(1, 2).await;
             let client = cluster.client();
-            for (stage, good) in UNIT_STAGES.iter().flat_map(|stage| GOOD.map(|n| (*stage, n))) {
+            for (stage, n_good_calls) in
+                UNIT_STAGES.iter().flat_map(|stage| GOOD.map(|n| (*stage, n)))
+            {
                 if client.instance_uuid("web1").await.is_err() {
                     client.done(ops::create("web1", MachineNumber(2))).await;
                 }
-                units_panic(Some((stage, good)));
+                units_panic(Some((stage, n_good_calls)));
                 let end = client.submit_and_wait(op.clone()).await;
                 units_panic(None);
-                let context = format!("{}, {stage} after {good}: {end:?}", op.op_id());
-                assert!(good > 0 || end.status == JobStatus::Error, "{context}");
+                let context = format!("{}, {stage} after {n_good_calls}: {end:?}", op.op_id());
+                assert!(n_good_calls > 0 || end.status == JobStatus::Error, "{context}");
                 cluster.wait_until_idle().await;
                 assert!(client.locks().await.expect("rows").is_empty(), "{context}");
                 client.done(ops::delay(1)).await;
@@ -37,7 +39,7 @@ fn a_unit_that_panics_at_any_stage_leaves_no_job_and_no_lock() {
 }
 
 #[test]
-fn a_master_with_an_actor_that_fails_for_good_gives_way() {
+fn a_master_steps_down_if_an_actor_fails_permanently() {
     for n_nodes in [1, 3] {
         simulate(async move {
             let cluster = SimCluster::new(1, n_nodes).await;
@@ -46,7 +48,7 @@ fn a_master_with_an_actor_that_fails_for_good_gives_way() {
             let failing = async {
                 let is_lost =
                     |cluster: &SimCluster| !cluster.system(leader).is_live(&cluster_path());
-                cluster.wait_until("the actor is given up", is_lost).await;
+                cluster.wait_until("the actor has failed permanently", is_lost).await;
                 units_panic(None);
             };
             units_panic(Some(("begin jobs", 0)));

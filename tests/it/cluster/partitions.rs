@@ -10,7 +10,7 @@ const LEADER: MachineNumber = MachineNumber(1);
 const AGENT: MachineNumber = MachineNumber(2);
 
 #[test]
-fn a_call_under_way_is_waited_for_said_so_and_not_made_twice() {
+fn a_job_waits_for_a_call_in_flight_reports_that_and_does_not_repeat_it() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.disks().injector().set_latency(Duration::from_secs(3));
@@ -24,21 +24,21 @@ fn a_call_under_way_is_waited_for_said_so_and_not_made_twice() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         cluster.partition(LEADER, AGENT);
         let watcher = client.clone();
-        let waits = tokio::task::spawn_local(async move { watcher.wait(job).await });
+        let waiter = tokio::task::spawn_local(async move { watcher.wait(job).await });
         tokio::time::sleep(Duration::from_secs(180)).await;
         let status = cluster.state().jobs.get(&job).map(|job| job.status());
-        assert_eq!(status, Some(JobStatus::Running), "it neither fails nor goes on");
+        assert_eq!(status, Some(JobStatus::Running), "the job neither fails nor continues");
         assert!(cluster.state().locks.contains_key(&job), "it keeps its locks");
         cluster.heal(LEADER, AGENT);
-        let end = waits.await.expect("no panic").expect_success();
-        assert!(!end.waited_for.is_empty(), "it said that it waits");
+        let end = waiter.await.expect("no panic").expect_success();
+        assert!(!end.waited_for.is_empty(), "the job reported its wait");
         assert!(end.waited_for.iter().any(|text| text != "locks"), "{:?}", end.waited_for);
         cluster.assert_all_well().await;
     });
 }
 
 #[test]
-fn a_node_that_is_away_before_anything_is_done_fails_the_job_and_nothing_is_left() {
+fn a_job_for_an_unreachable_node_fails_and_leaves_nothing() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.partition(LEADER, AGENT);
@@ -54,7 +54,7 @@ fn a_node_that_is_away_before_anything_is_done_fails_the_job_and_nothing_is_left
 }
 
 #[test]
-fn a_leader_that_restarts_while_a_node_is_away_waits_for_it_too() {
+fn a_restarted_leader_keeps_waiting_for_an_unreachable_node() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         cluster.disks().injector().set_latency(Duration::from_secs(3));

@@ -20,14 +20,14 @@ const NODE: MachineNumber = MachineNumber(2);
 const ACT: Duration = Duration::from_secs(60);
 
 async fn start_locally(cluster: &SimCluster, instance: InstanceUuid) -> Result<Vec<String>, Fault> {
-    let desk = cluster.system(NODE).actor_ref::<StartLocally>(local_path());
-    desk.ask(StartLocally { instance, force: false }, ACT).await.expect("the desk answers")
+    let agent = cluster.system(NODE).actor_ref::<StartLocally>(local_path());
+    agent.ask(StartLocally { instance, force: false }, ACT).await.expect("the node agent answers")
 }
 
 async fn stop_locally(cluster: &SimCluster, instance: InstanceUuid) -> Result<Vec<String>, Fault> {
-    let desk = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
+    let agent = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
     let stop = StopLocally { instance, timeout: Millis(5_000), force: false };
-    desk.ask(stop, ACT).await.expect("the desk answers")
+    agent.ask(stop, ACT).await.expect("the node agent answers")
 }
 
 fn web1(cluster: &SimCluster) -> InstanceUuid {
@@ -46,21 +46,21 @@ async fn shown(cluster: &SimCluster) -> (Value, Option<Value>) {
     (value(&row[0]).unwrap_or_default(), value(&row[1]))
 }
 
-async fn until_shown(cluster: &SimCluster, status: &str, act: &str) -> Value {
+async fn until_shown(cluster: &SimCluster, status: &str, action: &str) -> Value {
     for _ in 0..10_000 {
-        if let (now, Some(done)) = shown(cluster).await
-            && now == json!(status)
-            && done["act"] == json!(act)
+        if let (current_status, Some(local_action)) = shown(cluster).await
+            && current_status == json!(status)
+            && local_action["act"] == json!(action)
         {
-            return done;
+            return local_action;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("never {status} after a {act}: {:?}", shown(cluster).await);
+    panic!("never {status} after a {action}: {:?}", shown(cluster).await);
 }
 
 #[test]
-fn a_guest_that_was_restarted_without_a_master_is_the_instances_when_there_is_one() {
+fn a_guest_that_was_restarted_locally_is_adopted_when_the_master_returns() {
     simulate(async {
         let mut cluster = SimCluster::new(21, 2).await;
         cluster.client().done(ops::create("web1", NODE)).await;
@@ -70,16 +70,16 @@ fn a_guest_that_was_restarted_without_a_master_is_the_instances_when_there_is_on
 
         cluster.crash(MASTER);
         stop_locally(&cluster, instance).await.expect("stopped");
-        assert_eq!(cluster.guests().running().await.expect("a world in memory"), []);
+        assert_eq!(cluster.guests().running().await.expect("an in-memory fake"), []);
         cluster.restart(MASTER).await;
-        let done = until_shown(&cluster, "ERROR_down", "stop").await;
-        assert_eq!(done["node"], json!("node2.example"));
+        let local_action = until_shown(&cluster, "ERROR_down", "stop").await;
+        assert_eq!(local_action["node"], json!("node2.example"));
 
         cluster.crash(MASTER);
         start_locally(&cluster, instance).await.expect("started");
         cluster.restart(MASTER).await;
-        let done = until_shown(&cluster, "running", "start").await;
-        assert_eq!((&done["epoch"], &done["run_epoch"]), (&json!(1), &json!(1)));
+        let local_action = until_shown(&cluster, "running", "start").await;
+        assert_eq!((&local_action["epoch"], &local_action["run_epoch"]), (&json!(1), &json!(1)));
         cluster.assert_all_well().await;
         // The next regular start clears the record of the override.
         cluster.client().done(ops::shutdown("web1")).await;
@@ -92,7 +92,7 @@ fn a_guest_that_was_restarted_without_a_master_is_the_instances_when_there_is_on
 /// The Raft log has a newer run epoch that the node has never seen. A local start uses the node's
 /// last known epoch, so the resulting guest is outdated.
 #[test]
-fn a_guest_of_a_start_that_the_log_has_passed_is_named_and_never_adopted() {
+fn a_guest_with_an_outdated_epoch_is_reported_and_never_adopted() {
     simulate(async {
         let mut cluster = SimCluster::new(22, 2).await;
         cluster.client().done(ops::create("web1", NODE)).await;
@@ -113,8 +113,8 @@ fn a_guest_of_a_start_that_the_log_has_passed_is_named_and_never_adopted() {
         // The job finds a guest with another epoch, and leaves it alone.
         let end = startup.await.expect("no panic");
         assert_eq!(end.status, JobStatus::Error, "{:?}", end.fault);
-        let done = until_shown(&cluster, "ERROR_up", "start").await;
-        assert_eq!((&done["epoch"], &done["run_epoch"]), (&json!(1), &json!(2)));
+        let local_action = until_shown(&cluster, "ERROR_up", "start").await;
+        assert_eq!((&local_action["epoch"], &local_action["run_epoch"]), (&json!(1), &json!(2)));
         let again = cluster.client().submit_and_wait(ops::startup("web1")).await;
         let fault = again.fault.expect("refused").one_line();
         assert!(fault.contains("from another start (epoch 1, the last one is 2)"), "{fault}");

@@ -13,7 +13,7 @@ fn job(op: impl Into<OpRequest>) -> NewJob {
 }
 
 #[test]
-fn a_plan_says_what_the_job_then_does_and_changes_nothing() {
+fn a_plan_predicts_the_job_and_changes_nothing() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
@@ -28,11 +28,12 @@ fn a_plan_says_what_the_job_then_does_and_changes_nothing() {
 
         let [op] = plan.ops.as_slice() else { panic!("{plan:?}") };
         assert_eq!(op.summary, "INSTANCE_STARTUP(web1)");
-        let locks: Vec<_> = op.locks.iter().flatten().map(|l| (l.name.as_str(), l.mode)).collect();
+        let locks: Vec<_> =
+            op.locks.iter().flatten().map(|lock| (lock.name.as_str(), lock.mode)).collect();
         assert!(locks.contains(&("instance/web1", LockMode::Exclusive)), "{locks:?}");
         assert_eq!(op.nodes, [ops::node_name(MachineNumber(2)).to_string()]);
-        let acts: Vec<&str> = op.steps.iter().map(|step| step.act.as_str()).collect();
-        assert_eq!(acts, ["configuration", "instance.start"]);
+        let actions: Vec<&str> = op.steps.iter().map(|step| step.act.as_str()).collect();
+        assert_eq!(actions, ["configuration", "instance.start"]);
         let fields: Vec<&str> = op.changes.iter().map(|change| change.field.as_str()).collect();
         assert_eq!(fields, ["admin_state", "run_epoch"]);
 
@@ -48,7 +49,7 @@ fn a_plan_says_what_the_job_then_does_and_changes_nothing() {
 }
 
 #[test]
-fn what_would_be_refused_is_refused() {
+fn the_plan_of_an_invalid_job_is_refused() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let refused = cluster.client().plan(job(ops::startup("web9"))).await;
@@ -69,14 +70,14 @@ fn a_reader_plans_only_with_what_is_in_the_configuration() {
         client.done(ops::shutdown("web1")).await;
         let mut hvparams = GivenParams::default();
         hvparams.insert("migration_mode".into(), ParamRef::Text("non-live").to_value());
-        let started_otherwise = InstanceStartup { hvparams, ..ops::startup("web1") };
+        let with_hvparams = InstanceStartup { hvparams, ..ops::startup("web1") };
         let image = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(image.path(), bootable(1, 512)).expect("written");
         let with_image = ops::create_from_image("web2", node, image.path());
-        for door in [MachineNumber(1), node] {
-            let reader = cluster.client_as(Role::Reader, door);
+        for entry_node in [MachineNumber(1), node] {
+            let reader = cluster.client_as(Role::Reader, entry_node);
             reader.plan(job(ops::startup("web1"))).await.expect("nothing in it is new");
-            for op in [OpCode::from(started_otherwise.clone()), with_image.clone().into()] {
+            for op in [OpCode::from(with_hvparams.clone()), with_image.clone().into()] {
                 let refused = reader.plan(job(op.clone())).await.expect_err("chosen by a reader");
                 let refused = format!("{refused:?}");
                 assert!(refused.contains("needs the right to submit jobs"), "{refused}");

@@ -32,7 +32,7 @@ async fn powered(cluster: &SimCluster) -> Vec<Cell> {
 
 // covers: O19 C115 X52 P38
 #[test]
-fn a_machine_that_is_switched_off_takes_its_guests_with_it_and_is_noted() {
+fn powering_a_node_off_stops_its_guests_and_is_recorded() {
     simulate(async {
         let cluster = with_switch(1).await;
         cluster.client().done(ops::create("web1", SECOND)).await;
@@ -43,7 +43,7 @@ fn a_machine_that_is_switched_off_takes_its_guests_with_it_and_is_noted() {
         let off = cluster.client().done(power(OobAction::PowerOff)).await;
         assert_eq!(off.results, [json!([[[0, "node2.example"], [0, null]]])]);
         assert!(cluster.is_down(SECOND));
-        assert_eq!(cluster.guests().running().await.expect("a world in memory").len(), 0);
+        assert_eq!(cluster.guests().running().await.expect("an in-memory fake").len(), 0);
         assert_eq!(powered(&cluster).await, [Cell::Unavailable, Cell::Value(json!(false))]);
         let status = cluster.client().done(power(OobAction::PowerStatus)).await;
         assert_eq!(status.results, [json!([[[0, "node2.example"], [0, {"powered": false}]]])]);
@@ -54,7 +54,7 @@ fn a_machine_that_is_switched_off_takes_its_guests_with_it_and_is_noted() {
 }
 
 #[test]
-fn a_master_that_dies_after_the_switch_finds_the_machine_off() {
+fn a_master_crash_does_not_repeat_the_power_off() {
     for at in [CrashAt::AfterIntent, CrashAt::AfterEffect] {
         simulate(async move {
             let mut cluster = with_switch(2).await;
@@ -68,9 +68,9 @@ fn a_master_that_dies_after_the_switch_finds_the_machine_off() {
             let end = cluster.client().wait(job).await;
             assert_eq!(end.status, JobStatus::Success, "{end:?}");
             assert!(cluster.is_down(SECOND));
-            let asked = cluster.management().asked();
-            let n_off = asked.iter().filter(|line| line.starts_with("power-off")).count();
-            assert_eq!(n_off, 1, "{asked:?}");
+            let commands = cluster.management().asked();
+            let n_off = commands.iter().filter(|line| line.starts_with("power-off")).count();
+            assert_eq!(n_off, 1, "{commands:?}");
         });
     }
 }

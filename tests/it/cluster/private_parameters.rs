@@ -31,7 +31,7 @@ fn is_hidden(what: &str, text: &str) {
 
 // covers: P14 Q13 O31
 #[test]
-fn nothing_that_is_asked_of_a_cluster_shows_a_private_parameter() {
+fn no_query_shows_a_private_parameter() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
@@ -41,7 +41,7 @@ fn nothing_that_is_asked_of_a_cluster_shows_a_private_parameter() {
         is_hidden("the plan", &plan);
         let job = client.submit_one(create("web1")).await;
         let queued = client.jobs(vec![job]).await.expect("answered");
-        is_hidden("a job that goes on", &serde_json::to_string(&queued).expect("encodes"));
+        is_hidden("an unfinished job", &serde_json::to_string(&queued).expect("encodes"));
         client.wait(job).await.expect_success();
         let ended = client.jobs(vec![job]).await.expect("answered");
         is_hidden("a job that has ended", &serde_json::to_string(&ended).expect("encodes"));
@@ -74,7 +74,7 @@ fn a_private_parameter_stays_with_the_instance_and_not_with_the_job() {
 
 // covers: P14 Q13
 #[test]
-fn a_secret_parameter_is_sealed_as_long_as_its_job_goes_on() {
+fn a_secret_parameter_is_kept_sealed_until_its_job_ends() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
@@ -107,8 +107,8 @@ fn a_job_that_names_a_secret_of_the_cluster_is_refused() {
             osparams_secret: SecretParams::Sealed { secret, names },
             ..ops::create("web1", AGENT)
         };
-        let refused = cluster.client().submit_ops([theft]).await.expect_err("refused");
-        let ClientError::Fault(fault) = refused else { panic!("not by the leader: {refused}") };
+        let error = cluster.client().submit_ops([theft]).await.expect_err("refused");
+        let ClientError::Fault(fault) = error else { panic!("not by the leader: {error}") };
         assert!(fault.message.contains("refers to the secret"), "{fault:?}");
         cluster.assert_all_well().await;
     });
@@ -123,7 +123,7 @@ fn a_job_with_the_sealed_parameter_of_another_instance_is_refused() {
         let osparams_private =
             state.find_instance("web1").expect("exists").osparams_private.clone();
         let theft = InstanceCreate { osparams_private, ..create("web2") };
-        let refused = cluster.client().submit_ops([theft]).await.expect_err("refused");
-        assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));
+        let error = cluster.client().submit_ops([theft]).await.expect_err("refused");
+        assert_eq!(error.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));
     });
 }

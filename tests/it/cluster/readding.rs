@@ -21,7 +21,7 @@ fn role(cluster: &SimCluster, machine: MachineNumber) -> NodeRole {
 
 // covers: C106 S139 P32
 #[test]
-fn a_voter_that_has_lost_its_disks_votes_again_only_with_the_log() {
+fn a_readded_voter_votes_only_after_it_has_received_the_log() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(71, 3, 3).await;
         cluster.until_holders(3, 0).await;
@@ -31,8 +31,11 @@ fn a_voter_that_has_lost_its_disks_votes_again_only_with_the_log() {
         assert!(joined.hold_log && joined.node == cluster.node(THIRD));
         // The node is not a Raft member yet, so nobody asks it for a vote.
         let members = cluster.store().members();
-        let has = |voters: &std::collections::BTreeSet<_>| voters.contains(&cluster.node(THIRD));
-        assert!(!members.voters.iter().any(has) && !members.learners.contains(&joined.node));
+        let contains_third =
+            |voters: &std::collections::BTreeSet<_>| voters.contains(&cluster.node(THIRD));
+        assert!(
+            !members.voters.iter().any(contains_third) && !members.learners.contains(&joined.node)
+        );
         cluster.restart(THIRD).await;
         cluster.until_holders(3, 0).await;
         assert!(cluster.state().nodes[&cluster.node(THIRD)].serial > serial);
@@ -46,7 +49,7 @@ fn a_voter_that_has_lost_its_disks_votes_again_only_with_the_log() {
 
 // covers: C106 S139
 #[test]
-fn a_node_that_comes_again_is_in_use_and_keeps_what_it_had() {
+fn a_readded_node_is_online_and_keeps_its_instances() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(72, 4, 1).await;
         let client = cluster.client();
@@ -68,23 +71,23 @@ fn a_node_that_comes_again_is_in_use_and_keeps_what_it_had() {
 
 // covers: C106
 #[test]
-fn only_a_node_that_is_there_and_not_the_master_comes_again() {
+fn readd_rejects_the_master_unknown_nodes_and_invalid_changes() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(73, 2, 1).await;
         let n_tokens = cluster.state().tokens.len();
-        let refusal = async |machine, change: NodeChange| {
-            let mut wanted = TokenIssue::new(ops::node_name(machine), Millis(60_000));
-            wanted.readd = Some(Box::new(change));
-            let refused = cluster.client().issue_token(&wanted).await.expect_err("refused");
-            refused.fault().expect("an answer").clone()
+        let readd_error = async |machine, change: NodeChange| {
+            let mut request = TokenIssue::new(ops::node_name(machine), Millis(60_000));
+            request.readd = Some(Box::new(change));
+            let error = cluster.client().issue_token(&request).await.expect_err("refused");
+            error.fault().expect("an answer").clone()
         };
-        let master = refusal(FIRST, NodeChange::default()).await;
+        let master = readd_error(FIRST, NodeChange::default()).await;
         assert_eq!(master.message, "Cannot readd the master node");
-        let unknown = refusal(THIRD, NodeChange::default()).await;
+        let unknown = readd_error(THIRD, NodeChange::default()).await;
         assert_eq!(unknown.code, FaultCode::UnknownEntity);
         cluster.client().done(ops::create("web1", SECOND)).await;
         let incapable = NodeChange { vm_capable: Some(false), ..NodeChange::default() };
-        let in_use = refusal(SECOND, incapable).await;
+        let in_use = readd_error(SECOND, incapable).await;
         assert!(in_use.message.contains("already holds instances"), "{}", in_use.message);
         assert_eq!(cluster.state().tokens.len(), n_tokens);
         cluster.restart(SECOND).await;
@@ -94,22 +97,22 @@ fn only_a_node_that_is_there_and_not_the_master_comes_again() {
 
 // covers: C106
 #[test]
-fn a_directory_with_the_state_of_a_node_is_for_that_node_alone() {
+fn a_state_directory_cannot_be_used_to_join_as_another_node() {
     simulate(async {
         let cluster = SimCluster::with_pool(74, 2, 1).await;
         let token = async |machine, readd| {
-            let mut wanted = TokenIssue::new(ops::node_name(machine), Millis(60_000));
-            wanted.readd = readd;
-            cluster.client().issue_token(&wanted).await.expect("a token").token
+            let mut request = TokenIssue::new(ops::node_name(machine), Millis(60_000));
+            request.readd = readd;
+            cluster.client().issue_token(&request).await.expect("a token").token
         };
-        let new = token(THIRD, None).await;
-        let again = token(SECOND, Some(Box::default())).await;
+        let add_token = token(THIRD, None).await;
+        let readd_token = token(SECOND, Some(Box::default())).await;
         let first = cluster.node(FIRST);
         let second = cluster.node(SECOND);
-        for (token, kept) in [(&new, second), (&again, first)] {
+        for (token, stored_node) in [(&add_token, second), (&readd_token, first)] {
             let mut request = cluster.join_request(token, 7);
-            let ours = cluster.state().cluster.as_ref().expect("there is one").uuid;
-            request.keeps = Some((ours, kept));
+            let cluster_uuid = cluster.state().cluster.as_ref().expect("there is one").uuid;
+            request.keeps = Some((cluster_uuid, stored_node));
             let fault = cluster.join(request).await.expect_err("refused");
             assert_eq!(fault.code, FaultCode::Forbidden, "{fault:?}");
         }
@@ -121,14 +124,14 @@ fn a_directory_with_the_state_of_a_node_is_for_that_node_alone() {
 /// Submits a job and crashes the third node while the job runs there.
 async fn with_orphan(cluster: &mut SimCluster) -> JobId {
     let job = cluster.client().submit_one(ops::delay_on(THIRD, 3_000)).await;
-    let acts = |state: &ClusterState| state.locks.contains_key(&job);
-    cluster.wait_for_state("the node works on it", acts).await;
+    let holds_locks = |state: &ClusterState| state.locks.contains_key(&job);
+    cluster.wait_for_state("the node works on it", holds_locks).await;
     cluster.crash(THIRD);
     job
 }
 
 #[test]
-fn a_node_that_died_at_work_can_be_marked_offline() {
+fn a_node_that_crashed_during_a_job_can_be_marked_offline() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(74, 3, 1).await;
         let job = with_orphan(&mut cluster).await;
@@ -140,7 +143,7 @@ fn a_node_that_died_at_work_can_be_marked_offline() {
 }
 
 #[test]
-fn a_node_that_died_at_work_can_come_again() {
+fn a_node_that_crashed_during_a_job_can_be_readded() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(75, 3, 1).await;
         let job = with_orphan(&mut cluster).await;
@@ -154,16 +157,16 @@ fn a_node_that_died_at_work_can_come_again() {
 }
 
 #[test]
-fn a_join_that_waits_for_a_long_job_ends_and_keeps_nobody_waiting() {
+fn a_join_behind_a_long_job_times_out_and_blocks_no_other_job() {
     simulate(async {
         let cluster = SimCluster::with_pool(76, 2, 1).await;
         let client = cluster.client();
         let long = client.submit_one(ops::delay_on(SECOND, 600_000)).await;
         cluster.wait_for_state("it works", |state| state.locks.contains_key(&long)).await;
-        let wanted = TokenIssue::new(ops::node_name(THIRD), Millis(3_600_000));
-        let token = client.issue_token(&wanted).await.expect("a token").token;
-        let refused = cluster.join(cluster.join_request(&token, 7)).await.expect_err("it waits");
-        assert_eq!(refused.code, FaultCode::TempInsufficientResources, "{refused:?}");
+        let request = TokenIssue::new(ops::node_name(THIRD), Millis(3_600_000));
+        let token = client.issue_token(&request).await.expect("a token").token;
+        let fault = cluster.join(cluster.join_request(&token, 7)).await.expect_err("it waits");
+        assert_eq!(fault.code, FaultCode::TempInsufficientResources, "{fault:?}");
         client.done(ops::delay(1)).await;
         client.wait(long).await.expect_success();
         cluster.join(cluster.join_request(&token, 8)).await.expect("the token is good still");

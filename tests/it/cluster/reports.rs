@@ -28,26 +28,26 @@ async fn free(cluster: &SimCluster) -> Vec<Cell> {
 
 // covers: I1 I5
 #[test]
-fn a_node_promises_its_memory_only_once() {
+fn a_node_does_not_overcommit_its_memory() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         for name in ["web1", "web2"] {
             cluster.client().done(large(name)).await;
         }
-        let refused = cluster.client().submit_and_wait(large("web3")).await;
-        assert_eq!(refused.status, JobStatus::Error);
-        let fault = refused.fault.expect("it says why");
+        let end = cluster.client().submit_and_wait(large("web3")).await;
+        assert_eq!(end.status, JobStatus::Error);
+        let fault = end.fault.expect("it says why");
         assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault:?}");
         assert_eq!(free(&cluster).await[1], Cell::Value(json!(8 * 1024)));
         cluster.client().done(ops::shutdown("web1")).await;
         cluster.client().done(large("web3")).await;
-        let refused = cluster.client().submit_and_wait(ops::startup("web1")).await;
-        assert_eq!(refused.status, JobStatus::Error);
+        let end = cluster.client().submit_and_wait(ops::startup("web1")).await;
+        assert_eq!(end.status, JobStatus::Error);
     });
 }
 
 #[test]
-fn a_new_master_says_which_reports_it_still_expects() {
+fn a_new_master_lists_the_nodes_that_have_not_reported_yet() {
     simulate(async {
         let mut cluster = SimCluster::new(2, 2).await;
         cluster.crash(FIRST);

@@ -63,7 +63,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let guest = instance_path(instance);
     let node = node_path(second);
     let master_ip = master_ip_path(second);
-    let all = [
+    let entries = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
         entry::<QueryTable>(&to),
@@ -126,7 +126,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     ];
     let more = messages_to_a_machine(cluster).into_iter().chain(messages_of_a_merge(cluster));
     let more = more.chain(messages_of_the_gateway(&node, &guest));
-    all.into_iter().chain(reports(&to)).chain(more).collect()
+    entries.into_iter().chain(reports(&to)).chain(more).collect()
 }
 
 fn reports(to: &ActorPath) -> [Entry; 3] {
@@ -185,8 +185,8 @@ const STOLEN: [Role; 5] = [Role::Candidate, Role::Node, Role::Admin, Role::Reade
 /// Checks that every message sent with a revoked certificate is rejected.
 async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entry]) {
     for role in STOLEN {
-        for door in [MachineNumber(1), MachineNumber(2), MachineNumber(4)] {
-            let thief = cluster.client_with_stolen_keys(role, from, door);
+        for entry_node in [MachineNumber(1), MachineNumber(2), MachineNumber(4)] {
+            let thief = cluster.client_with_stolen_keys(role, from, entry_node);
             for entry in entries.iter().filter(|entry| entry.access != Access::Join) {
                 let answer = thief.send(envelope(entry)).await;
                 // A node that is not a Raft member does not know the other nodes' addresses.
@@ -197,7 +197,10 @@ async fn check_stolen(cluster: &SimCluster, from: MachineNumber, entries: &[Entr
                     ))
                 );
                 let name = entry.name;
-                assert!(is_refused, "stolen {role} sends {name} through {door:?}: {answer:?}");
+                assert!(
+                    is_refused,
+                    "stolen {role} sends {name} through {entry_node:?}: {answer:?}"
+                );
             }
         }
     }
@@ -208,8 +211,8 @@ fn envelope(entry: &Entry) -> Envelope {
     Envelope::new(entry.to.clone(), entry.name.to_owned().into(), Bytes::new(), 5_000)
 }
 
-async fn check(cluster: &SimCluster, role: Role, door: MachineNumber, entries: &[Entry]) {
-    let client = cluster.client_as(role, door);
+async fn check(cluster: &SimCluster, role: Role, entry_node: MachineNumber, entries: &[Entry]) {
+    let client = cluster.client_as(role, entry_node);
     for entry in entries {
         let answer = client.send(envelope(entry)).await;
         let name = entry.name;
@@ -218,21 +221,21 @@ async fn check(cluster: &SimCluster, role: Role, door: MachineNumber, entries: &
             matches!(&answer, Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })));
         let understood =
             !matches!(&answer, Err(AskError::NotDelivered(NotDelivered::NotUnderstood { .. })));
-        let context = format!("{role} sends {name} to {to} through {door:?}: {answer:?}");
+        let context = format!("{role} sends {name} to {to} through {entry_node:?}: {answer:?}");
         // These clients connect over the network, from a machine outside the cluster.
-        let is_passed_on =
-            door != MachineNumber(1) && matches!(to.kind(), "cluster" | "locks" | "job");
+        let is_forwarded =
+            entry_node != MachineNumber(1) && matches!(to.kind(), "cluster" | "locks" | "job");
         // The second machine is not a master candidate, so it forwards with read access only.
-        let is_more = matches!(role, Role::Admin | Role::Console);
-        let lent = if is_passed_on && is_more { Role::Reader } else { role };
-        let may = lent.may(entry.access) && !entry.access.is_for_this_machine();
-        assert_eq!(forbidden, !may, "{context}");
-        assert_eq!(understood, !may, "{context}");
+        let is_privileged = matches!(role, Role::Admin | Role::Console);
+        let effective_role = if is_forwarded && is_privileged { Role::Reader } else { role };
+        let is_allowed = effective_role.may(entry.access) && !entry.access.is_for_this_machine();
+        assert_eq!(forbidden, !is_allowed, "{context}");
+        assert_eq!(understood, !is_allowed, "{context}");
     }
 }
 
 #[test]
-fn every_message_is_refused_to_every_role_without_its_right_and_to_no_other() {
+fn every_message_is_forbidden_exactly_to_the_roles_without_access() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.client().done(ops::create("web1", MachineNumber(2))).await;
@@ -241,13 +244,13 @@ fn every_message_is_refused_to_every_role_without_its_right_and_to_no_other() {
         // This job runs until the test ends, so that a job actor exists.
         let job = cluster.client().submit_one(ops::delay_on(MachineNumber(2), 600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
-        let noted = |state: &ClusterState| state.guests.contains_key(&instance);
-        cluster.wait_for_state("its start is noted", noted).await;
+        let is_started = |state: &ClusterState| state.guests.contains_key(&instance);
+        cluster.wait_for_state("its start is noted", is_started).await;
         let entries = every_message(&cluster, instance, job);
         let before = cluster.state();
         for role in [Role::Reader, Role::Console, Role::Joiner, Role::Admin, Role::Lapsed] {
-            for door in [MachineNumber(1), MachineNumber(2)] {
-                check(&cluster, role, door, &entries).await;
+            for entry_node in [MachineNumber(1), MachineNumber(2)] {
+                check(&cluster, role, entry_node, &entries).await;
             }
             check(&cluster, role, MachineNumber(1), &messages_of_the_log()).await;
         }
@@ -257,28 +260,28 @@ fn every_message_is_refused_to_every_role_without_its_right_and_to_no_other() {
 }
 
 #[test]
-fn keys_that_were_copied_from_a_removed_node_open_nothing_anywhere() {
+fn keys_copied_from_a_removed_node_are_rejected_by_every_node() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 4, 3).await;
         cluster.until_holders(3, 0).await;
         let removed = MachineNumber(3);
-        let seen = MachineNumber(2);
-        cluster.client().done(ops::create("web1", seen)).await;
+        let remaining = MachineNumber(2);
+        cluster.client().done(ops::create("web1", remaining)).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
         cluster.client().done(ops::remove_node(removed)).await;
-        let job = cluster.client().submit_one(ops::delay_on(seen, 600_000)).await;
+        let job = cluster.client().submit_one(ops::delay_on(remaining, 600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
         let revoked = HolderUuid(cluster.node(removed).0);
-        let is_told = |cluster: &SimCluster| {
+        let knows_revocation = |cluster: &SimCluster| {
             cluster.distrust_of(MachineNumber(4)).revoked.contains_key(&revoked)
         };
-        cluster.wait_until("a node without the log is told", is_told).await;
+        cluster.wait_until("a node without the log is told", knows_revocation).await;
         let entries = every_message(&cluster, instance, job);
         check_stolen(&cluster, removed, &entries).await;
-        for door in [MachineNumber(1), MachineNumber(2)] {
-            let thief = cluster.client_with_stolen_keys(Role::Candidate, removed, door);
+        for entry_node in [MachineNumber(1), MachineNumber(2)] {
+            let thief = cluster.client_with_stolen_keys(Role::Candidate, removed, entry_node);
             let call = RaftCall::Levels(LevelsCall {});
-            let request = RaftRequest::new(thief.id().into(), cluster.node(door), call);
+            let request = RaftRequest::new(thief.id().into(), cluster.node(entry_node), call);
             let raft = ActorPath::new("/raft").expect("a valid path");
             let reply = thief.ask(&raft, &request, Duration::from_secs(10)).await;
             let reply = format!("{:?}", reply.expect("it is answered"));
@@ -288,19 +291,19 @@ fn keys_that_were_copied_from_a_removed_node_open_nothing_anywhere() {
 }
 
 #[test]
-fn a_reader_changes_nothing_with_well_formed_messages_and_sees_all() {
+fn a_reader_can_query_but_cannot_change_anything() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let job = cluster.client().done(ops::create("web1", MachineNumber(2))).await.job;
-        for door in [MachineNumber(1), MachineNumber(2)] {
-            let reader = cluster.client_as(Role::Reader, door);
+        for entry_node in [MachineNumber(1), MachineNumber(2)] {
+            let reader = cluster.client_as(Role::Reader, entry_node);
             let before = cluster.state().revision;
-            let refused = reader.submit_ops([ops::remove("web1")]).await.expect_err("a reader");
-            assert!(format!("{refused:?}").contains("Forbidden"), "{refused:?}");
+            let error = reader.submit_ops([ops::remove("web1")]).await.expect_err("a reader");
+            assert!(format!("{error:?}").contains("Forbidden"), "{error:?}");
             let name = ops::node_name(MachineNumber(9));
-            let wanted = TokenIssue::new(name, gantry_model::units::Millis(1000));
-            let refused = reader.issue_token(&wanted).await;
-            refused.expect_err("a reader");
+            let request = TokenIssue::new(name, gantry_model::units::Millis(1000));
+            let result = reader.issue_token(&request).await;
+            result.expect_err("a reader");
             let instance = reader.instance_uuid("web1").await.expect("it may look");
             reader.write_console(instance, b"q".to_vec()).await.expect_err("a reader");
             reader
@@ -319,7 +322,7 @@ fn a_reader_changes_nothing_with_well_formed_messages_and_sees_all() {
 /// After a master failover, nodes briefly keep reporting to the old master. The reply must not tell
 /// them that they have left the cluster.
 #[test]
-fn a_report_that_another_node_passes_on_is_to_be_repeated() {
+fn a_forwarded_report_fails_with_a_retryable_fault() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let node = cluster.client_as(Role::Node, MachineNumber(2));
@@ -333,14 +336,14 @@ fn a_report_that_another_node_passes_on_is_to_be_repeated() {
 
 /// Otherwise an attacker could forge a node's report by sending it through that node.
 #[test]
-fn what_was_done_past_the_master_is_heard_from_the_node_itself_alone() {
+fn local_overrides_are_accepted_only_from_the_node_itself() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let spoken_for = MachineNumber(2);
-        let liar = cluster.client_as(Role::Node, spoken_for);
-        let node = cluster.node(spoken_for);
+        let victim = MachineNumber(2);
+        let impostor = cluster.client_as(Role::Node, victim);
+        let node = cluster.node(victim);
         let report = ReportLocal { node, acts: Vec::new(), known: Vec::new() };
-        let answer = liar.ask(&cluster_path(), &report, Duration::from_secs(10)).await;
+        let answer = impostor.ask(&cluster_path(), &report, Duration::from_secs(10)).await;
         let fault = answer.expect("it is answered").expect_err("not from the node itself");
         assert!(fault.retryable, "{fault:?}");
     });
@@ -348,14 +351,14 @@ fn what_was_done_past_the_master_is_heard_from_the_node_itself_alone() {
 
 /// Returns a valid example of every opcode.
 pub(super) fn every_opcode() -> Vec<OpCode> {
-    let read = |(name, mut fields): (&str, Value)| {
+    let parse = |(name, mut fields): (&str, Value)| {
         fields["OP_ID"] = json!(format!("OP_{name}"));
         OpRequest::from_ganeti(&fields).expect(name).op
     };
     opcodes_as_json()
         .into_iter()
         .chain(opcodes_of_networks())
-        .map(read)
+        .map(parse)
         .chain(opcodes_as_structs())
         .collect()
 }
@@ -444,7 +447,7 @@ fn opcodes_of_networks() -> Vec<(&'static str, Value)> {
 }
 
 fn opcodes_as_structs() -> Vec<OpCode> {
-    let on = MachineNumber(2);
+    let machine = MachineNumber(2);
     let object = TagObject::Cluster;
     let tags = vec!["owner:nobody".to_owned()];
     let node_add = NodeAdd {
@@ -471,8 +474,8 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         ClusterDestroy {}.into(),
         renew.into(),
         node_add.into(),
-        ops::remove_node(on).into(),
-        NodeSetParams { drained: Some(true), ..ops::modify_node(on) }.into(),
+        ops::remove_node(machine).into(),
+        NodeSetParams { drained: Some(true), ..ops::modify_node(machine) }.into(),
         NodeQueryvols { output_fields: Vec::new(), nodes: Vec::new() }.into(),
         NodeQueryStorage {
             output_fields: Vec::new(),
@@ -482,14 +485,14 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         }
         .into(),
         NodeModifyStorage {
-            node_name: ops::node_name(on),
+            node_name: ops::node_name(machine),
             storage_type: StorageKind::LvmPv,
             name: "/dev/sdb".to_owned(),
             changes: BTreeMap::from([("allocatable".to_owned(), true)]),
         }
         .into(),
         RepairNodeStorage {
-            node_name: ops::node_name(on),
+            node_name: ops::node_name(machine),
             storage_type: StorageKind::LvmVg,
             name: "xenvg".to_owned(),
             ignore_consistency: false,
@@ -499,7 +502,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         ops::pool_of(2).into(),
         ClusterActivateMasterIp {}.into(),
         ClusterDeactivateMasterIp {}.into(),
-        ops::create("web2", on).into(),
+        ops::create("web2", machine).into(),
         ops::remove("web1").into(),
         reinstall.into(),
         ops::grow_disk("web1", 0, 1024).into(),
@@ -516,25 +519,25 @@ fn opcodes_as_structs() -> Vec<OpCode> {
 }
 
 #[test]
-fn no_opcode_is_taken_from_a_reader_or_a_joiner() {
+fn readers_and_joiners_cannot_submit_any_opcode() {
     let opcodes = every_opcode();
     let tried: BTreeSet<&str> = opcodes.iter().map(OpCode::op_id).collect();
-    let all: BTreeSet<&str> = OpCode::ALL.iter().map(|(op_id, _)| *op_id).collect();
-    assert_eq!(tried, all, "an opcode that is added must be added above, too");
+    let defined: BTreeSet<&str> = OpCode::ALL.iter().map(|(op_id, _)| *op_id).collect();
+    assert_eq!(tried, defined, "an opcode that is added must be added above, too");
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         cluster.client().done(ops::create("web1", MachineNumber(2))).await;
         let before = cluster.state();
         for role in [Role::Reader, Role::Joiner] {
-            for door in [MachineNumber(1), MachineNumber(2)] {
-                let client = cluster.client_as(role, door);
+            for entry_node in [MachineNumber(1), MachineNumber(2)] {
+                let client = cluster.client_as(role, entry_node);
                 for op in &opcodes {
-                    let refused = client.submit_ops([op.clone()]).await.expect_err(op.op_id());
+                    let error = client.submit_ops([op.clone()]).await.expect_err(op.op_id());
                     let is_forbidden = matches!(
-                        refused.ask_error(),
+                        error.ask_error(),
                         Some(AskError::NotDelivered(NotDelivered::Forbidden { .. }))
                     );
-                    assert!(is_forbidden, "{role}, {}: {refused:?}", op.op_id());
+                    assert!(is_forbidden, "{role}, {}: {error:?}", op.op_id());
                 }
             }
         }
@@ -546,7 +549,7 @@ fn no_opcode_is_taken_from_a_reader_or_a_joiner() {
 
 /// Fails if a new message has not been added to `every_message`.
 #[test]
-fn no_message_is_missing_here() {
+fn every_message_is_covered() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root");
     let dir = dir.join("actors/model/src/messages");
     let mut names = Vec::new();

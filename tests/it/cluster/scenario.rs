@@ -95,7 +95,7 @@ impl Scenario {
     /// Builds a two-node cluster that is ready for the operation.
     pub(crate) async fn set_up(&self) -> SimCluster {
         let cluster = SimCluster::new(SEED, 2).await;
-        let before: Vec<OpRequest> = match self.operation {
+        let setup_ops: Vec<OpRequest> = match self.operation {
             Operation::Create | Operation::CreateMirrored => vec![],
             Operation::CreateInVain => {
                 cluster.disks().injector().fail_next(FakeStoreEffect::WriteImage, u32::MAX);
@@ -118,7 +118,7 @@ impl Scenario {
                 vec![self.create()]
             }
         };
-        for op in before {
+        for op in setup_ops {
             cluster.client().done(op).await;
         }
         cluster
@@ -167,15 +167,15 @@ impl Scenario {
         if self.operation == Operation::CreateUnstarted {
             // It stays marked as up, as in Ganeti, so that a watcher would try again.
             let state = cluster.state();
-            let wanted = state.instances.values().map(|instance| instance.admin_state);
-            assert_eq!(wanted.collect::<Vec<_>>(), [AdminState::Up], "{context}");
+            let admin_states = state.instances.values().map(|instance| instance.admin_state);
+            assert_eq!(admin_states.collect::<Vec<_>>(), [AdminState::Up], "{context}");
             cluster.client().done(ops::shutdown("web1")).await;
         }
         cluster.assert_all_well().await;
         let moves = matches!(self.operation, Operation::Failover | Operation::Migrate);
-        let home = cluster.node(if moves { self.other() } else { self.on });
+        let primary = cluster.node(if moves { self.other() } else { self.on });
         let state = cluster.state();
-        assert!(state.instances.values().all(|i| i.primary == home), "{context}");
+        assert!(state.instances.values().all(|instance| instance.primary == primary), "{context}");
         assert_eq!(state.instances.len(), n_instances, "{context}");
         let running = cluster.guests().running().await.expect("a world in memory");
         assert_eq!(running.len(), n_running, "{context}");

@@ -33,12 +33,13 @@ async fn three_sites(seed: u64) -> SimCluster {
         let assign = "OP_GROUP_ASSIGN_NODES";
         client.done(op(&json!({ "OP_ID": assign, "group_name": name, "nodes": nodes }))).await;
     }
-    let far = BTreeSet::from_iter(machines(1).chain(machines(2)).map(|it| cluster.node(it)));
-    let vote = |cluster: &SimCluster| {
-        let sets = cluster.store().members().voters;
-        sets.iter().all(|voters| voters.is_superset(&far))
+    let remote_nodes =
+        BTreeSet::from_iter(machines(1).chain(machines(2)).map(|machine| cluster.node(machine)));
+    let remote_nodes_vote = |cluster: &SimCluster| {
+        let voter_sets = cluster.store().members().voters;
+        voter_sets.iter().all(|voters| voters.is_superset(&remote_nodes))
     };
-    cluster.wait_until("the votes have spread", vote).await;
+    cluster.wait_until("the votes have spread", remote_nodes_vote).await;
     cluster
 }
 
@@ -48,27 +49,30 @@ fn any_site_can_be_cut_off_while_its_guests_keep_running() {
         simulate(Box::pin(async move {
             let cluster = three_sites(2700 + lost as u64).await;
             let others = || (0..SITES.len()).filter(|site| *site != lost).flat_map(machines);
-            let links = || machines(lost).flat_map(|one| others().map(move |other| (one, other)));
-            let there = machines(lost).next().expect("one");
-            let here = others().next().expect("one");
-            cluster.client().done(ops::create("far", there)).await;
-            links().for_each(|(one, other)| cluster.partition(one, other));
-            let leads = |cluster: &SimCluster| {
-                others().any(|it| cluster.store_of(it).is_some_and(|store| store.holds_lease()))
+            let links =
+                || machines(lost).flat_map(|inside| others().map(move |outside| (inside, outside)));
+            let lost_machine = machines(lost).next().expect("one");
+            let surviving_machine = others().next().expect("one");
+            cluster.client().done(ops::create("far", lost_machine)).await;
+            links().for_each(|(inside, outside)| cluster.partition(inside, outside));
+            let has_new_master = |cluster: &SimCluster| {
+                others().any(|machine| {
+                    cluster.store_of(machine).is_some_and(|store| store.holds_lease())
+                })
             };
-            cluster.wait_until("another site has the master", leads).await;
-            cluster.client_at(here).done(ops::create("near", here)).await;
-            links().for_each(|(one, other)| cluster.heal(one, other));
+            cluster.wait_until("another site has the master", has_new_master).await;
+            cluster.client_at(surviving_machine).done(ops::create("near", surviving_machine)).await;
+            links().for_each(|(inside, outside)| cluster.heal(inside, outside));
             // Until then the old master may still believe that it leads.
             let has_both = |cluster: &SimCluster| {
-                let mut stores = machines(lost).filter_map(|it| cluster.store_of(it));
+                let mut stores = machines(lost).filter_map(|machine| cluster.store_of(machine));
                 stores.all(|store| store.snapshot().instances.len() == 2)
             };
             cluster.wait_until("the site has caught up", has_both).await;
             cluster.assert_all_well().await;
             let state = cluster.state();
             assert!(
-                state.instances.values().all(|it| it.run_epoch.0 == 1),
+                state.instances.values().all(|instance| instance.run_epoch.0 == 1),
                 "each has started once"
             );
         }));

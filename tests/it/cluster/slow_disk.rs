@@ -15,7 +15,7 @@ const STALL: Duration = Duration::from_secs(45);
 /// A commit that times out still takes effect, even the one that ends the job. The job actor tries
 /// to place the job again, and then finds that it has ended.
 #[test]
-fn a_job_whose_end_came_through_too_late_to_be_told_gives_up_its_locks() {
+fn a_job_releases_its_locks_when_its_final_commit_times_out() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let leader = MachineNumber(1);
@@ -40,7 +40,7 @@ fn a_job_whose_end_came_through_too_late_to_be_told_gives_up_its_locks() {
 }
 
 #[test]
-fn jobs_go_on_and_end_once_when_commits_are_late() {
+fn jobs_continue_and_end_once_when_commits_are_late() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let leader = MachineNumber(1);
@@ -57,8 +57,8 @@ fn jobs_go_on_and_end_once_when_commits_are_late() {
             cluster
                 .wait_for_state("the entry is written", |state| {
                     let ended = state.unfinished.is_empty();
-                    let made = state.instance_by_name(&name).is_some();
-                    state.revision.0 >= late_after || (made && ended)
+                    let created = state.instance_by_name(&name).is_some();
+                    state.revision.0 >= late_after || (created && ended)
                 })
                 .await;
             cluster.slow_flushes(leader, STALL);
@@ -71,18 +71,18 @@ fn jobs_go_on_and_end_once_when_commits_are_late() {
 }
 
 #[test]
-fn a_holder_whose_disk_lags_behind_the_others_starts_after_a_crash_at_any_time() {
-    for at_ms in [5, 25, 60, 110, 180, 300] {
+fn a_raft_member_with_a_slow_disk_restarts_after_a_crash_at_any_time() {
+    for crash_after_ms in [5, 25, 60, 110, 180, 300] {
         simulate(async move {
             let second = MachineNumber(2);
-            let at = Duration::from_millis(at_ms);
+            let crash_after = Duration::from_millis(crash_after_ms);
             let mut cluster = SimCluster::with_pool(74, 3, 3).await;
             cluster.until_holders(3, 0).await;
             let client = cluster.client();
             client.done(ops::delay(1)).await;
             cluster.slow_flushes(second, Duration::from_millis(50));
             let jobs = client.submit_ops((0..40).map(|_| ops::delay(1))).await.expect("accepted");
-            tokio::time::sleep(at).await;
+            tokio::time::sleep(crash_after).await;
             cluster.crash(second);
             cluster.slow_flushes(second, Duration::ZERO);
             cluster.restart(second).await;

@@ -26,9 +26,9 @@ async fn spread(seed: u64) -> SimCluster {
 /// Returns the jobs that `machine` runs on behalf of the master.
 fn hosted(cluster: &SimCluster, machine: MachineNumber) -> BTreeSet<JobId> {
     let actors = cluster.system(machine).actors().into_iter();
-    let of_others = actors.filter(|actor| actor.path.kind() == "hosted-job");
+    let job_actors = actors.filter(|actor| actor.path.kind() == "hosted-job");
     let id = |path: &str| path.split('/').nth(2).and_then(|id| id.parse().ok()).map(JobId);
-    of_others.filter_map(|actor| id(actor.path.as_str())).collect()
+    job_actors.filter_map(|actor| id(actor.path.as_str())).collect()
 }
 
 /// Starts one delay job per machine and waits until all of them are running.
@@ -38,8 +38,9 @@ async fn long_jobs(cluster: &SimCluster, duration_ms: u64) -> Vec<JobId> {
     for _ in ALL {
         jobs.push(client.submit_one(ops::delay(duration_ms)).await);
     }
-    let act = |cluster: &SimCluster| jobs.iter().all(|job| cluster.state().locks.contains_key(job));
-    cluster.wait_until("all of them act", act).await;
+    let all_running =
+        |cluster: &SimCluster| jobs.iter().all(|job| cluster.state().locks.contains_key(job));
+    cluster.wait_until("all of them act", all_running).await;
     jobs
 }
 
@@ -54,14 +55,15 @@ fn candidates_take_turns_with_jobs_and_leave_nothing_behind() {
         let jobs = long_jobs(&cluster, 5_000).await;
         let hosts: Vec<_> = jobs.iter().map(|job| host_of(&cluster, *job)).collect();
         let leader = cluster.leader().expect("somebody leads");
-        let away: BTreeSet<_> = hosts.iter().flatten().copied().collect();
+        let remote_hosts: BTreeSet<_> = hosts.iter().flatten().copied().collect();
         assert_eq!(hosts.iter().filter(|host| host.is_none()).count(), 1, "{hosts:?}");
-        assert_eq!(away, ALL.into_iter().filter(|machine| *machine != leader).collect());
+        assert_eq!(remote_hosts, ALL.into_iter().filter(|machine| *machine != leader).collect());
         for job in jobs {
             assert_eq!(cluster.client().wait(job).await.status, JobStatus::Success);
         }
-        let nothing_is_left =
-            |cluster: &SimCluster| ALL.into_iter().all(|at| hosted(cluster, at).is_empty());
+        let nothing_is_left = |cluster: &SimCluster| {
+            ALL.into_iter().all(|machine| hosted(cluster, machine).is_empty())
+        };
         cluster.wait_until("nothing is left of them", nothing_is_left).await;
         cluster.assert_all_well().await;
     });
@@ -82,7 +84,7 @@ fn jobs_on_other_nodes_see_what_was_done_under_their_locks_before() {
 }
 
 #[test]
-fn a_job_comes_back_when_its_host_dies_and_is_done_once() {
+fn a_job_resumes_and_runs_once_when_its_host_crashes() {
     simulate(async {
         let mut cluster = spread(703).await;
         let jobs = long_jobs(&cluster, 20_000).await;
@@ -104,7 +106,7 @@ fn a_job_comes_back_when_its_host_dies_and_is_done_once() {
 }
 
 #[test]
-fn another_master_goes_on_with_jobs_that_were_away() {
+fn a_new_master_resumes_jobs_that_ran_on_other_nodes() {
     simulate(async {
         let mut cluster = spread(704).await;
         let jobs = long_jobs(&cluster, 20_000).await;
@@ -124,18 +126,18 @@ fn a_job_that_waits_for_locks_elsewhere_can_be_canceled() {
     simulate(async {
         let cluster = spread(705).await;
         let client = cluster.client();
-        let holder = client.submit_one(ops::delay_on(THIRD, 60_000)).await;
-        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&holder)).await;
-        let mut n_away = 0;
+        let lock_owner = client.submit_one(ops::delay_on(THIRD, 60_000)).await;
+        cluster.wait_for_state("it acts", |state| state.locks.contains_key(&lock_owner)).await;
+        let mut n_remote = 0;
         for _ in ALL {
             let waiter = client.submit_one(ops::delay_on(THIRD, 1)).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            n_away += u32::from(host_of(&cluster, waiter).is_some());
+            n_remote += u32::from(host_of(&cluster, waiter).is_some());
             let answer = client.cancel_job(waiter, false).await.expect("an answer");
             assert_eq!(answer, Canceled::Stopped);
         }
-        assert_eq!(n_away, 2, "the master has one of three");
-        client.cancel_job(holder, false).await.expect("an answer");
+        assert_eq!(n_remote, 2, "the master has one of three");
+        client.cancel_job(lock_owner, false).await.expect("an answer");
         cluster.wait_until_idle().await;
         cluster.assert_all_well().await;
     });

@@ -44,7 +44,7 @@ async fn write(cluster: &SimCluster) -> Vec<String> {
     guests_write(cluster.guests(), cluster.disks()).await;
     let disks = cluster.disks().disks().await.expect("a world in memory").into_iter();
     disks
-        .filter(|disk| disk.replica.is_some_and(|own| own.is_ahead))
+        .filter(|disk| disk.replica.is_some_and(|replica| replica.is_ahead))
         .map(|disk| disk.node)
         .collect()
 }
@@ -136,7 +136,7 @@ fn a_replica_that_has_caught_up_takes_over_without_force() {
 }
 
 #[test]
-fn without_fencing_nothing_automatic_fails_over() {
+fn an_unattended_failover_is_refused_without_fencing() {
     simulate(async {
         let mut cluster = mirrored(3).await;
         lose_primary(&mut cluster).await;
@@ -217,8 +217,8 @@ fn a_new_replica_does_not_overwrite_an_old_copy_with_writes_of_its_own() {
             .await;
         cluster.restart(SECOND).await;
         set_offline(&cluster, SECOND, false).await;
-        let back = ops::replace_disks("web1", ReplaceMode::NewSecondary, SECOND);
-        assert_refused(&cluster, back, "has an old copy").await;
+        let move_back = ops::replace_disks("web1", ReplaceMode::NewSecondary, SECOND);
+        assert_refused(&cluster, move_back, "has an old copy").await;
     });
 }
 

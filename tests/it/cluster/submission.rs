@@ -17,14 +17,15 @@ fn delay(depends: &Value) -> NewJob {
 
 // covers: O94 Q33 Q50
 #[test]
-fn what_is_counted_back_is_the_job_that_was_meant_also_when_one_between_is_refused() {
+fn relative_dependencies_count_rejected_jobs_too() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         let bad = job(&json!({ "OP_ID": "OP_TEST_DELAY", "duration": 0 }));
-        let any = json!([]);
-        let on = |back: i64| delay(&json!([[back, any]]));
-        let jobs = vec![delay(&json!([])), bad, on(-2), on(-2), on(-1)];
+        let any_status = json!([]);
+        let depending_on = |offset: i64| delay(&json!([[offset, any_status]]));
+        let jobs =
+            vec![delay(&json!([])), bad, depending_on(-2), depending_on(-2), depending_on(-1)];
         let answers = client.submit(jobs).await.expect("answered");
         let refused: Vec<bool> = answers.iter().map(Result::is_err).collect();
         assert_eq!(refused, [false, true, false, true, true]);
@@ -42,7 +43,7 @@ fn what_is_counted_back_is_the_job_that_was_meant_also_when_one_between_is_refus
 
 // covers: O93
 #[test]
-fn only_three_urgencies_are_submitted() {
+fn only_three_priorities_can_be_submitted() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
@@ -63,26 +64,26 @@ fn a_name_and_an_id_that_disagree_are_refused() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        let one = MachineNumber(1);
-        let two = MachineNumber(2);
+        let first = MachineNumber(1);
+        let second = MachineNumber(2);
         let state = cluster.state();
-        let name = |machine| {
+        let name_and_id = |machine| {
             let node = cluster.node(machine);
             let node = state.nodes.get(&node).expect("a node");
             (node.name.to_string(), node.uuid.to_string())
         };
-        let (name_1, id_1) = name(one);
-        let (_, id_2) = name(two);
-        let on = |names: Value, ids: Value| {
+        let (name_1, id_1) = name_and_id(first);
+        let (_, id_2) = name_and_id(second);
+        let delay_on = |names: Value, ids: Value| {
             job(&json!({
                 "OP_ID": "OP_TEST_DELAY", "duration": 0.01, "on_nodes": names,
                 "on_node_uuids": ids
             }))
         };
-        let agree = on(json!([name_1]), json!([id_1]));
-        let only_id = on(Value::Null, json!([id_1]));
-        let differ = on(json!([name_1]), json!([id_2]));
-        let answers = client.submit(vec![agree, only_id, differ]).await.expect("answered");
+        let matching = delay_on(json!([name_1]), json!([id_1]));
+        let only_id = delay_on(Value::Null, json!([id_1]));
+        let mismatched = delay_on(json!([name_1]), json!([id_2]));
+        let answers = client.submit(vec![matching, only_id, mismatched]).await.expect("answered");
         for answer in &answers[..2] {
             let job = *answer.as_ref().expect("accepted");
             assert_eq!(client.wait(job).await.status, JobStatus::Success);
@@ -120,14 +121,16 @@ fn an_id_is_compared_again_when_the_job_runs() {
 /// The master accepts a job before it notices that it has lost its quorum, so the client never
 /// learns the job's id.
 #[test]
-fn a_job_that_is_committed_when_its_client_has_given_up_never_begins() {
+fn a_job_committed_after_its_submission_failed_never_starts() {
     simulate(async {
         let first = MachineNumber(1);
         let others = [MachineNumber(2), MachineNumber(3)];
         let mut cluster = SimCluster::with_pool(91, 3, 3).await;
         cluster.until_holders(3, 0).await;
         let last = cluster.state().last_job;
-        others.iter().for_each(|other| cluster.crash(*other));
+        for other in others {
+            cluster.crash(other);
+        }
         let client = cluster.client_at(first);
         client.submit_ops([ops::create("web1", first)]).await.expect_err("nobody says yes");
         assert_eq!(cluster.state().last_job, last, "it is not committed");

@@ -22,16 +22,17 @@ fn cause(state: &ClusterState, instance: InstanceUuid) -> Option<TransitionCause
 
 // covers: S63 X51
 #[test]
-fn a_guest_that_its_user_shut_down_is_still_that_after_restarts_of_daemons_and_leader() {
+fn user_down_survives_restarts_of_the_node_and_the_leader() {
     simulate(async {
         let mut cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
         client.done(ops::create("web1", MachineNumber(2))).await;
         let instance = client.instance_uuid("web1").await.expect("it exists");
-        let is = |wanted| move |state: &ClusterState| cause(state, instance) == Some(wanted);
-        cluster.wait_for_state("it runs", is(TransitionCause::Started)).await;
+        let has_cause =
+            |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
+        cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;
         cluster.guests().user_shutdown(instance).await.expect("shuts down");
-        cluster.wait_for_state("its user did it", is(TransitionCause::UserDown)).await;
+        cluster.wait_for_state("its user did it", has_cause(TransitionCause::UserDown)).await;
         assert_eq!(status(&cluster).await, "USER_down");
         let revision = cluster.state().guests[&instance].last.revision;
 
@@ -43,30 +44,31 @@ fn a_guest_that_its_user_shut_down_is_still_that_after_restarts_of_daemons_and_l
         }
         assert_eq!(cluster.state().guests[&instance].last.revision, revision);
         cluster.client().done(ops::startup("web1")).await;
-        cluster.wait_for_state("it runs again", is(TransitionCause::Started)).await;
+        cluster.wait_for_state("it runs again", has_cause(TransitionCause::Started)).await;
         assert_eq!(status(&cluster).await, "running");
         cluster.assert_all_well().await;
     });
 }
 
 #[test]
-fn a_guest_that_died_is_told_from_one_that_was_stopped_and_nothing_is_written_meanwhile() {
+fn only_transitions_are_logged_and_a_crash_differs_from_a_stop() {
     simulate(async {
         let cluster = SimCluster::new(1, 1).await;
         let client = cluster.client();
         client.done(ops::create("web1", MachineNumber(1))).await;
         let instance = client.instance_uuid("web1").await.expect("it exists");
-        let is = |wanted| move |state: &ClusterState| cause(state, instance) == Some(wanted);
-        cluster.wait_for_state("it runs", is(TransitionCause::Started)).await;
+        let has_cause =
+            |expected| move |state: &ClusterState| cause(state, instance) == Some(expected);
+        cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;
         let before = cluster.state().revision;
         tokio::time::sleep(std::time::Duration::from_secs(120)).await;
         assert_eq!(cluster.state().revision, before, "samples are not written");
         cluster.guests().die(instance).await.expect("dies");
-        cluster.wait_for_state("it died", is(TransitionCause::Died)).await;
+        cluster.wait_for_state("it died", has_cause(TransitionCause::Died)).await;
         client.done(ops::startup("web1")).await;
-        cluster.wait_for_state("it runs", is(TransitionCause::Started)).await;
+        cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;
         client.done(ops::shutdown("web1")).await;
-        cluster.wait_for_state("it was stopped", is(TransitionCause::Stopped)).await;
+        cluster.wait_for_state("it was stopped", has_cause(TransitionCause::Stopped)).await;
         cluster.assert_all_well().await;
     });
 }

@@ -25,8 +25,12 @@ async fn findings(cluster: &SimCluster) -> Vec<Finding> {
 }
 
 async fn finding(cluster: &SimCluster, code: Code) -> Finding {
-    let all = findings(cluster).await;
-    all.iter().find(|it| it.problem.code == code).unwrap_or_else(|| panic!("{all:?}")).clone()
+    let reported = findings(cluster).await;
+    reported
+        .iter()
+        .find(|finding| finding.problem.code == code)
+        .unwrap_or_else(|| panic!("{reported:?}"))
+        .clone()
 }
 
 // covers: S166
@@ -44,19 +48,19 @@ fn jobs_that_succeed_never_cause_an_error() {
             client.done(ops::create("web2", THIRD)).await;
             client.done(ops::remove("web1")).await;
         };
-        let looks = async {
+        let poll_findings = async {
             loop {
-                let all = findings(&cluster).await;
-                assert!(all.iter().all(|it| !it.problem.is_error), "{all:?}");
+                let reported = findings(&cluster).await;
+                assert!(reported.iter().all(|finding| !finding.problem.is_error), "{reported:?}");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::select! { biased; () = jobs => {}, () = looks => {} }
+        tokio::select! { biased; () = jobs => {}, () = poll_findings => {} }
     });
 }
 
 #[test]
-fn a_finding_is_dated_while_nobody_asks_and_gone_after_its_repair() {
+fn a_finding_is_dated_in_the_background_and_cleared_by_its_repair() {
     simulate(async {
         let cluster = with_web1().await;
         let client = cluster.client();
@@ -83,7 +87,7 @@ fn a_dead_node_is_reported_and_then_the_job_that_took_it_offline() {
         let offline = NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(THIRD) };
         cluster.client().done(offline).await;
         let cause = finding(&cluster, Code::InstanceBadNode).await.cause;
-        assert!(cause.as_ref().is_some_and(|it| it.contains("NODE_SET_PARAMS")), "{cause:?}");
+        assert!(cause.as_ref().is_some_and(|cause| cause.contains("NODE_SET_PARAMS")), "{cause:?}");
     });
 }
 
@@ -94,20 +98,21 @@ fn two_nodes_that_only_the_master_reaches_are_reported_until_they_reach_each_oth
         let cluster = with_web1().await;
         cluster.partition(SECOND, THIRD);
         tokio::time::sleep(Duration::from_secs(400)).await;
-        let missed = |all: Vec<Finding>| {
-            let missed = all.into_iter().filter(|it| it.problem.code == Code::NodeNet);
-            Vec::from_iter(missed.map(|it| it.object))
+        let unreachable_nodes = |reported: Vec<Finding>| {
+            let network_findings =
+                reported.into_iter().filter(|finding| finding.problem.code == Code::NodeNet);
+            Vec::from_iter(network_findings.map(|finding| finding.object))
         };
-        let both = [SECOND, THIRD].map(|it| cluster.name(it).to_string());
-        assert_eq!(missed(findings(&cluster).await), both);
+        let both = [SECOND, THIRD].map(|machine| cluster.name(machine).to_string());
+        assert_eq!(unreachable_nodes(findings(&cluster).await), both);
         cluster.heal(SECOND, THIRD);
-        assert_eq!(missed(findings(&cluster).await), [""; 0]);
+        assert_eq!(unreachable_nodes(findings(&cluster).await), [""; 0]);
     });
 }
 
 // covers: V21 X134
 #[test]
-fn a_failing_script_of_the_operator_is_an_error() {
+fn a_failing_verify_hook_is_an_error() {
     simulate(async {
         let cluster = with_web1().await;
         let op = ClusterVerifyGroup {
@@ -118,12 +123,16 @@ fn a_failing_script_of_the_operator_is_an_error() {
             verbose: false,
             skip_checks: Vec::new(),
         };
-        let said = async || {
+        let verify_log = async || {
             let log = cluster.client().done(op.clone()).await.log;
             log.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n")
         };
-        assert!(!said().await.contains("ERROR"));
+        assert!(!verify_log().await.contains("ERROR"));
         cluster.scripts(SECOND).put("cluster-verify-post.d", "10-raid", Some("a disk has failed"));
-        assert!(said().await.contains(&format!("ERROR:ENODEHOOKS:node:{}:", cluster.name(SECOND))));
+        assert!(
+            verify_log()
+                .await
+                .contains(&format!("ERROR:ENODEHOOKS:node:{}:", cluster.name(SECOND)))
+        );
     });
 }

@@ -12,9 +12,9 @@ const SECOND: MachineNumber = MachineNumber(2);
 /// Longer than the watcher's delay before it restarts an instance that it has restarted once.
 const LONG: Duration = Duration::from_secs(120);
 
-async fn with_web1(seed: u64, on: MachineNumber) -> SimCluster {
+async fn with_web1(seed: u64, machine: MachineNumber) -> SimCluster {
     let cluster = SimCluster::new(seed, 2).await;
-    cluster.client().done(ops::create("web1", on)).await;
+    cluster.client().done(ops::create("web1", machine)).await;
     cluster
 }
 
@@ -44,7 +44,7 @@ fn a_guest_that_dies_is_started_again() {
 }
 
 #[test]
-fn guests_of_a_whole_cluster_without_power_are_back_when_it_is() {
+fn guests_restart_after_a_cluster_wide_power_failure() {
     simulate(async {
         let mut cluster = with_web1(2, FIRST).await;
         for machine in [FIRST, SECOND] {
@@ -62,7 +62,7 @@ fn guests_of_a_whole_cluster_without_power_are_back_when_it_is() {
 
 // covers: S175 S178
 #[test]
-fn nothing_is_started_during_a_pause_nor_what_somebody_has_stopped() {
+fn a_paused_watcher_starts_nothing_and_stopped_instances_stay_down() {
     simulate(async {
         let cluster = with_web1(3, SECOND).await;
         let client = cluster.client();

@@ -25,13 +25,13 @@ fn master_of(cluster: &SimCluster) -> Option<MachineNumber> {
 }
 
 #[test]
-fn one_of_two_candidates_goes_on_with_the_witness() {
+fn one_of_two_candidates_keeps_a_quorum_with_the_witness() {
     simulate(async {
         let mut cluster = two_and_a_witness(501).await;
         cluster.client().done(ops::create("web1", SECOND)).await;
         cluster.crash(FIRST);
-        let goes_on = |cluster: &SimCluster| master_of(cluster) == Some(SECOND);
-        cluster.wait_until("the other candidate is the master", goes_on).await;
+        let second_is_master = |cluster: &SimCluster| master_of(cluster) == Some(SECOND);
+        cluster.wait_until("the other candidate is the master", second_is_master).await;
         cluster.client_at(SECOND).done(ops::create("web2", SECOND)).await;
         cluster.restart(FIRST).await;
         cluster.assert_all_well().await;
@@ -39,16 +39,16 @@ fn one_of_two_candidates_goes_on_with_the_witness() {
 }
 
 #[test]
-fn a_witness_that_is_elected_hands_over_and_begins_no_reign() {
+fn an_elected_witness_transfers_leadership_and_never_becomes_master() {
     simulate(async {
         let cluster = two_and_a_witness(502).await;
         let leader = cluster.leader().expect("somebody leads");
         let store = cluster.store_of(leader).expect("it has power");
         let witness = cluster.node(WITNESS);
         store.transfer_leadership(witness, Duration::from_secs(10)).await.expect("it is elected");
-        let by_candidate =
+        let candidate_leads =
             |cluster: &SimCluster| cluster.leader().is_some_and(|leader| leader != WITNESS);
-        cluster.wait_until("a candidate leads", by_candidate).await;
+        cluster.wait_until("a candidate leads", candidate_leads).await;
         cluster.client().done(ops::create("web1", SECOND)).await;
         assert_ne!(cluster.state().master, Some(witness));
         cluster.assert_all_well().await;
@@ -56,7 +56,7 @@ fn a_witness_that_is_elected_hands_over_and_begins_no_reign() {
 }
 
 #[test]
-fn a_witness_that_is_off_stops_nobody() {
+fn the_cluster_works_while_the_witness_is_down() {
     simulate(async {
         let mut cluster = two_and_a_witness(503).await;
         cluster.crash(WITNESS);

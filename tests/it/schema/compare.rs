@@ -102,8 +102,8 @@ impl<'a> Walk<'a> {
     fn schema(&mut self, path: &str, old: &'a Value, new: &'a Value) {
         let old_name = reference(old);
         let new_name = reference(new);
-        if let (Some(a), Some(b)) = (old_name, new_name)
-            && !self.seen.insert((a.to_owned(), b.to_owned()))
+        if let (Some(old_name), Some(new_name)) = (old_name, new_name)
+            && !self.seen.insert((old_name.to_owned(), new_name.to_owned()))
         {
             return;
         }
@@ -132,7 +132,7 @@ impl<'a> Walk<'a> {
         self.list(path, "prefixItems", old, new);
         self.part(path, "items", "[]", old, new);
         self.part(path, "additionalProperties", "{}", old, new);
-        let rest = |schema: &Map<String, Value>| -> BTreeMap<String, Value> {
+        let constraints = |schema: &Map<String, Value>| -> BTreeMap<String, Value> {
             schema
                 .iter()
                 .filter(|(key, _)| !WORDS.contains(&key.as_str()))
@@ -140,7 +140,7 @@ impl<'a> Walk<'a> {
                 .map(|(key, value)| (key.clone(), value.clone()))
                 .collect()
         };
-        if rest(old) != rest(new) {
+        if constraints(old) != constraints(new) {
             self.note(path, Change::ConstraintChanged);
         }
     }
@@ -148,21 +148,21 @@ impl<'a> Walk<'a> {
     fn fields(&mut self, path: &str, old: &'a Map<String, Value>, new: &'a Map<String, Value>) {
         let old_fields = properties(old);
         let new_fields = properties(new);
-        let old_needs = required(old);
-        let new_needs = required(new);
+        let old_required = required(old);
+        let new_required = required(new);
         for (name, old_field) in &old_fields {
-            let at = format!("{path}.{name}");
+            let field_path = format!("{path}.{name}");
             let Some(new_field) = new_fields.get(name) else {
-                self.note(&at, Change::FieldRemoved);
+                self.note(&field_path, Change::FieldRemoved);
                 continue;
             };
-            if new_needs.contains(name) && !old_needs.contains(name) {
-                self.note(&at, Change::BecameRequired);
+            if new_required.contains(name) && !old_required.contains(name) {
+                self.note(&field_path, Change::BecameRequired);
             }
-            self.schema(&at, old_field, new_field);
+            self.schema(&field_path, old_field, new_field);
         }
         for name in new_fields.keys().filter(|name| !old_fields.contains_key(*name)) {
-            if new_needs.contains(name) {
+            if new_required.contains(name) {
                 self.note(&format!("{path}.{name}"), Change::RequiredFieldAdded);
             }
         }
@@ -203,12 +203,12 @@ impl<'a> Walk<'a> {
 
     fn variant_lists(&mut self, path: &str, old: &Variants<'a>, new: &Variants<'a>) {
         for (name, old_variant) in old {
-            let at = format!("{path}.{name}");
+            let variant_path = format!("{path}.{name}");
             match (old_variant, new.get(name)) {
-                (_, None) => self.note(&at, Change::VariantRemoved),
+                (_, None) => self.note(&variant_path, Change::VariantRemoved),
                 (None, Some(None)) => {}
-                (Some(old), Some(Some(new))) => self.schema(&at, old, new),
-                _ => self.note(&at, Change::TypeChanged),
+                (Some(old), Some(Some(new))) => self.schema(&variant_path, old, new),
+                _ => self.note(&variant_path, Change::TypeChanged),
             }
         }
         for name in new.keys().filter(|name| !old.contains_key(*name)) {

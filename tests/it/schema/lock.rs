@@ -85,25 +85,29 @@ pub(super) fn verify(dir: &Path, formats: &Value, bless: bool) -> Result<(), Str
 }
 
 fn read(path: &Path) -> Result<Option<Value>, String> {
-    let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
+    let read_error = |error: io::Error| format!("cannot read {}: {error}", path.display());
     match fs::read(path) {
-        Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|error| failed(error.into())),
+        Ok(text) => {
+            serde_json::from_slice(&text).map(Some).map_err(|error| read_error(error.into()))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(error)),
+        Err(error) => Err(read_error(error)),
     }
 }
 
 fn check_released(released: &Value, formats: &Value) -> Result<(), String> {
-    let all = released["formats"].as_object().expect("a lock has formats");
-    for (name, old) in all {
+    let released_formats = released["formats"].as_object().expect("a lock has formats");
+    for (name, old) in released_formats {
         let version = |format: &Value| format["version"].as_u64().unwrap_or_default();
-        let before = version(old);
-        let now = version(&formats["formats"][name]);
-        if now < before {
-            return Err(format!("{name} was released with version {before}, now it has {now}"));
+        let released_version = version(old);
+        let current_version = version(&formats["formats"][name]);
+        if current_version < released_version {
+            return Err(format!(
+                "{name} was released with version {released_version}, now it has {current_version}"
+            ));
         }
         let changes = compare(released, formats, name);
-        if now == before && !changes.is_empty() {
+        if current_version == released_version && !changes.is_empty() {
             let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
             return Err(format!(
                 "{name} is not compatible with the release any more: {}; raise its version (for \
@@ -118,8 +122,8 @@ fn check_released(released: &Value, formats: &Value) -> Result<(), String> {
 
 /// Writes a value on one line if it fits, and its parts on lines of their own otherwise.
 fn write(value: &Value, indent: usize, text: &mut String) {
-    let line = text.len() - text.rfind('\n').map_or(0, |end| end + 1);
-    let whole = value.to_string();
+    let column = text.len() - text.rfind('\n').map_or(0, |end| end + 1);
+    let one_line = value.to_string();
     let parts: Vec<(String, &Value)> = match value {
         Value::Object(fields) => {
             fields.iter().map(|(name, part)| (format!("{}: ", json!(name)), part)).collect()
@@ -127,14 +131,14 @@ fn write(value: &Value, indent: usize, text: &mut String) {
         Value::Array(items) => items.iter().map(|part| (String::new(), part)).collect(),
         _ => Vec::new(),
     };
-    if parts.is_empty() || line + whole.len() < LINE_BYTES_MAX {
+    if parts.is_empty() || column + one_line.len() < LINE_BYTES_MAX {
         text.push_str(&whole);
         return;
     }
     let (open, close) = if value.is_array() { ('[', ']') } else { ('{', '}') };
     text.push(open);
-    for (n_before, (name, part)) in parts.into_iter().enumerate() {
-        text.push_str(if n_before == 0 { "\n" } else { ",\n" });
+    for (index, (name, part)) in parts.into_iter().enumerate() {
+        text.push_str(if index == 0 { "\n" } else { ",\n" });
         text.push_str(&" ".repeat(indent + 1));
         text.push_str(&name);
         write(part, indent + 1, text);

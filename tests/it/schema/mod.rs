@@ -41,7 +41,7 @@ fn formats() -> Value {
 }
 
 #[test]
-fn every_format_is_what_the_lock_says() {
+fn formats_match_the_lock_file() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/schema");
     let bless = std::env::var(BLESS_VARIABLE).is_ok_and(|value| value == "1");
     verify(&dir, &formats(), bless).expect("the formats are locked");
@@ -49,7 +49,7 @@ fn every_format_is_what_the_lock_says() {
 
 // A reader rejects an unknown state by its level, so only the level's format must never change.
 #[test]
-fn of_the_state_only_its_level_belongs_to_the_format_of_a_head() {
+fn the_snapshot_header_format_includes_only_the_state_level() {
     let types = &formats()["$defs"];
     let state = &types["SnapshotHead"]["properties"]["state"];
     assert_eq!(state["$ref"], "#/$defs/StateOfAnyLevel");

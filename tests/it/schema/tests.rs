@@ -14,7 +14,10 @@ fn of<T: JsonSchema>(version: u32) -> Value {
 
 fn changes<A: JsonSchema, B: JsonSchema>() -> Vec<(String, Change)> {
     let found = compare(&of::<A>(1), &of::<B>(1), "test");
-    found.into_iter().map(|found| (found.path, found.change)).collect()
+    found
+        .into_iter()
+        .map(|incompatibility| (incompatibility.path, incompatibility.change))
+        .collect()
 }
 
 /// Declares several versions of the same types, each version in its own module.
@@ -83,14 +86,14 @@ fn an_added_optional_field_is_compatible() {
 }
 
 #[test]
-fn taking_an_optional_field_away_again_is_not() {
+fn a_removed_optional_field_is_incompatible() {
     let found = changes::<optional_field_added::Outer, base::Outer>();
     assert!(found.contains(&("$.more".into(), Change::FieldRemoved)), "{found:?}");
     assert!(found.contains(&("$.inner.later".into(), Change::FieldRemoved)), "{found:?}");
 }
 
 #[test]
-fn an_added_required_field_is_incompatible_once_however_often_it_is_used() {
+fn an_added_required_field_is_reported_once_per_type() {
     let found = changes::<base::Outer, required_field_added::Outer>();
     assert_eq!(found, [("$.inner.must".into(), Change::RequiredFieldAdded)]);
 }
@@ -115,7 +118,7 @@ fn a_retyped_field_is_incompatible_even_between_numbers() {
 }
 
 #[test]
-fn variants_that_come_go_or_change_are_incompatible() {
+fn added_removed_or_changed_variants_are_incompatible() {
     let found = changes::<base::Outer, variants_changed::Outer>();
     for (path, change) in [
         ("$.kind.tuple", Change::VariantRemoved),
@@ -127,21 +130,21 @@ fn variants_that_come_go_or_change_are_incompatible() {
 }
 
 #[test]
-fn a_field_that_may_not_be_absent_any_more_is_incompatible() {
+fn a_field_that_becomes_required_is_incompatible() {
     let found = changes::<base::Outer, became_required::Outer>();
     assert!(found.contains(&("$.inner.maybe".into(), Change::BecameRequired)), "{found:?}");
 }
 
 #[test]
-fn words_for_people_are_not_locked() {
+fn doc_comments_are_not_locked() {
     /// Some words.
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is looked at")]
-    struct Told {
+    struct Documented {
         /// A field with the name of a keyword.
         description: String,
     }
-    let schema = &of::<Told>(1)["$defs"]["Told"];
+    let schema = &of::<Documented>(1)["$defs"]["Documented"];
     assert!(schema["properties"]["description"]["type"].is_string(), "{schema}");
     assert!(!schema.to_string().contains("keyword") && !schema.to_string().contains("words"));
 }
@@ -150,8 +153,8 @@ fn words_for_people_are_not_locked() {
 fn before_a_release_every_change_only_has_to_be_blessed() {
     let dir = tempfile::tempdir().expect("a directory");
     for formats in [of::<base::Outer>(1), of::<required_field_added::Outer>(1)] {
-        let refused = verify(dir.path(), &formats, false).expect_err("not blessed");
-        assert!(refused.contains("GANTRY_BLESS=1"), "{refused}");
+        let error = verify(dir.path(), &formats, false).expect_err("not blessed");
+        assert!(error.contains("GANTRY_BLESS=1"), "{error}");
         verify(dir.path(), &formats, true).expect("written");
         verify(dir.path(), &formats, false).expect("the same");
     }
@@ -164,13 +167,13 @@ fn after_a_release_an_incompatible_change_needs_a_higher_version() {
     fs::copy(dir.path().join(CURRENT), dir.path().join(RELEASED)).expect("released");
 
     verify(dir.path(), &of::<optional_field_added::Outer>(2), true).expect("compatible");
-    let refused = verify(dir.path(), &of::<required_field_added::Outer>(2), true);
-    let refused = refused.expect_err("even if it is blessed");
-    assert!(refused.contains("$.inner.must: required field added"), "{refused}");
+    let result = verify(dir.path(), &of::<required_field_added::Outer>(2), true);
+    let error = result.expect_err("even if it is blessed");
+    assert!(error.contains("$.inner.must: required field added"), "{error}");
     verify(dir.path(), &of::<optional_field_added::Outer>(2), false).expect("nothing was written");
     verify(dir.path(), &of::<required_field_added::Outer>(3), true).expect("another version");
-    let fell = verify(dir.path(), &of::<base::Outer>(1), true).expect_err("a lower version");
-    assert!(fell.contains("was released with version"), "{fell}");
+    let error = verify(dir.path(), &of::<base::Outer>(1), true).expect_err("a lower version");
+    assert!(error.contains("was released with version"), "{error}");
 }
 
 #[test]

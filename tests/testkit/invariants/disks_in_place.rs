@@ -9,20 +9,22 @@ use super::name_in_worlds;
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let is_fake = |template| matches!(template, DiskTemplate::Fake | DiskTemplate::FakeMirrored);
-    let fakes = state.instances.values().filter(|instance| is_fake(instance.disk_template));
-    for (instance, node) in fakes.flat_map(|i| i.nodes().map(move |node| (i, node))) {
+    let instances = state.instances.values().filter(|instance| is_fake(instance.disk_template));
+    for (instance, node) in
+        instances.flat_map(|instance| instance.nodes().map(move |node| (instance, node)))
+    {
         let node = name_in_worlds(state, node);
         for disk in &instance.disks {
             let found = disks.iter().find(|found| found.disk == disk.uuid && found.node == node);
             let name = format!("disk {} of {}", disk.index, instance.name);
             match found {
                 Some(found) if found.whole && found.size == disk.size => {}
-                Some(found) => wrong.push(format!("{name} is not as it should be: {found:?}")),
-                None => wrong.push(format!("{name} is not on {node}")),
+                Some(found) => violations.push(format!("{name} is not as it should be: {found:?}")),
+                None => violations.push(format!("{name} is not on {node}")),
             }
         }
     }
-    wrong
+    violations
 }

@@ -31,16 +31,16 @@ fn conflicts(held: Vec<(LockName, LockMode, JobId)>) -> Vec<String> {
     for (name, mode, job) in held {
         by_level.entry(name.level).or_default().push((name, mode, job));
     }
-    let mut wrong = Vec::new();
-    for holders in by_level.values() {
-        for (i, (name, mode, job)) in holders.iter().enumerate() {
-            for (other_name, other_mode, other_job) in &holders[..i] {
+    let mut violations = Vec::new();
+    for owners in by_level.values() {
+        for (i, (name, mode, job)) in owners.iter().enumerate() {
+            for (other_name, other_mode, other_job) in &owners[..i] {
                 let overlap = name == other_name
                     || name.member == LockMember::Set
                     || other_name.member == LockMember::Set;
                 let excludes = [mode, other_mode].contains(&&LockMode::Exclusive);
                 if overlap && excludes && job != other_job {
-                    wrong.push(format!(
+                    violations.push(format!(
                         "job {job} holds {name} ({}) and job {other_job} holds {other_name} ({})",
                         mode.as_str(),
                         other_mode.as_str()
@@ -49,7 +49,7 @@ fn conflicts(held: Vec<(LockName, LockMode, JobId)>) -> Vec<String> {
             }
         }
     }
-    wrong
+    violations
 }
 
 #[cfg(test)]
@@ -62,12 +62,13 @@ mod tests {
     }
 
     #[test]
-    fn it_finds_two_exclusive_owners_and_a_member_held_beside_its_set() {
+    fn conflicts_are_found_between_owners_and_between_a_set_and_its_member() {
         let name = LockName::instance(&crate::ops::instance_name("web1"));
         let set = LockName::set(name.level);
         assert!(in_rows(&[row(name.clone(), LockMode::Shared, &[1, 2])]).is_empty());
         assert_eq!(in_rows(&[row(name.clone(), LockMode::Exclusive, &[1, 2])]).len(), 1);
-        let beside = [row(set, LockMode::Exclusive, &[1]), row(name, LockMode::Shared, &[2])];
-        assert_eq!(in_rows(&beside).len(), 1);
+        let set_and_member =
+            [row(set, LockMode::Exclusive, &[1]), row(name, LockMode::Shared, &[2])];
+        assert_eq!(in_rows(&set_and_member).len(), 1);
     }
 }

@@ -8,10 +8,13 @@ use gantry_hv::fake::FakeRunning;
 /// Checks the invariant. It holds at all times.
 #[must_use]
 pub fn check(running: &[FakeRunning]) -> Vec<String> {
-    let mut places: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut nodes_by_instance: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for guest in running.iter().filter(|guest| guest.executes) {
-        places.entry(guest.instance).or_default().push(&guest.node);
+        nodes_by_instance.entry(guest.instance).or_default().push(&guest.node);
     }
-    places.retain(|_, nodes| nodes.len() > 1);
-    places.iter().map(|(instance, nodes)| format!("{instance} runs on {nodes:?}")).collect()
+    nodes_by_instance.retain(|_, nodes| nodes.len() > 1);
+    nodes_by_instance
+        .iter()
+        .map(|(instance, nodes)| format!("{instance} runs on {nodes:?}"))
+        .collect()
 }

@@ -11,7 +11,7 @@ use super::name_in_worlds;
 /// own.
 #[must_use]
 pub fn check(state: &ClusterState, running: &[FakeRunning]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for instance in state.instances.values() {
         let found: Vec<_> =
             running.iter().filter(|guest| guest.instance == instance.uuid).collect();
@@ -20,19 +20,20 @@ pub fn check(state: &ClusterState, running: &[FakeRunning]) -> Vec<String> {
         match (instance.admin_state, found.as_slice()) {
             (AdminState::Up, [guest]) if guest.node == node => {
                 if guest.epoch != instance.run_epoch {
-                    let runs = guest.epoch;
-                    let last = instance.run_epoch;
-                    wrong.push(format!("{name} runs under epoch {runs}, the last is {last}"));
+                    let actual = guest.epoch;
+                    let latest = instance.run_epoch;
+                    violations
+                        .push(format!("{name} runs under epoch {actual}, the last is {latest}"));
                 }
             }
             (AdminState::Up, found) => {
-                wrong.push(format!("{name} is to run on {node} and runs at {found:?}"));
+                violations.push(format!("{name} is to run on {node} and runs at {found:?}"));
             }
             (AdminState::Down | AdminState::Offline, []) => {}
             (AdminState::Down | AdminState::Offline, found) => {
-                wrong.push(format!("{name} is not to run and does: {found:?}"));
+                violations.push(format!("{name} is not to run and does: {found:?}"));
             }
         }
     }
-    wrong
+    violations
 }

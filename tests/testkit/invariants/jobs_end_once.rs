@@ -17,11 +17,11 @@ pub struct History {
 impl History {
     /// Checks that no ended job has changed. Call it with every state.
     pub fn observe(&mut self, state: &ClusterState) -> Vec<String> {
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         for (id, record) in &state.jobs {
             match self.ended.get(id) {
                 Some(first) if first != record => {
-                    wrong.push(format!(
+                    violations.push(format!(
                         "job {id} had ended as {} and is {} now",
                         first.status(),
                         record.status()
@@ -34,22 +34,22 @@ impl History {
                 None => {}
             }
         }
-        wrong
+        violations
     }
 }
 
 /// Checks that every acknowledged job exists and has ended. Call it once the cluster is idle.
 #[must_use]
 pub fn all_ended(state: &ClusterState, acknowledged: &BTreeSet<JobId>) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for id in acknowledged {
         match state.jobs.get(id) {
-            None => wrong.push(format!("job {id} was acknowledged and is lost")),
+            None => violations.push(format!("job {id} was acknowledged and is lost")),
             Some(job) if !job.status().is_final() || job.end.is_none() => {
-                wrong.push(format!("job {id} has not ended: {}", job.status()));
+                violations.push(format!("job {id} has not ended: {}", job.status()));
             }
             Some(_) => {}
         }
     }
-    wrong
+    violations
 }

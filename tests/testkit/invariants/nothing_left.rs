@@ -10,22 +10,22 @@ use super::name_in_worlds;
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeRunning]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for found in disks {
-        let belongs = state.instances.values().any(|instance| {
+        let is_configured = state.instances.values().any(|instance| {
             instance.disks.iter().any(|disk| disk.uuid == found.disk)
                 && instance.nodes().any(|node| name_in_worlds(state, node) == found.node)
         });
-        if !belongs && !was_said(state, found) {
-            wrong.push(format!("a disk is left: {found:?}"));
+        if !is_configured && !was_said(state, found) {
+            violations.push(format!("a disk is left: {found:?}"));
         }
     }
     for guest in running {
         if !state.instances.contains_key(&guest.instance) {
-            wrong.push(format!("a guest is left: {guest:?}"));
+            violations.push(format!("a guest is left: {guest:?}"));
         }
     }
-    wrong
+    violations
 }
 
 /// Whether a job names the disk as one that it could not remove.

@@ -13,14 +13,14 @@ pub fn in_state(state: &ClusterState) -> Vec<String> {
 /// Checks the rows of the lock table. This only holds once all jobs have ended.
 #[must_use]
 pub fn in_rows(state: &ClusterState, rows: &[LockRow]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for row in rows {
         let waiting = row.pending.iter().flat_map(|(_, jobs)| jobs);
         for job in row.owners.iter().chain(waiting) {
             if !state.unfinished.contains(job) {
-                wrong.push(format!("job {job} has ended and is in the table at {}", row.name));
+                violations.push(format!("job {job} has ended and is in the table at {}", row.name));
             }
         }
     }
-    wrong
+    violations
 }

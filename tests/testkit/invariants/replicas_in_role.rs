@@ -10,21 +10,25 @@ use super::name_in_worlds;
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
 pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for found in disks {
         let Some(replica) = found.replica else { continue };
-        let owner = state.instances.values().find(|i| i.disks.iter().any(|d| d.uuid == found.disk));
+        let owner = state
+            .instances
+            .values()
+            .find(|instance| instance.disks.iter().any(|disk| disk.uuid == found.disk));
         // A different invariant reports orphaned disks.
         let Some(instance) = owner else { continue };
-        let is_home = name_in_worlds(state, instance.primary) == found.node;
-        let fits = match replica.role {
-            Some(MirrorRole::Primary) => is_home && replica.in_sync,
+        let is_on_primary = name_in_worlds(state, instance.primary) == found.node;
+        let is_valid = match replica.role {
+            Some(MirrorRole::Primary) => is_on_primary && replica.in_sync,
             Some(MirrorRole::Shared) => false,
             Some(MirrorRole::Secondary) | None => true,
         };
-        if !fits {
-            wrong.push(format!("a replica of a disk of {} stands wrong: {found:?}", instance.name));
+        if !is_valid {
+            violations
+                .push(format!("a replica of a disk of {} stands wrong: {found:?}", instance.name));
         }
     }
-    wrong
+    violations
 }
