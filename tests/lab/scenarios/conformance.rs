@@ -1,5 +1,5 @@
-//! The conformance suites of `storage/tests/it/lab.rs` on the real tools. Those of the hypervisors
-//! are in the scripts `containers` and `xen`.
+//! Runs the conformance suites of `storage/tests/it/lab.rs` against the real tools. The hypervisor
+//! suites are in the scripts `containers` and `xen`.
 
 use gantry_lab::{Hardware, Machine, boot};
 

@@ -1,14 +1,14 @@
-//! What is on a disk: zeros when it is new, every byte after a copy, and nothing that the node
-//! reads.
+//! Checks the contents of disks: a new disk is zeroed, a copy keeps every byte, and the node never
+//! interprets a guest's data.
 
 use gantry_lab::{DiskModel, Hardware, Machine, boot, form_cluster, setting};
 
 const ADD: &str = "gantry instance add --no-nics --no-install";
 
-/// The device of the only disk, for use inside a word.
+/// The device path of the only disk, as a shell expression that can be embedded in a word.
 const DISK: &str = "$(echo /dev/xenvg/*.disk0)";
 
-/// The volume groups are on devices that a former guest has filled.
+/// Boots a cluster whose volume groups are on devices that still hold a former guest's data.
 fn cluster<const N: usize>(group: &str) -> [Machine; N] {
     let machines = boot(Hardware::Plain);
     for machine in &machines {

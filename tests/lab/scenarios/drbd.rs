@@ -1,4 +1,4 @@
-//! Replicated disks: the commands and repairs of `docs/drbd.md`.
+//! Scenarios for DRBD disks: the commands and repairs of `docs/drbd.md`.
 //!
 //! covers: V17 V19 V28 S19 S22 S28 S53 S66 S106 S113 S115 S121 S176 C77 C78 C125 D60 D86 D87 D88
 
@@ -18,7 +18,7 @@ pub(crate) fn cluster<const N: usize>() -> [Machine; N] {
     machines
 }
 
-/// `web1` has booted once, with its replicas on the last two nodes.
+/// Boots a cluster in which `web1` has booted once, with its replicas on the last two nodes.
 fn cluster_with_guest<const N: usize>() -> [Machine; N] {
     let machines = cluster();
     machines[0].add_guest(&format!("-t drbd -n lab{}:lab{N} -s 16M", N - 1));
@@ -31,7 +31,7 @@ pub(crate) fn assert_in_sync(primary: &Machine) {
     primary.run(STATE).assert_matches(IN_SYNC);
 }
 
-/// Removes `web1`. Nothing of it may be left, and no kernel may have had a fault.
+/// Removes `web1`, then checks that nothing is left of it and that no kernel logged a fault.
 pub(crate) fn remove_and_check(machines: &[&Machine]) {
     machines[0].remove_guest();
     for machine in machines {
@@ -41,7 +41,8 @@ pub(crate) fn remove_and_check(machines: &[&Machine]) {
     }
 }
 
-/// `verify` reports a code, and no longer after the command that it names has run on `node`.
+/// Checks that `verify` reports `code`, runs the command that it recommends on `node`, and waits
+/// for the finding to clear.
 #[track_caller]
 fn follow_advice(master: &Machine, code: &str, node: &Machine) {
     // Some findings are warnings, which leave the exit code at 0.
@@ -78,7 +79,7 @@ fn an_export_of_a_running_guest_is_imported_onto_both_replicas() {
     lab1.run("gantry backup export -n lab2 --noshutdown web1");
     lab1.remove_guest();
     lab1.run("gantry backup import -t drbd -n lab1:lab2 --no-start --src-dir web1 web1");
-    // DRBD writes past the page cache of its volume.
+    // DRBD bypasses the page cache of its backing volume.
     lab2.run("dd if=$(echo /dev/xenvg/*disk0_data) of=/tmp/start iflag=direct count=2");
     lab2.run("od -An -tu4 -j 512 -N 4 /tmp/start").assert_is("1");
     remove_and_check(&[&lab1, &lab2]);

@@ -1,10 +1,10 @@
-//! Disks on plain logical volumes, as in `docs/storage.md`.
+//! Scenarios for disks on plain logical volumes; see `docs/storage.md`.
 //!
 //! covers: S73 S74
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-/// One node with the volume group `xenvg`.
+/// Boots a one-node cluster with the volume group `xenvg`.
 pub(crate) fn cluster() -> Machine {
     let [lab] = boot(Hardware::Plain);
     lab.create_volume_group();
@@ -12,7 +12,7 @@ pub(crate) fn cluster() -> Machine {
     lab
 }
 
-/// A volume group on `/dev/loop1` and the following devices, of 64 MiB each.
+/// Creates a volume group on `n_devices` loop devices of 64 MiB each, starting at `/dev/loop1`.
 fn create_group_on_loops(lab: &Machine, name: &str, n_devices: u32) {
     lab.run("modprobe loop");
     for number in 1..=n_devices {

@@ -1,4 +1,4 @@
-//! Network settings, checked with packets.
+//! Scenarios that check network settings by sending packets.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -24,7 +24,7 @@ impl<'a> Guest<'a> {
     }
 
     fn succeeds(&self, command: &str) -> bool {
-        // A console repeats earlier output.
+        // The console replays earlier output, so each command needs a unique marker.
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let mark = format!("exit{}=", NEXT.fetch_add(1, Ordering::Relaxed));
         let output = self.master.run(&format!(
@@ -72,7 +72,7 @@ fn add_neighbour(lab: &Machine) {
     );
 }
 
-/// The switch `ovs`, with 10.9.0.100 in VLAN 100 and 10.9.0.200 in VLAN 200.
+/// Starts the switch `ovs`, with 10.9.0.100 in VLAN 100 and 10.9.0.200 in VLAN 200.
 fn start_switch(lab: &Machine) {
     lab.run("/usr/share/openvswitch/scripts/ovs-ctl start --system-id=lab; ovs-vsctl add-br ovs");
     for vlan in [100, 200] {
@@ -259,7 +259,7 @@ fn a_container_on_open_vswitch_is_in_its_vlan_also_after_it_has_rebooted() {
         lab.refuses("ip netns exec v200 busybox ping -c 3 -W 3 10.9.0.2", "100% packet loss");
     };
     check();
-    // It is killed together with the container.
+    // This command is killed together with the container.
     drop(lab.try_run(&format!("nsenter -p -t {init} busybox reboot -f")));
     check();
 

@@ -1,4 +1,4 @@
-//! After a failover on shared storage, the old node cannot write.
+//! Scenarios that check that the old node cannot write after a failover on shared storage.
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
@@ -18,7 +18,7 @@ fn cluster_on_nfs(options: &str) -> [Machine; 2] {
     machines
 }
 
-/// A script that writes to the disk of an instance, on the node that has it now.
+/// Returns a script that writes to the instance's disk on its current primary node.
 fn write_to(master: &Machine, instance: &str) -> String {
     let device = master.run(&format!("gantry instance activate-disks {instance} | cut -d: -f3"));
     format!("dd if=/dev/urandom of={} count=1 oflag=direct conv=nocreat", device.text())
@@ -39,7 +39,7 @@ fn an_old_node_that_keeps_an_image_open_is_refused_or_blocklisted() {
     lab2.refuses(&write, "error");
 }
 
-/// Ceph forgets a client that is cut off, so a failover only knows those that were recorded.
+/// Ceph forgets a client that is cut off, so a failover can only blocklist the recorded clients.
 #[test]
 #[ignore = "needs the lab"]
 fn the_clients_of_a_conversion_and_of_an_activation_are_recorded() {

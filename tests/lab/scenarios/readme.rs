@@ -1,14 +1,14 @@
-//! Runs the lines of the README as they are written there.
+//! Runs the commands of the README exactly as they are written there.
 
 use gantry_lab::{Container, Network, Shell, repository};
 use tempfile::TempDir;
 
-/// What an ordinary Debian server has before the README begins.
+/// The packages that an ordinary Debian server already has when the README starts.
 const SERVER_PACKAGES: &str = "systemd-sysv dbus ifupdown iproute2 procps openssh-client";
 
 const SITE: &str = "cloud.debian.org";
 
-/// The indented blocks of a section.
+/// Returns the indented code blocks of the README section that starts with `heading`.
 fn code_blocks<const N: usize>(heading: &str) -> [String; N] {
     let readme = std::fs::read_to_string(repository().join("README.md")).expect("can be read");
     let section =
@@ -54,8 +54,7 @@ fn boot_server(network: &Network, image: &str, site: &TempDir, number: u8) -> Co
     server
 }
 
-/// The program is built and the packages are installed beforehand; all other lines have their
-/// effect.
+/// The program is built and the packages are installed beforehand; all other commands really run.
 #[test]
 #[ignore = "needs the lab, and systemd-container"]
 fn the_first_cluster_ends_in_an_ssh_login() {
@@ -90,7 +89,7 @@ fn the_first_cluster_ends_in_an_ssh_login() {
     node1.run("gnt-cluster verify");
 }
 
-/// It tests the last commit, and builds it from nothing. The crates come from the host's cache.
+/// Builds the last commit from scratch and tests it. The crates come from the host's cache.
 #[test]
 #[ignore = "needs the lab"]
 fn the_two_commands_need_only_rust_and_a_c_compiler() {
@@ -117,6 +116,6 @@ fn the_two_commands_need_only_rust_and_a_c_compiler() {
     user.run(&demo).assert_matches("^== Done");
     let tested = user.run(&test);
     tested.assert_matches("ignored, needs QEMU");
-    // The demo has built it.
+    // The demo has already compiled the dependencies.
     tested.assert_lacks("Compiling openraft");
 }

@@ -1,11 +1,11 @@
-//! Disks outside the nodes, as in `docs/shared-storage.md`: Ceph, Gluster, providers, block
-//! devices.
+//! Scenarios for shared storage (Ceph, Gluster, ExtStorage providers, block devices); see
+//! `docs/shared-storage.md`.
 //!
 //! covers: S30 S31 S32 D9 D36 D37 D38 D39 D40 D77 X85 X86 X87 X88 X89 H169
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-/// The only image.
+/// The only RBD image, as a shell expression.
 const IMAGE: &str = "rbd/guests/$(rbd ls rbd/guests)";
 
 const ADD: &str = "gantry instance add --no-nics -n lab1";
@@ -34,10 +34,10 @@ pub(crate) fn cluster_with_gluster<const N: usize>() -> [Machine; N] {
     machines
 }
 
-/// Backs `web1` up, changes it a little, and checks that the next backup reads only that.
+/// Backs up `web1`, writes a little, and checks that the next backup reads only the changes.
 fn back_up_twice(lab: &Machine) {
     let write = format!("rbd bench --io-type write --io-threads 1 {IMAGE}");
-    // Of an object that is new, Ceph reports everything up to the end of the write.
+    // For a new object, Ceph reports everything up to the end of the write as changed.
     lab.run(&format!("{write} --io-pattern seq --io-size 4M --io-total 8M"));
     lab.run("gantry backup create web1");
     lab.run(&format!("{write} --io-pattern rand --io-size 64K --io-total 128K"));

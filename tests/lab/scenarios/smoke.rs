@@ -76,7 +76,7 @@ fn gluster() {
     lab.run("find /srv/brick -name '*.0'").assert_is("");
 }
 
-/// The kernel's KVM runs the guest, on the SVM that the machine's own QEMU emulates.
+/// The guest runs under real KVM, using the AMD SVM extension that the lab's QEMU emulates.
 #[test]
 #[ignore = "needs the lab"]
 fn kvm() {

@@ -1,10 +1,10 @@
-//! Disks on thin volumes, as in `docs/storage.md` and `docs/backups.md`.
+//! Scenarios for disks on thin volumes; see `docs/storage.md` and `docs/backups.md`.
 
 use crate::lvm::cluster;
 
 const CREATE_POOL: &str = "lvcreate -q -T -L 32M xenvg/thin";
 
-/// The device of the only disk, for use inside a word.
+/// The device path of the only disk, as a shell expression that can be embedded in a word.
 const DISK: &str = "$(echo /dev/xenvg/*.disk0)";
 
 #[test]

@@ -1,4 +1,4 @@
-//! Gantry on the lab's machines.
+//! Sets up a Gantry cluster and a guest on the lab's machines.
 
 use crate::machine::{Hardware, Machine};
 
@@ -7,8 +7,8 @@ const POLICY: &str = "--ipolicy-bounds-specs \
     min:memory-size=32,cpu-count=1,disk-count=0,disk-size=1,nic-count=0,spindle-use=0/\
     max:memory-size=32768,cpu-count=8,disk-count=16,disk-size=1048576,nic-count=8,spindle-use=12";
 
-/// Makes a cluster with these options of `cluster init`. The first machine is the master, and the
-/// only voter: emulated machines on a busy host would lose elections. Guests have 32 MiB.
+/// Creates a cluster, passing `options` to `cluster init`. The first machine is the master and the
+/// only voter, because emulated machines on a busy host would lose elections. Guests have 32 MiB.
 pub fn form_cluster(machines: &[Machine], options: &str) {
     let (master, others) = machines.split_first().expect("there is a machine");
     master.run(&format!(
@@ -33,7 +33,7 @@ impl Machine {
             Hardware::Plain => "",
             Hardware::Xen => "GANTRY_TEST_SLOW_MACHINE=1 ",
         };
-        // The machines have no systemd, which would offer the device.
+        // The machines have no systemd, which would normally provide /dev/net/tun.
         if self.hardware() == Hardware::Plain {
             self.run("modprobe tun");
         }

@@ -1,5 +1,5 @@
-//! Debian with systemd in containers. Unlike an emulated machine, one can boot a full Linux guest
-//! in a minute or two.
+//! Containers that run Debian with systemd. Unlike an emulated machine, a container can boot a full
+//! Linux guest in a minute or two.
 
 use std::fs::File;
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::shell::Shell;
 
-/// A network namespace with a switch and no way out. It derefs to a shell on its router,
+/// An isolated network namespace with a switch. It derefs to a shell on its router,
 /// 192.0.2.254.
 pub struct Network {
     name: String,
@@ -20,14 +20,14 @@ pub struct Network {
 /// shell in `/root`.
 pub struct Container {
     nspawn: Child,
-    /// Of its systemd, once it is known.
+    /// The process id of the container's systemd, once it is known.
     pid: Option<String>,
     root: TempDir,
     shell: Shell,
 }
 
 impl Network {
-    /// The namespace and all processes in it end with the value.
+    /// Creates the namespace. Dropping the value deletes it and kills its processes.
     pub fn create() -> Self {
         let name = format!("gantry-lab-{}", std::process::id());
         Shell::host().run(&format!("ip netns add {name}"));
@@ -113,7 +113,7 @@ impl Drop for Container {
             let console = format!("tail {}/console", self.root.path().display());
             println!("{}", Shell::host().try_run(&console).text());
         }
-        // The end of its first process ends all others.
+        // Killing the container's init kills all its other processes.
         let pid = self.pid.take().unwrap_or_else(|| self.nspawn.id().to_string());
         clean_up(&format!("kill -9 {pid}"));
         self.nspawn.wait().expect("it is our child");

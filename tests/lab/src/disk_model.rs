@@ -1,4 +1,4 @@
-//! Random operations on the disks of one instance. After each, every byte is compared with a model.
+//! Applies random operations to an instance's disks and compares every byte with a model.
 
 use std::fmt::Write as _;
 
@@ -18,7 +18,7 @@ type Content = [Vec<u8>; 2];
 #[derive(Clone, Copy, Debug)]
 enum Operation {
     Grow,
-    /// Without Gantry, as some OS scripts do.
+    /// Grows the volume without Gantry, as some OS scripts do.
     Enlarge,
     Snapshot,
     Convert,
@@ -31,7 +31,7 @@ enum Operation {
     DetachAndAttach,
 }
 
-/// The stopped instance `web1`, and what its disks and its newest backup must contain.
+/// A model of the stopped instance `web1`: the expected content of its disks and its newest backup.
 ///
 /// The cluster needs the fake hypervisor, and one repository that both nodes reach.
 pub struct DiskModel<'a> {
@@ -190,7 +190,7 @@ impl<'a> DiskModel<'a> {
         self.overwrite(before);
     }
 
-    /// A disk keeps its size, and has zeros where the older content ends.
+    /// Replaces the model's content with `older`. A disk keeps its size and is padded with zeros.
     fn overwrite(&mut self, older: Content) {
         for (disk, mut content) in self.disks.iter_mut().zip(older) {
             content.resize(disk.len().max(content.len()), 0);
@@ -225,7 +225,7 @@ impl<'a> DiskModel<'a> {
             let (size, checksum) = found.text().split_once('\n').expect("two lines");
             let size: usize = size.parse().expect("a number");
             let disk = &mut self.disks[index];
-            // Storage may round a disk up to its extents. What it adds must be zeros.
+            // Storage may round a disk up to whole extents. The added space must be zeroed.
             let sizes = disk.len()..=disk.len().next_multiple_of(4 * MIB);
             assert!(sizes.contains(&size), "disk {index} has {size} bytes instead of {sizes:?}");
             disk.resize(size, 0);

@@ -1,8 +1,8 @@
 //! The lab's harness: emulated Debian machines with real LVM, DRBD, Ceph, Gluster and Xen.
 //!
-//! A scenario is a test in `scenarios/`. It boots its own [`Machine`]s, which end with it, and runs
-//! commands in their [`Shell`]. A command that fails ends the scenario. `cargo xtask lab NAME`
-//! builds what scenarios need, and runs those whose name begins with NAME.
+//! A scenario is a test in `scenarios/`. It boots its own [`Machine`]s, which stop when it ends,
+//! and runs commands in their [`Shell`]. A failing command fails the scenario.
+//! `cargo xtask lab NAME` builds what scenarios need, and runs those whose name begins with NAME.
 //!
 //! The shell scripts beside this crate build the images, and hold QEMU's command line.
 
@@ -22,7 +22,7 @@ pub use disk_model::DiskModel;
 pub use machine::{Hardware, Machine, boot};
 pub use shell::{Output, Shell, repository};
 
-/// A number from the environment, such as `SEED`.
+/// Reads a number from an environment variable, such as `SEED`.
 pub fn setting(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
 }

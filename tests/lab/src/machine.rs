@@ -8,16 +8,16 @@ use tempfile::TempDir;
 
 use crate::shell::{Shell, poll, repository};
 
-/// The machines of a scenario use a range of ports on loopback for ssh and their cables. The ranges
-/// are below those that the kernel hands out.
+/// Each scenario uses a range of loopback ports for ssh and for the links between its machines. The
+/// ranges are below the kernel's ephemeral ports.
 const FIRST_PORT: u16 = 24_000;
 const PORTS_PER_SCENARIO: u16 = 40;
 const SCENARIOS_MAX: u16 = 50;
 
-/// The fourth disk is that of `tests/lab/programs`.
+/// Mounts the fourth disk, which `tests/lab/programs` builds.
 const MOUNT_PROGRAMS: &str = "mount -o ro /dev/vdd /opt; mount --bind /opt/usr/local /usr/local";
 
-/// The kernel of Xen's guests is large and rarely needed. The modules are those of DRBD 9.
+/// Skips the kernel for Xen guests, which is large and rarely needed. `usr` has the DRBD 9 modules.
 const COPY_FILES: &str =
     "tar -C /opt -c --exclude vmlinux --exclude usr/local srv usr | tar -C / -x";
 
@@ -91,7 +91,7 @@ impl PortRange {
 }
 
 impl Machine {
-    /// 1, 2 or 3.
+    /// The machine's number: 1, 2 or 3.
     pub fn number(&self) -> u16 {
         self.number
     }
@@ -100,7 +100,7 @@ impl Machine {
         self.hardware
     }
 
-    /// Pulls the plug.
+    /// Cuts the power by killing QEMU.
     pub fn power_off(&mut self) {
         if let Some(mut qemu) = self.qemu.take() {
             qemu.kill().and_then(|()| qemu.wait()).expect("QEMU can be killed");

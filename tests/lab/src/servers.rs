@@ -44,7 +44,7 @@ impl Machine {
         self.run(START_CEPH);
     }
 
-    /// Exports `/srv/nfs`. The lease is the usual one; the grace time after the start is short.
+    /// Exports `/srv/nfs` with the default lease time and a short grace period.
     pub fn start_nfs(&self) {
         self.run(
             "mkdir -p /srv/nfs /run/rpcbind; modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; \
@@ -54,7 +54,7 @@ impl Machine {
         self.run("rpc.mountd; rpc.nfsd --grace-time 10 4");
     }
 
-    /// Mounts that export. The options name the version.
+    /// Mounts the export of `start_nfs` on `directory`. `options` must name the NFS version.
     pub fn mount_nfs(&self, directory: &str, options: &str) {
         let export = if options.contains("vers=3") { "/srv/nfs" } else { "/" };
         self.run(&format!(

@@ -1,4 +1,4 @@
-//! Commands, and assertions about their outcome.
+//! Runs shell commands and makes assertions about their outcome.
 
 use std::fmt;
 use std::io::{Read, Seek};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use regex::bytes::RegexBuilder;
 
-/// The longest command is a conformance suite of Ceph, or a build, on a busy host.
+/// Long enough for the slowest commands on a busy host: Ceph's conformance suite, or a build.
 const COMMAND_TIMEOUT: &str = "45m";
 
 /// How long a condition may take to become true. Only a scenario that fails waits that long.
@@ -16,25 +16,27 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Exit codes from this one on come from `timeout`, the shell, a signal or ssh, not from a refusal.
+/// Exit codes from here upward come from `timeout`, the shell, a signal or ssh, not from the
+/// command.
 const FIRST_RESERVED_CODE: i32 = 124;
 
 /// The exit code of a Rust program that has panicked.
 const PANIC_CODE: i32 = 101;
 
-/// The root of Gantry's source.
+/// Returns the root directory of the repository.
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/lab")
 }
 
-/// Runs bash scripts somewhere. A script fails if any of its commands does, even in a pipeline.
+/// Runs bash scripts on the host, a machine or a container. A script fails if any of its commands
+/// does, even in a pipeline.
 pub struct Shell {
     name: String,
-    /// The words before the script.
+    /// The command line that the script is appended to.
     launcher: Vec<String>,
 }
 
-/// What a script has printed.
+/// The exit code and output of a script.
 pub struct Output {
     script: String,
     exit_code: Option<i32>,
@@ -43,12 +45,13 @@ pub struct Output {
 }
 
 impl Shell {
-    /// A shell whose scripts are the last argument of `launcher`. The name is for the transcript.
+    /// Creates a shell that passes each script as the last argument of `launcher`. `name` labels it
+    /// in the transcript.
     pub fn new(name: &str, launcher: &[&str]) -> Self {
         Self { name: name.to_owned(), launcher: launcher.iter().map(|&word| word.into()).collect() }
     }
 
-    /// The machine that runs the scenario, in the root of the repository.
+    /// Returns a shell on the machine that runs the scenario, in the root of the repository.
     pub fn host() -> Self {
         Self::new("host", &["bash", "-c"])
     }
@@ -86,16 +89,16 @@ impl Shell {
         self.run(script).assert_matches(r"^test result: ok\. [1-9]");
     }
 
-    /// Creates or replaces a file. Its last line gets a line break.
+    /// Creates or replaces a file, ending it with a newline.
     #[track_caller]
     pub fn write(&self, path: &str, text: &str) {
         self.run(&format!("cat >{path} <<'END'\n{}\nEND", text.trim_end()));
     }
 
-    /// Runs a script whose exit code the caller judges.
+    /// Runs a script and leaves it to the caller to check the exit code.
     #[must_use]
     pub fn try_run(&self, script: &str) -> Output {
-        // Files, because a daemon that the script leaves behind would keep a pipe open.
+        // Use files, because a daemon started by the script would keep a pipe open.
         let files = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file"));
         let [stdout, stderr] = files.each_ref().map(|file| file.try_clone().expect("a descriptor"));
         let status = Command::new("timeout")
@@ -129,7 +132,7 @@ impl Shell {
     }
 }
 
-/// The first value that is accepted, or the last one before the timeout.
+/// Calls `check` until its result is accepted or `WAIT_TIMEOUT` expires. Returns the last result.
 pub(crate) fn poll<T>(mut look: impl FnMut() -> T, is_accepted: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
@@ -147,7 +150,7 @@ impl Output {
         self.exit_code == Some(0)
     }
 
-    /// The standard output, without white space around it.
+    /// The standard output, with surrounding whitespace removed.
     pub fn text(&self) -> &str {
         self.stdout.trim()
     }
@@ -159,25 +162,25 @@ impl Output {
         token.unwrap_or_else(|| panic!("there is no token: {self}"))
     }
 
-    /// Asserts that [`text`](Self::text) is exactly this.
+    /// Asserts that [`text`](Self::text) equals `expected`.
     #[track_caller]
     pub fn assert_is(&self, expected: &str) {
         assert!(self.text() == expected, "expected {expected:?}, but {self}");
     }
 
-    /// Asserts that a regular expression matches in the output or in the errors.
+    /// Asserts that the regular expression matches stdout or stderr.
     #[track_caller]
     pub fn assert_matches(&self, pattern: &str) {
         assert!(self.matches(pattern), "expected /{pattern}/, but {self}");
     }
 
-    /// Asserts that it matches in neither.
+    /// Asserts that the regular expression matches neither stdout nor stderr.
     #[track_caller]
     pub fn assert_lacks(&self, pattern: &str) {
         assert!(!self.matches(pattern), "did not expect /{pattern}/, but {self}");
     }
 
-    /// Whether a regular expression matches in the output or in the errors.
+    /// Whether the regular expression matches stdout or stderr.
     pub fn matches(&self, pattern: &str) -> bool {
         let regex = RegexBuilder::new(pattern).unicode(false).multi_line(true).build();
         let regex = regex.expect("the pattern is valid");

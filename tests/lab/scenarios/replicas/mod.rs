@@ -1,4 +1,5 @@
-//! No command uses an outdated replica unasked, or deletes the only current one.
+//! Scenarios that check that no command uses an outdated replica without being forced, or deletes
+//! the only current replica.
 
 #![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
 

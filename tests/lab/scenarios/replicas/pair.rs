@@ -1,4 +1,4 @@
-//! One DRBD disk on two machines, and the faults that can strike it.
+//! A fixture with one DRBD disk on two machines, and methods that inject faults.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +6,18 @@ use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 pub(super) const HEALTH: &str = "gantry instance list --no-headers -o disk_health web1";
 
-/// DRBD notices a failed link within seconds.
+/// The short timeouts make DRBD notice a failed link within seconds.
 const OPTIONS: &str = "--enabled-disk-templates drbd,plain --enabled-hypervisors fake \
     -D 'drbd:net-custom=--ping-int=4 --ping-timeout=30 --connect-int=4'";
 
-/// The master `lab1`, and `web1` on `lab2` and `lab3`. Synchronous writes to the device on the
-/// primary node stand for those of a guest.
+/// A cluster with the master `lab1` and the instance `web1` on `lab2` and `lab3`. Synchronous
+/// writes to the device on the primary node simulate the guest's writes.
 pub(super) struct Pair {
     machines: [Machine; 3],
     n_writes: u32,
 }
 
-/// The other node with a replica.
+/// Returns the other node that has a replica.
 pub(super) fn peer(node: usize) -> usize {
     5 - node
 }
@@ -27,7 +27,8 @@ impl Pair {
         let machines = boot(Hardware::Plain);
         machines.iter().for_each(Machine::create_volume_group);
         form_cluster(&machines, OPTIONS);
-        // Automatic failover needs one somewhere. Without one on the other nodes, none takes place.
+        // Automatic failover can only be enabled if some node has an OOB program. The replica nodes
+        // have none, so no failover actually happens.
         machines[0].run("gantry node modify --node-parameters oob_program=/bin/true lab1");
         machines[0].add_guest("-t drbd -n lab2:lab3 -s 8M");
         Self { machines, n_writes: 0 }
@@ -71,7 +72,7 @@ impl Pair {
         is_acknowledged.then_some(number)
     }
 
-    /// The blocks on the volume under a replica.
+    /// Returns the numbers of the blocks on the backing volume of the node's replica.
     pub(super) fn blocks(&self, node: usize) -> BTreeSet<u32> {
         let read = r"dd if=$(echo /dev/xenvg/*_data) bs=1M count=1 iflag=direct | tr -s '\0' '\n'";
         let output = self.node(node).run(read);
@@ -86,7 +87,7 @@ impl Pair {
         self.node(node).run(&format!("ip route replace blackhole 198.51.100.{}", peer(node)));
     }
 
-    /// From the master as well.
+    /// Cuts the node off from its peer and from the master.
     pub(super) fn isolate(&self, node: usize) {
         self.node(node).run("ip link set xen-br0 down");
     }
@@ -95,7 +96,7 @@ impl Pair {
         self.node(node).run("ip link set xen-br0 up; ip route flush type blackhole");
     }
 
-    /// Every access to the volume fails until the machine boots again.
+    /// Makes every access to the backing volume fail until the machine boots again.
     pub(super) fn kill_device(&self, node: usize) {
         self.node(node).run(r"dmsetup wipe_table -f $(dmsetup ls | grep -o '.*_data\b')");
     }
@@ -117,7 +118,7 @@ impl Pair {
         self.master().run(&format!("gantry node modify -f --offline {value} lab{node}"));
     }
 
-    /// Until the master hears from the node.
+    /// Waits until the master has a report from the node.
     pub(super) fn wait_for_node(&self, node: usize) {
         self.master()
             .wait_for(&format!("gantry node list --no-headers -o mtotal lab{node}"), "[0-9]");

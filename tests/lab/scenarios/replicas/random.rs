@@ -1,4 +1,4 @@
-//! Random faults, and an operator who does what Gantry advises. `ROUNDS` and `SEED` vary the run.
+//! Injects random faults and then follows Gantry's repair advice. `ROUNDS` and `SEED` vary the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use gantry_lab::{Output, setting};
 use super::pair::{HEALTH, Pair, peer};
 use super::{FAILOVER, FORCED_FAILOVER};
 
-/// How often the operator looks for advice in one round.
+/// Maximum number of repair attempts in one round.
 const REPAIRS_MAX: u32 = 12;
 
 struct Round<'a> {
@@ -17,7 +17,7 @@ struct Round<'a> {
     primary: usize,
     powered_off: BTreeSet<usize>,
     offline: Option<usize>,
-    /// Blocks that were acknowledged since the first fault, and by which node.
+    /// The blocks acknowledged since the first fault, each with the node that wrote it.
     written: BTreeMap<u32, usize>,
 }
 
@@ -59,7 +59,7 @@ fn no_acknowledged_write_is_lost_without_consent() {
     println!("both replicas have all {} blocks", expected.len());
 }
 
-/// The commands that a text quotes.
+/// Returns the commands that `text` quotes in backticks.
 fn commands(text: &str) -> impl Iterator<Item = String> {
     text.split('`').skip(1).step_by(2).map(|command| command.replace("gnt-", "gantry "))
 }
@@ -95,7 +95,8 @@ impl Round<'_> {
         }
     }
 
-    /// The operator has confirmed the loss of what the other node wrote in this round.
+    /// Keeps only the writes of `node`: the operator has accepted the loss of the peer's writes in
+    /// this round.
     fn keep_only(&mut self, node: usize) {
         println!("the operator gives up the writes of lab{}", peer(node));
         self.written.retain(|_, writer| *writer == node);
@@ -169,7 +170,7 @@ impl Round<'_> {
         self.pair.node(self.primary).run(crate::drbd::STATE).matches(crate::drbd::IN_SYNC)
     }
 
-    /// Without a warning of a loss, every write is still expected.
+    /// Forces a failover. Every write is still expected unless Gantry warns of data loss.
     fn force_failover(&mut self) {
         let forced = self.attempt(1, FORCED_FAILOVER);
         self.primary = self.pair.primary();
@@ -210,7 +211,7 @@ impl Round<'_> {
         }
     }
 
-    /// Deletes the volumes that `verify` calls unknown.
+    /// Deletes the volumes that `verify` reports as orphans.
     fn follow_verify(&self) {
         let report = self.pair.master().try_run("gantry cluster verify --live --error-codes");
         for line in report.text().lines().filter(|line| line.contains(":ENODEORPHANLV:")) {
