@@ -9,13 +9,13 @@ const ADD: &str = "gantry instance add --no-nics --no-install";
 const DISK: &str = "$(echo /dev/xenvg/*.disk0)";
 
 /// Boots a cluster whose volume groups are on devices that still hold a former guest's data.
-fn cluster<const N: usize>(group: &str) -> [Machine; N] {
+fn cluster<const N: usize>(devices: &str) -> [Machine; N] {
     let machines = boot(Hardware::Plain);
     for machine in &machines {
         machine.run(
             "for d in vdb vdc; do dd of=/dev/$d bs=1M count=128 iflag=fullblock < <(yes); done",
         );
-        machine.run(&format!("dmsetup version; vgcreate -q xenvg {group}"));
+        machine.run(&format!("dmsetup version; vgcreate -q xenvg {devices}"));
     }
     form_cluster(
         &machines,

@@ -103,8 +103,8 @@ fn replicas_are_reported_and_the_advice_of_verify_repairs_them() {
     follow_advice(&lab1, "ENODEORPHANLV", &lab2);
 
     let stray = "00000000-0000-4000-8000-000000000001";
-    let is_9 = lab2.run("cat /sys/module/drbd/version").text().starts_with("9.");
-    lab2.run(&format!("drbdsetup new-resource {stray} {}", if is_9 { "0" } else { "" }));
+    let is_drbd_9 = lab2.run("cat /sys/module/drbd/version").text().starts_with("9.");
+    lab2.run(&format!("drbdsetup new-resource {stray} {}", if is_drbd_9 { "0" } else { "" }));
     lab2.run(&format!("drbdsetup new-minor {stray} 999 0"));
     follow_advice(&lab1, "ENODEDRBD", &lab2);
 

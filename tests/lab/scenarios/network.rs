@@ -26,10 +26,10 @@ impl<'a> Guest<'a> {
     fn succeeds(&self, command: &str) -> bool {
         // The console replays earlier output, so each command needs a unique marker.
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let mark = format!("exit{}=", NEXT.fetch_add(1, Ordering::Relaxed));
+        let marker = format!("exit{}=", NEXT.fetch_add(1, Ordering::Relaxed));
         let output = self.master.run(&format!(
-            "timeout 120 gantry instance console {} <<<'{command}; echo {mark}$?' >/tmp/console &
-             until grep -ao '{mark}[0-9]' /tmp/console; do kill -0 $!; sleep 0.3; done; kill $!",
+            "timeout 120 gantry instance console {} <<<'{command}; echo {marker}$?' >/tmp/console &
+             until grep -ao '{marker}[0-9]' /tmp/console; do kill -0 $!; sleep 0.3; done; kill $!",
             self.name
         ));
         output.text().ends_with("=0")

@@ -65,14 +65,14 @@ fn ceph_rejects_the_old_node_but_not_its_other_guests() {
     lab1.run("gantry cluster modify --enabled-hypervisors fake");
     lab1.add_guest("-t rbd -n lab2 -s 4M");
     lab1.run("gantry instance add --no-nics --image /srv/tiny.img -t rbd -n lab2 -s 4M web2");
-    let [moved, other] = ["web1", "web2"].map(|name| write_to(&lab1, name));
-    lab2.run(&moved);
+    let [write_moved, write_other] = ["web1", "web2"].map(|name| write_to(&lab1, name));
+    lab2.run(&write_moved);
     lab2.run("pkill -STOP -fx 'gantry daemon'");
 
     lab1.run(FAILOVER).assert_matches("blocklisted");
     lab1.run(&write_to(&lab1, "web1"));
-    lab2.refuses(&moved, "error");
-    lab2.run(&other);
+    lab2.refuses(&write_moved, "error");
+    lab2.run(&write_other);
 }
 
 #[test]

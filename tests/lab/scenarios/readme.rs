@@ -41,8 +41,9 @@ fn serve_cloud_image(network: &Network) -> TempDir {
 
 fn boot_server(network: &Network, image: &str, site: &TempDir, number: u8) -> Container {
     let server = network.boot(image, &format!("node{number}.example"));
-    let card = format!("iface eth0 inet static\naddress 192.0.2.{number}/24\ngateway 192.0.2.254");
-    server.write("/etc/network/interfaces", &card);
+    let interface =
+        format!("iface eth0 inet static\naddress 192.0.2.{number}/24\ngateway 192.0.2.254");
+    server.write("/etc/network/interfaces", &interface);
     server.run("ifup eth0");
     let certificate = site.path().join("certificate").display().to_string();
     server.copy_in(&certificate, "/etc/ssl/certs/ca-certificates.crt");
@@ -58,7 +59,7 @@ fn boot_server(network: &Network, image: &str, site: &TempDir, number: u8) -> Co
 #[test]
 #[ignore = "needs the lab, and systemd-container"]
 fn the_first_cluster_ends_in_an_ssh_login() {
-    let [build, install, card_down, interfaces, bridge, init, add_node, join, add_guest, log_in] =
+    let [build, install, nic_down, interfaces, bridge, init, add_node, join, add_guest, log_in] =
         code_blocks("Your first cluster");
     assert_eq!(build, "cargo build --release");
     let (_, packages) = install.split_once("apt install ").expect("it names the packages");
@@ -68,9 +69,9 @@ fn the_first_cluster_ends_in_an_ssh_login() {
     let [node1, node2] = [1, 2].map(|number| {
         let server = boot_server(&network, image.text(), &site, number);
         server.run(&install);
-        server.run(&card_down);
-        let own = interfaces.replace("192.0.2.1/", &format!("192.0.2.{number}/"));
-        server.write("/etc/network/interfaces", &own);
+        server.run(&nic_down);
+        let own_interfaces = interfaces.replace("192.0.2.1/", &format!("192.0.2.{number}/"));
+        server.write("/etc/network/interfaces", &own_interfaces);
         server.run(&bridge);
         server
     });

@@ -159,8 +159,8 @@ impl<'a> DiskModel<'a> {
     fn enlarge(&mut self) {
         let index = self.rng.usize(..2);
         let path = &self.paths[index];
-        let old = self.disks[index].len();
-        if old >= SIZE_MAX {
+        let old_size = self.disks[index].len();
+        if old_size >= SIZE_MAX {
             return;
         }
         let shell = self.nodes[self.primary].1;
@@ -170,8 +170,8 @@ impl<'a> DiskModel<'a> {
             shell.run(&format!("lvextend -q -L +4M {path}"));
             4 * MIB
         };
-        self.disks[index].resize(old + added, 0);
-        shell.run(&self.write(index, old, added));
+        self.disks[index].resize(old_size + added, 0);
+        shell.run(&self.write(index, old_size, added));
     }
 
     fn snapshot_and_revert(&mut self) {

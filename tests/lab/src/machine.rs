@@ -50,7 +50,7 @@ struct PortRange {
 
 /// Boots up to three machines that are connected with each other.
 pub fn boot<const N: usize>(hardware: Hardware) -> [Machine; N] {
-    const { assert!(N <= 3, "the lab has cables for three machines") };
+    const { assert!(N <= 3, "the lab has network links for at most three machines") };
     assert!(std::env::var_os("GANTRY_LAB_PROGRAMS").is_some(), "run this with `cargo xtask lab`");
     let ports = PortRange::reserve();
     let mut machines = std::array::from_fn(|index| {

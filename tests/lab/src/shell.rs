@@ -68,9 +68,9 @@ impl Shell {
     #[track_caller]
     pub fn refuses(&self, script: &str, pattern: &str) {
         let output = self.log(script, || self.try_run(script));
-        let is_refusal =
+        let is_ordinary_failure =
             matches!(output.exit_code, Some(code @ 1..FIRST_RESERVED_CODE) if code != PANIC_CODE);
-        assert!(is_refusal, "expected a refusal, but {output}");
+        assert!(is_ordinary_failure, "expected a refusal, but {output}");
         output.assert_matches(pattern);
     }
 
@@ -133,12 +133,12 @@ impl Shell {
 }
 
 /// Calls `check` until its result is accepted or `WAIT_TIMEOUT` expires. Returns the last result.
-pub(crate) fn poll<T>(mut look: impl FnMut() -> T, is_accepted: impl Fn(&T) -> bool) -> T {
+pub(crate) fn poll<T>(mut check: impl FnMut() -> T, is_accepted: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let found = look();
-        if is_accepted(&found) || Instant::now() > deadline {
-            return found;
+        let value = check();
+        if is_accepted(&value) || Instant::now() > deadline {
+            return value;
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -16,7 +16,7 @@ const FORCED_FAILOVER: &str = "gantry instance failover -f --ignore-consistency 
 fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     let mut pair = Pair::new();
     pair.isolate(3);
-    let alone = pair.write(2).expect("it continues");
+    let unreplicated_block = pair.write(2).expect("it continues");
     pair.master().wait_for(HEALTH, "disconnected");
     pair.power_off(2);
     pair.reconnect(3);
@@ -34,7 +34,7 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     master.run("gantry instance shutdown web1");
     master.run("gantry instance resolve-split-brain -f --keep lab2 web1");
     master.run("gantry instance startup web1");
-    assert_eq!(pair.blocks(3), [alone].into());
+    assert_eq!(pair.blocks(3), [unreplicated_block].into());
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn the_secret_of_a_link_is_not_in_the_files_of_the_master() {
 fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
     let mut pair = Pair::new();
     pair.kill_device(2);
-    let remote = pair.write(2).expect("the peer takes it");
+    let block_on_peer = pair.write(2).expect("the peer takes it");
     pair.master().wait_for(HEALTH, "^failed");
     pair.power_off(2);
     pair.power_off(3);
@@ -71,7 +71,7 @@ fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
     pair.power_on(3);
     pair.set_offline(3, false);
     pair.master().run("gantry instance activate-disks --wait-for-sync web1");
-    assert_eq!(pair.blocks(2), [remote].into());
+    assert_eq!(pair.blocks(2), [block_on_peer].into());
 }
 
 #[test]
@@ -131,8 +131,8 @@ fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
     let mut pair = Pair::new();
     let block = pair.write(2).expect("all is well");
     // Longer than the next two commands take.
-    let ends = "$(drbdsetup show | awk '/address/ { print $3 }' | tr -d ';' | tac)";
-    pair.node(3).run(&format!("drbdsetup net-options {ends} --ping-timeout=200"));
+    let endpoints = "$(drbdsetup show | awk '/address/ { print $3 }' | tr -d ';' | tac)";
+    pair.node(3).run(&format!("drbdsetup net-options {endpoints} --ping-timeout=200"));
 
     pair.power_off(2);
     pair.set_offline(2, true);

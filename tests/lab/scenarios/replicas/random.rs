@@ -110,9 +110,9 @@ impl Round<'_> {
         self.bring_back(target);
         self.pair.set_offline(self.primary, true);
         self.offline = Some(self.primary);
-        let plain = self.attempt(1, FAILOVER);
-        assert!(!plain.matches("in use on its other node"), "that node has no power");
-        if !plain.succeeded() && plain.matches("--ignore-consistency") && self.rng.bool() {
+        let unforced = self.attempt(1, FAILOVER);
+        assert!(!unforced.matches("in use on its other node"), "that node has no power");
+        if !unforced.succeeded() && unforced.matches("--ignore-consistency") && self.rng.bool() {
             let forced = self.attempt(1, FORCED_FAILOVER);
             if forced.succeeded() {
                 forced.assert_matches("loses");
