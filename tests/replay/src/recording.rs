@@ -1,4 +1,4 @@
-//! The format of a recording: TOML, so that a change of a tool's output can be read in a diff.
+//! The format of a recording. It is TOML, so that changes in a tool's output are readable in diffs.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Recording {
-    /// Of the kernel and of the Debian packages that were recorded.
+    /// The versions of the kernel and of the Debian packages at the time of the recording.
     pub(crate) versions: BTreeMap<String, String>,
-    /// What the backend saw of the machine before its first command.
+    /// The paths that the backend inspected before its first command.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) observed: Observations,
     #[serde(default, rename = "call")]
@@ -21,7 +21,7 @@ pub(crate) struct Recording {
 
 pub(crate) type Observations = BTreeMap<String, Observation>;
 
-/// What was found at a path.
+/// The state of a path when the backend inspected it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Observation {
@@ -32,7 +32,7 @@ pub(crate) enum Observation {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Call {
-    /// As in a shell, with the variables that not every command gets.
+    /// The command line, preceded by the environment variables that differ from the defaults.
     pub(crate) command: String,
     /// Absent if the program does not exist.
     pub(crate) exit_code: Option<i32>,
@@ -40,13 +40,13 @@ pub(crate) struct Call {
     pub(crate) stdout: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) stderr: String,
-    /// What the backend saw after this command, if it was new or had changed.
+    /// The paths that the backend inspected after this command, if they were new or had changed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) observed: Observations,
 }
 
 impl Recording {
-    /// What was at a path after the first `n_calls` commands.
+    /// Returns the state of `path` after the first `n_calls` commands.
     pub(crate) fn observation(&self, path: &str, n_calls: usize) -> Option<&Observation> {
         let newest_first = self.calls[..n_calls].iter().rev().map(|call| &call.observed);
         newest_first.chain([&self.observed]).find_map(|observed| observed.get(path))

@@ -1,4 +1,4 @@
-//! The runner that records or replays.
+//! A command runner that records or replays.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ const DIRECTORY: &str = "$DIR";
 
 const HINT: &str = "if the change is intended, run `GANTRY_BLESS=1 cargo xtask lab recordings`";
 
-/// One test's conversation with a tool. Commands must run one at a time.
+/// Records or replays the commands of one test. Commands must run one at a time.
 pub struct Session {
     /// Where the new recording goes; `None` during a replay.
     destination: Option<PathBuf>,
@@ -32,8 +32,9 @@ struct State {
 }
 
 impl Session {
-    /// Opens `tests/replay/recordings/NAME.toml`, or starts to record it with the versions of these
-    /// Debian packages. A replay pauses tokio's clock, so that the backend's waits take no time.
+    /// Opens `tests/replay/recordings/NAME.toml`, or starts a new recording that notes the versions
+    /// of the Debian `packages`. A replay pauses tokio's clock, so the backend's waits take no
+    /// time.
     pub async fn start(name: &str, packages: &[&str]) -> Arc<Self> {
         let file = format!("{name}.toml");
         if let Some(directory) = std::env::var_os("GANTRY_RECORD") {
@@ -63,7 +64,7 @@ impl Session {
         self.directory.path()
     }
 
-    /// Checks that a file which the backend wrote is the one that the real tool accepted.
+    /// Checks that a file that the backend wrote equals the one that the real tool accepted.
     pub fn check_file(&self, path: &Path) {
         let content = std::fs::read_to_string(path).expect("the backend wrote the file");
         let content = self.generalize(&content);
@@ -147,7 +148,7 @@ impl Session {
         call
     }
 
-    /// It panics rather than fails, because a backend may ignore the failure of a command.
+    /// Panics instead of returning an error, because a backend may ignore a failed command.
     fn replay(&self, command: &Command) -> Call {
         let line = self.describe(command);
         let mut state = self.state();
