@@ -52,11 +52,11 @@ impl Recording {
         newest_first.chain([&self.observed]).find_map(|observed| observed.get(path))
     }
 
-    pub(crate) fn observe(&mut self, path: String, found: Observation) {
-        if self.observation(&path, self.calls.len()) == Some(&found) {
+    pub(crate) fn observe(&mut self, path: String, observation: Observation) {
+        if self.observation(&path, self.calls.len()) == Some(&observation) {
             return;
         }
         let latest = self.calls.last_mut().map_or(&mut self.observed, |call| &mut call.observed);
-        latest.insert(path, found);
+        latest.insert(path, observation);
     }
 }

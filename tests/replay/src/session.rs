@@ -160,20 +160,20 @@ impl Session {
         call
     }
 
-    fn observe(&self, path: &Path, look: impl FnOnce() -> Observation) -> Observation {
+    fn observe(&self, path: &Path, inspect: impl FnOnce() -> Observation) -> Observation {
         let path = self.generalize(&path.to_string_lossy());
         let mut state = self.state();
         if self.is_recording() {
-            let found = look();
-            state.recording.observe(path, found.clone());
-            return found;
+            let observation = inspect();
+            state.recording.observe(path, observation.clone());
+            return observation;
         }
-        let found = state.recording.observation(&path, state.n_replayed);
-        found.unwrap_or_else(|| panic!("{path} is not in the recording; {HINT}")).clone()
+        let observation = state.recording.observation(&path, state.n_replayed);
+        observation.unwrap_or_else(|| panic!("{path} is not in the recording; {HINT}")).clone()
     }
 
-    fn exists(&self, path: &Path, look: impl FnOnce() -> bool) -> bool {
-        self.observe(path, || Observation::Exists(look())) != Observation::Exists(false)
+    fn exists(&self, path: &Path, inspect: impl FnOnce() -> bool) -> bool {
+        self.observe(path, || Observation::Exists(inspect())) != Observation::Exists(false)
     }
 }
 
