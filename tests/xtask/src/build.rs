@@ -8,10 +8,10 @@ use crate::process::{command, command_line, read, repository, run, run_line, tar
 
 const WEB: &str = "cli/web";
 
-/// Builds `gantry` as `cargo test --workspace` does, so that neither compiles a crate again.
+/// Builds `gantry` as `cargo test --workspace` does, so that neither has to recompile a crate.
 ///
-/// Cargo chooses features by the packages that are named, and adds those of the dev-dependencies
-/// only if it builds a test. The lab's is the smallest.
+/// Cargo selects features by the named packages, and only adds the features of dev-dependencies if
+/// it builds a test. The lab's test target is the smallest one.
 pub(crate) fn program() -> Result<PathBuf> {
     run_line("cargo build --locked --workspace --bin gantry --test scenarios")?;
     Ok(target_dir().join("debug/gantry"))

@@ -1,4 +1,4 @@
-//! What every change must pass. A step that lacks a tool fails; none is skipped.
+//! The checks that every change must pass. A step whose tool is missing fails; none is skipped.
 
 use std::fs::File;
 use std::time::Instant;
@@ -47,7 +47,7 @@ pub(crate) enum Step {
     Package,
 }
 
-/// These have no deadlines, so they run while the tests leave a core idle.
+/// These steps have no timeouts, so they run at idle priority alongside the tests.
 const BACKGROUND: [Step; 3] = [Step::LabImages, Step::Docs, Step::Proof];
 
 /// Runs all steps in the order of their declaration, except those of [`BACKGROUND`].
@@ -69,7 +69,7 @@ pub(crate) fn run_all() -> Result<()> {
         .context("cannot start chrt")?;
     let outcome = run_steps(&tests);
     let status = background.wait()?;
-    // The failure stays at the end of the output.
+    // Return a foreground failure first, so that it is the last thing in the output.
     outcome?;
     println!("{}", std::fs::read_to_string(log_path)?);
     ensure!(status.success(), "a step in the background failed");
@@ -136,12 +136,12 @@ fn shellcheck() -> Result<()> {
             .args([is_script, "--", ":!*.rs", ":!*.md", ":!*.py", ":!*.toml"]),
     )?;
     run(command_line("shellcheck --severity=warning").args(scripts.lines()))?;
-    // The program embeds these, and gives them to /bin/sh.
+    // The program embeds these scripts and runs them with /bin/sh.
     let embedded = read(&mut command_line("git ls-files */src/*.sh"))?;
     run(command_line("shellcheck --severity=warning --shell=sh").args(embedded.lines()))
 }
 
-/// With two tests for each core, because many of them wait for daemons and guests.
+/// Runs two tests per core, because many tests mostly wait for daemons and guests.
 fn run_tests(line: &str) -> Result<()> {
     let threads = (2 * std::thread::available_parallelism()?.get()).to_string();
     run(command_line(line).env("RUST_TEST_THREADS", &threads).env("NEXTEST_TEST_THREADS", &threads))

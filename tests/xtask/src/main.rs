@@ -1,4 +1,4 @@
-//! `cargo xtask`: the entry point for everything that is more than one call of cargo.
+//! `cargo xtask`: the entry point for tasks that need more than one cargo command.
 
 #![expect(clippy::disallowed_methods, reason = "it must build without the rest of the workspace")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "it reports to a terminal")]

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// `cargo run` describes xtask in variables that begin with these. Build scripts such as ring's
-/// watch them, so a cargo that inherited them would build everything again.
+/// The prefixes of the variables that `cargo run` sets for xtask. Build scripts such as ring's
+/// watch them, so a child cargo that inherited them would rebuild everything.
 const OWN_VARIABLES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 pub(crate) fn repository() -> &'static Path {
@@ -33,7 +33,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// A program and its arguments, separated by spaces.
+/// Builds a command from a program and its arguments, separated by spaces.
 pub(crate) fn command_line(line: &str) -> Command {
     let mut words = line.split(' ');
     let mut command = command(words.next().unwrap_or_default());
