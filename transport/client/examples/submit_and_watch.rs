@@ -1,12 +1,12 @@
-//! A program beside a running cluster: submits two jobs at once, follows both, lists the nodes.
+//! Connects to a running cluster, submits two jobs at once, waits for both, and lists the nodes.
 //!
 //! ```text
 //! cargo run -p gantry-client --example submit_and_watch -- /var/lib/gantry
 //! cargo run -p gantry-client --example submit_and_watch -- /var/lib/gantry node2.example:1811
 //! ```
 //!
-//! The directory has the credentials and says where the daemon listens; with an address any other
-//! node of the cluster is asked, which makes no difference.
+//! The state directory holds the credentials and the daemon's address. The optional second argument
+//! selects another node of the cluster; the result is the same.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -23,7 +23,7 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::query::ListedRole;
 use gantry_model::units::Millis;
 
-/// How long the goodbye may take.
+/// How long closing the connection may take.
 const GRACE: Duration = Duration::from_secs(1);
 
 #[tokio::main(flavor = "current_thread")]
@@ -38,13 +38,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Everything; gives what it has to say.
+/// Runs the example, and returns the lines to print.
 pub(crate) async fn run(config: ClientConfig) -> Result<Vec<String>, Box<dyn Error>> {
     let client = Client::connect(config).await?;
     let delay = TestDelay { duration: Millis(20).into(), ..TestDelay::default() };
     let job = NewJob { ops: vec![OpRequest::from(delay)] };
-    // One message, one flush of the log for both; if the answer is lost it is asked for again
-    // under the same request id, so that no job is made twice.
+    // Both jobs share one message and one flush of the log. If the reply is lost, the client
+    // retries with the same request id, so no job is created twice.
     let answers = client.submit(vec![job.clone(), job]).await?;
     let jobs = answers.into_iter().collect::<Result<Vec<JobId>, _>>()?;
     let ended = try_join_all(jobs.iter().map(|job| end_of(&client, *job))).await?;
@@ -58,7 +58,7 @@ pub(crate) async fn run(config: ClientConfig) -> Result<Vec<String>, Box<dyn Err
     Ok(lines)
 }
 
-/// Follows a job to its end. The stream survives a change of the master.
+/// Waits for a job to end. The stream survives a master failover.
 async fn end_of(client: &Client, job: JobId) -> Result<JobStatus, Box<dyn Error>> {
     let changes = client.watch(job).into_stream();
     let last = changes.try_fold(None, |_, change| async move { Ok(Some(change.status)) }).await?;

@@ -1,4 +1,4 @@
-//! The client itself.
+//! [`Client`] and its requests for jobs, queries and consoles.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,15 +32,16 @@ use crate::{
     READ_PATIENCE, SUBMIT_PATIENCE, Transport,
 };
 
-/// Makes what the request ids of a client begin with. Two requests with one id would be one
-/// request, so the real one takes it from the operating system's randomness; simulations pass a
-/// seeded one.
+/// Generates the UUID from which a client's request ids are derived.
+///
+/// The cluster treats two requests with the same id as one, so the default generator uses the
+/// operating system's randomness. Simulations pass a seeded generator.
 pub type RequestIds = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
-/// The requests of one client, numbered; all of them have one trace.
+/// Numbers the requests of one client. Requests with the same base UUID share a trace.
 struct Requests {
     bases: RequestIds,
-    /// The present beginning, and the last number.
+    /// The current base UUID, and the last number that was used with it.
     state: Mutex<Option<(Uuid, u16)>>,
 }
 
@@ -52,7 +53,7 @@ impl Requests {
     fn advance(&self, by: u16) -> RequestId {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (base, last) = state.unwrap_or_else(|| ((self.bases)(), 0));
-        // A client that has made so many begins a new trace.
+        // When the numbers run out, start a new base and with it a new trace.
         let (base, number) = match last.checked_add(by) {
             Some(number) => (base, number),
             None => ((self.bases)(), by),
@@ -71,16 +72,20 @@ impl Requests {
 }
 
 /// A connection to a cluster. Cheap to clone.
+///
+/// Besides the errors that each method lists, any request can fail with [`ClientError::Ask`] if the
+/// client's role may not send it, and with [`ClientError::Codec`].
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
     requests: Arc<Requests>,
     on_delay: Option<OnDelay>,
-    /// Tables and the cluster are shown as they were before this entry.
+    /// If set, queries return the configuration as it was before this revision.
     pub(crate) at: Option<Revision>,
 }
 
-/// Is told why no master can be asked, and how long the request still waits for one.
+/// A callback that receives the reason why no master is reachable, and the request's remaining
+/// time.
 pub type OnDelay = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 
 impl std::fmt::Debug for Client {
@@ -89,7 +94,7 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// Asks that every message with a refusal in its reply shares.
+/// Converts the fault in a reply to [`ClientError::Fault`].
 pub(crate) fn flat<T>(reply: Result<T, Fault>) -> Result<T, ClientError> {
     reply.map_err(ClientError::Fault)
 }
@@ -98,18 +103,20 @@ impl Client {
     /// Connects to a daemon and waits for its hello.
     ///
     /// # Errors
-    /// When no daemon answers within [`crate::CONNECT_TIMEOUT`], or it is not of this cluster.
+    /// [`ClientError::NoDaemon`] if no daemon replies within [`crate::CONNECT_TIMEOUT`], and
+    /// [`ClientError::Refused`] if the daemon rejects the certificate or is in another cluster.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let transport = QuicTransport::connect(config).await?;
         Ok(Self::over(Arc::new(transport)))
     }
 
-    /// Connects to the daemon of a state directory: through its socket, where the kernel says who
-    /// this is, or else over the network with the credentials in the directory. With an `endpoint`,
-    /// always over the network, to that node.
+    /// Connects to the daemon of a state directory. This tries the Unix socket, where the kernel
+    /// identifies the user, and then the network with the directory's credentials. With an
+    /// `endpoint`, it always connects to that node over the network.
     ///
     /// # Errors
-    /// When the daemon refuses this user, there is no daemon, or there are no credentials.
+    /// [`ClientError::NotPermitted`] if the daemon rejects this user, [`ClientError::NoDaemon`] if
+    /// it is not running, and [`ClientError::NotACluster`] if there are no credentials.
     pub async fn discover(state_dir: &Path, endpoint: Option<&str>) -> Result<Self, ClientError> {
         if endpoint.is_some() {
             return Self::connect(ClientConfig::discover(state_dir, endpoint).await?).await;
@@ -122,7 +129,7 @@ impl Client {
         connecting.await.map_err(|error| without_daemon(error, state_dir))
     }
 
-    /// A client over any transport.
+    /// Creates a client that uses `transport`.
     #[must_use]
     pub fn over(transport: Arc<dyn Transport>) -> Self {
         Self {
@@ -133,40 +140,40 @@ impl Client {
         }
     }
 
-    /// The same client, which tells when a request has to wait for a master.
+    /// Sets a callback that is called once for each request that has to wait for a master.
     #[must_use]
     pub fn telling(self, on_delay: OnDelay) -> Self {
         Self { on_delay: Some(on_delay), ..self }
     }
 
-    /// The same client with another source of request ids.
+    /// Replaces the generator of request ids.
     #[must_use]
     pub fn with_request_ids(self, request_ids: RequestIds) -> Self {
         Self { requests: Requests::new(request_ids), ..self }
     }
 
-    /// What all that this client causes is known by in logs, here and on every node.
+    /// The trace id that marks this client's requests in the logs of all nodes.
     #[must_use]
     pub fn trace(&self) -> TraceId {
         self.requests.trace()
     }
 
-    /// Whom it talks to, for people.
+    /// A human-readable description of the peer, such as its address.
     #[must_use]
     pub fn describe(&self) -> String {
         self.transport.describe()
     }
 
-    /// Says goodbye, at most for `grace`.
+    /// Closes the connection, waiting at most `grace` for the peer to be notified.
     pub async fn close(&self, grace: Duration) {
         self.transport.close(grace).await;
     }
 
-    /// Sends a message once and waits for the answer.
+    /// Sends a message once and waits for the reply.
     ///
     /// # Errors
-    /// With the transport's outcome when that is not *done*. A refusal inside the reply is not an
-    /// error here.
+    /// [`ClientError::Ask`] if the message was not delivered or its outcome is unknown. A fault
+    /// inside the reply is not an error here.
     pub async fn ask<M: Message>(
         &self,
         to: &ActorPath,
@@ -198,8 +205,8 @@ impl Client {
         M::reply_from_wire(&reply).map_err(|source| codec("read the answer to", source))
     }
 
-    /// Asks until there is an answer, the attempts are over, or another attempt would not help. For
-    /// messages that may be repeated.
+    /// Retries a request until it succeeds, the deadline passes, or the error is permanent. Only
+    /// for messages that are safe to repeat.
     pub(crate) async fn ask_patiently<M: Message, T>(
         &self,
         to: &ActorPath,
@@ -225,6 +232,7 @@ impl Client {
         }
     }
 
+    /// Sends an idempotent request with the default retry policy.
     pub(crate) async fn read<M, T>(&self, to: &ActorPath, message: &M) -> Result<T, ClientError>
     where
         M: Message<Reply = Result<T, Fault>>,
@@ -233,11 +241,12 @@ impl Client {
         self.ask_patiently(to, message, None, attempts, flat).await
     }
 
-    /// Submits jobs: repeats the submission under one request id until the jobs are durable, so
-    /// that each is made once whatever happens on the way. Answers each with its id or its refusal.
+    /// Submits jobs, and returns the id or the fault of each. Retries use the same request id, so
+    /// no job is created twice.
     ///
     /// # Errors
-    /// When there is no answer within [`SUBMIT_PATIENCE`]: the jobs may or may not have been made.
+    /// [`ClientError::GaveUp`] if there is no reply within [`SUBMIT_PATIENCE`]; the jobs may or may
+    /// not exist. [`ClientError::Fault`] if the whole submission is rejected.
     pub async fn submit(
         &self,
         jobs: Vec<NewJob>,
@@ -245,7 +254,7 @@ impl Client {
         self.submit_with(jobs, false).await
     }
 
-    /// As [`Client::submit`], with its errors. With `ignores_drain`, a drained queue takes them.
+    /// Like [`Client::submit`]. With `ignores_drain`, even a drained queue accepts the jobs.
     pub async fn submit_with(
         &self,
         jobs: Vec<NewJob>,
@@ -264,11 +273,11 @@ impl Client {
         Ok(answers)
     }
 
-    /// Asks what a job would do, without submitting it.
+    /// Returns what a job would do, without submitting it.
     ///
     /// # Errors
-    /// When it would be refused, or there is no answer. That takes long where a program chooses
-    /// nodes.
+    /// [`ClientError::Fault`] if the job would be rejected, and [`ClientError::GaveUp`] if there is
+    /// no reply. The timeout is long, because an allocator may have to run.
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
         let patience = ALLOCATOR_TIME + READ_PATIENCE;
         let each = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
@@ -276,17 +285,17 @@ impl Client {
         self.ask_patiently(&cluster_path(), &PlanJob { job }, None, attempts, flat).await
     }
 
-    /// Follows a job from its beginning.
+    /// Watches a job, starting with its first log line.
     #[must_use]
     pub fn watch(&self, job: JobId) -> JobWatch {
         JobWatch::new(self.clone(), job)
     }
 
-    /// Asks for a table: no fields is all fields, no names is all rows. [`Client::list`] returns
-    /// typed rows instead.
+    /// Queries a table. Empty `fields` selects all fields, and empty `names` all rows.
+    /// [`Client::list`] returns typed rows instead.
     ///
     /// # Errors
-    /// When a name does not exist, or there is no answer.
+    /// [`ClientError::Fault`] if a name is unknown, [`ClientError::GaveUp`] if there is no reply.
     pub async fn query(
         &self,
         resource: Resource,
@@ -301,10 +310,10 @@ impl Client {
         self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
-    /// As [`Client::query`] for jobs, with the newest of those that were archived.
+    /// Like [`Client::query`] for jobs, but includes the most recently archived jobs.
     ///
     /// # Errors
-    /// When a job does not exist, or there is no answer.
+    /// [`ClientError::Fault`] if a job is unknown, [`ClientError::GaveUp`] if there is no reply.
     pub async fn query_archived(
         &self,
         fields: &[&str],
@@ -319,11 +328,13 @@ impl Client {
         self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
-    /// Asks for a table, with all that can be said of it. A long one comes in several answers:
-    /// what changes meanwhile may be in it as it was or as it is.
+    /// Queries a table with all options of [`QueryTable`]. A long table is fetched in several
+    /// pages, so it is not a consistent snapshot.
     ///
     /// # Errors
-    /// When a row does not exist, the filter cannot be applied, or there is no answer.
+    /// [`ClientError::Fault`] if a name is unknown or the filter is invalid,
+    /// [`ClientError::GaveUp`] if there is no reply, and [`ClientError::Protocol`] if the reply is
+    /// malformed.
     pub async fn table(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let message = &QueryTable { at: message.at.or(self.at), ..message.clone() };
         let mut table = self.part(message).await?;
@@ -340,8 +351,8 @@ impl Client {
         Ok(table)
     }
 
-    /// One answer of a table, for callers that cannot hold all of it. [`Table::rest`] says where
-    /// the next one begins.
+    /// Fetches one page of a table, for callers that cannot hold all of it. [`Table::rest`] says
+    /// where the next page begins.
     ///
     /// # Errors
     /// As [`Client::table`].
@@ -357,10 +368,10 @@ impl Client {
         }
     }
 
-    /// Asks which fields there are: by name, or all.
+    /// Returns the definitions of the named fields, or of all fields if `names` is empty.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn fields(
         &self,
         resource: Resource,
@@ -369,18 +380,19 @@ impl Client {
         self.read(&cluster_path(), &QueryFields { resource, fields: names.to_vec() }).await
     }
 
-    /// Asks for the cluster's own configuration.
+    /// Returns the cluster-level configuration.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn cluster(&self) -> Result<ClusterInfo, ClientError> {
         self.read(&cluster_path(), &QueryCluster { at: self.at }).await
     }
 
-    /// What is wrong with the cluster, or with one node group.
+    /// Returns the current problems of the cluster, or of one node group.
     ///
     /// # Errors
-    /// When the group does not exist, or there is no answer.
+    /// [`ClientError::Fault`] if the group is unknown, [`ClientError::GaveUp`] if there is no
+    /// reply.
     pub async fn health(
         &self,
         group: Option<gantry_model::names::GroupName>,
@@ -388,18 +400,18 @@ impl Client {
         self.read(&cluster_path(), &gantry_model::messages::QueryHealth { group }).await
     }
 
-    /// Looks for a pattern in the tags of everything.
+    /// Searches the tags of all objects for a pattern.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn search_tags(&self, pattern: Pattern) -> Result<Vec<FoundTag>, ClientError> {
         self.read(&cluster_path(), &SearchTags { pattern }).await
     }
 
-    /// Asks for whole jobs.
+    /// Returns the complete records of these jobs.
     ///
     /// # Errors
-    /// When one does not exist, or there is no answer.
+    /// [`ClientError::Fault`] if a job is unknown, [`ClientError::GaveUp`] if there is no reply.
     pub async fn jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobRecord>, ClientError> {
         let mut found = Vec::with_capacity(jobs.len());
         for jobs in jobs.chunks(WHOLE_JOBS_MAX) {
@@ -409,21 +421,23 @@ impl Client {
         Ok(found)
     }
 
-    /// Stops a job that has not begun to act, and waits for its end. Repeated until there is an
-    /// answer: to stop a job twice is to stop it.
+    /// Cancels a job that has not started to make changes, and waits for it to end. Canceling is
+    /// idempotent, so the request is retried.
     ///
     /// # Errors
-    /// When the job does not exist, it is to be killed and acts, or there is no answer.
+    /// [`ClientError::Fault`] if the job is unknown, or if `kill` is set and the job is already
+    /// making changes. [`ClientError::GaveUp`] if there is no reply.
     pub async fn cancel_job(&self, job: JobId, kill: bool) -> Result<Canceled, ClientError> {
         let attempts = Attempts::new(CANCEL_WAIT + READ_PATIENCE, CANCEL_WAIT + ATTEMPT_TIMEOUT);
         let message = CancelJob { job, kill };
         self.ask_patiently(&cluster_path(), &message, None, attempts, flat).await
     }
 
-    /// Changes the urgency of the opcodes of a job that have not begun to act.
+    /// Changes the priority of the job's opcodes that have not started to make changes.
     ///
     /// # Errors
-    /// When the job does not exist, the urgency is none, or there is no answer.
+    /// [`ClientError::Fault`] if the job is unknown or the priority is invalid, and
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn change_job_priority(
         &self,
         job: JobId,
@@ -432,11 +446,12 @@ impl Client {
         self.read(&cluster_path(), &ChangeJobPriority { job, priority }).await
     }
 
-    /// Makes a candidate the master, and waits until it is. Repeated until there is an answer: the
-    /// old master may be gone before it can give one.
+    /// Makes a candidate the master, and waits until it has taken over. The request is retried,
+    /// because the old master may step down before it can reply.
     ///
     /// # Errors
-    /// When the node is no candidate, does not take over in time, or there is no answer.
+    /// [`ClientError::Fault`] if the node is not a candidate or does not take over in time, and
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn fail_master_over(&self, to: NodeUuid) -> Result<(), ClientError> {
         let patience = FAILOVER_WAIT + READ_PATIENCE;
         let each = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
@@ -444,11 +459,11 @@ impl Client {
         self.ask_patiently(&cluster_path(), &MasterFailover { to }, None, attempts, flat).await
     }
 
-    /// Archives jobs; answers for each in order. Not repeated: a job that was archived by the first
-    /// attempt would be refused by the second.
+    /// Archives jobs, and returns one result per job. The request is not retried, because a second
+    /// attempt would fail for the jobs that the first one archived.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn archive(&self, jobs: Vec<JobId>) -> Result<Vec<Result<(), Fault>>, ClientError> {
         self.ask(&cluster_path(), &ArchiveJobs { jobs }, READ_PATIENCE).await.and_then(flat)
     }
@@ -456,15 +471,16 @@ impl Client {
     /// Archives jobs that ended at least `age` ago, or all that have ended.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn auto_archive(&self, age: Option<Millis>) -> Result<AutoArchived, ClientError> {
         self.ask(&cluster_path(), &AutoArchiveJobs { age }, READ_PATIENCE).await.and_then(flat)
     }
 
-    /// Leaves instances that are down alone for some time, or no longer; answers until when.
+    /// Pauses the watcher for `pause`, or resumes it if `None`. Returns when the pause ends.
     ///
     /// # Errors
-    /// When it could not be written to the log, or there is no answer.
+    /// [`ClientError::Fault`] if the change cannot be committed, and [`ClientError::Ask`] if there
+    /// is no reply.
     pub async fn pause_watcher(
         &self,
         pause: Option<Millis>,
@@ -472,36 +488,38 @@ impl Client {
         self.ask(&cluster_path(), &PauseWatcher { pause }, READ_PATIENCE).await.and_then(flat)
     }
 
-    /// Drains or opens the queue, or changes a job filter.
+    /// Drains or undrains the queue, or changes a job filter.
     ///
     /// # Errors
-    /// When the change is refused, or there is no answer.
+    /// [`ClientError::Fault`] if the change is rejected, [`ClientError::Ask`] if there is no reply.
     pub async fn change_queue(&self, change: &ChangeQueue) -> Result<(), ClientError> {
         self.ask(&cluster_path(), change, READ_PATIENCE).await.and_then(flat)
     }
 
-    /// Asks for the lock table.
+    /// Returns the lock table.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn locks(&self) -> Result<Vec<LockRow>, ClientError> {
         let attempts = Attempts::new(READ_PATIENCE, ATTEMPT_TIMEOUT);
         self.ask_patiently(&locks_path(), &QueryLocks {}, None, attempts, Ok).await
     }
 
-    /// Asks for live actors: of one node, or of the leader's.
+    /// Lists the running actors of a node, or of the master if `node` is `None`.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn actors(&self, node: Option<NodeUuid>) -> Result<Vec<ActorRow>, ClientError> {
         let path = node.map_or_else(cluster_path, node_path);
         self.read(&path, &QueryActors {}).await
     }
 
-    /// Asks a node for the last turns of its actors, newest first: of one, or of all.
+    /// Reads a node's flight recorder: the latest messages that the actor at `path`, or any actor,
+    /// has handled, newest first.
     ///
     /// # Errors
-    /// When no actor lives at that path, or there is no answer.
+    /// [`ClientError::Fault`] if there is no such actor, and [`ClientError::GaveUp`] if there is no
+    /// reply.
     pub async fn flight(
         &self,
         node: NodeUuid,
@@ -511,27 +529,28 @@ impl Client {
         self.read(&node_path(node), &QueryFlight { path, limit }).await
     }
 
-    /// Asks a node for its connections.
+    /// Lists a node's connections.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn links(&self, node: NodeUuid) -> Result<LinkTable, ClientError> {
         self.read(&node_path(node), &QueryLinks {}).await
     }
 
-    /// Makes a one-time token by which a node may join. Not repeated: a second token would make the
-    /// first useless, and nobody would know which of them arrived.
+    /// Issues a one-time join token. The request is not retried, because a second token would
+    /// invalidate the first, and the caller could not tell which one it had received.
     ///
     /// # Errors
-    /// When the name is taken, or there is no answer.
+    /// [`ClientError::Fault`] if the name is taken, [`ClientError::Ask`] if there is no reply.
     pub async fn issue_token(&self, wanted: &TokenIssue) -> Result<TokenIssued, ClientError> {
         self.ask(&cluster_path(), wanted, READ_PATIENCE).await.and_then(flat)
     }
 
-    /// The whole state of the cluster, as it is written to a file.
+    /// Exports the whole cluster state, in the format of the export file.
     ///
     /// # Errors
-    /// When there is no answer, or the master changes meanwhile: then begin again.
+    /// [`ClientError::Fault`] or [`ClientError::Ask`] if the master changes during the export or
+    /// does not reply. The caller has to start again.
     pub async fn export_state(&self) -> Result<Vec<u8>, ClientError> {
         let mut document = Vec::new();
         let mut revision = None;
@@ -547,18 +566,18 @@ impl Client {
         }
     }
 
-    /// The id of an instance.
+    /// Looks up the UUID of an instance.
     ///
     /// # Errors
-    /// When it does not exist, or there is no answer.
+    /// As [`Client::query`].
     pub async fn instance_uuid(&self, name: &str) -> Result<InstanceUuid, ClientError> {
         self.uuid_of(Resource::Instance, name).await.map(InstanceUuid)
     }
 
-    /// The id of a node.
+    /// Looks up the UUID of a node.
     ///
     /// # Errors
-    /// When it does not exist, or there is no answer.
+    /// As [`Client::query`].
     pub async fn node_uuid(&self, name: &str) -> Result<NodeUuid, ClientError> {
         self.uuid_of(Resource::Node, name).await.map(NodeUuid)
     }
@@ -571,11 +590,12 @@ impl Client {
         })
     }
 
-    /// Reads what a guest has written to its console since `offset`; waits up to `wait` for more.
-    /// The same offset may be read again, so lost connections are survived.
+    /// Reads a guest's console output from `offset` on, waiting up to `wait` for new output.
+    /// Reading is idempotent, so the request is retried after a lost connection.
     ///
     /// # Errors
-    /// When the guest does not run, or there is no answer.
+    /// [`ClientError::Fault`] if the guest is not running, and [`ClientError::GaveUp`] if there is
+    /// no reply.
     pub async fn read_console(
         &self,
         instance: InstanceUuid,
@@ -588,10 +608,11 @@ impl Client {
         self.ask_patiently(&instance_path(instance), &message, None, attempts, flat).await
     }
 
-    /// Writes to a guest's console, once: typed characters are not idempotent.
+    /// Writes to a guest's console. The request is not retried, because input is not idempotent.
     ///
     /// # Errors
-    /// When the guest does not run, or there is no answer.
+    /// [`ClientError::Fault`] if the guest is not running, and [`ClientError::Ask`] if there is no
+    /// reply.
     pub async fn write_console(
         &self,
         instance: InstanceUuid,

@@ -1,8 +1,8 @@
-//! Which certificates of nodes no longer mean what they say, as far as this client has heard.
+//! The client's cached copy of the cluster's revocation list.
 //!
-//! A node that was removed or demoted can still show that it is a master candidate, and a client
-//! knows nothing of the log. So it keeps what the master last said in a file beside its own
-//! certificate. Anybody may delete the file: then the next certificate of a candidate is believed.
+//! A node that was removed or demoted still has a master candidate's certificate, and a client has
+//! no access to the log. So the client stores the master's latest revocation list in a file beside
+//! its own certificate. The file may be deleted; the next candidate certificate is then trusted.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -15,11 +15,11 @@ use gantry_wire::ErrorChain;
 
 const FILE: &str = "distrust";
 
-/// Largest file. The cluster remembers 1,000 revocations with some 60 bytes each. Lower would
-/// refuse what it says, higher would read any large file into memory.
+/// Maximum size of the file. The cluster keeps 1,000 revocations of about 60 bytes each, so a valid
+/// list fits, and an unrelated large file is not read into memory.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// What was heard of this cluster; nothing is distrusted where there is no file.
+/// Loads the cached list of `cluster`. The list is empty if the file does not exist.
 pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, IdentityError> {
     let path = state_dir.join(FILE);
     let failed = |source| IdentityError::File { action: "read", path: path.clone(), source };
@@ -41,7 +41,7 @@ pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, I
     }
 }
 
-/// Replaces the file as a whole. Other commands may do the same at the same time.
+/// Replaces the file atomically, because other commands may save it at the same time.
 pub(crate) fn save(
     state_dir: &Path,
     cluster: ClusterUuid,

@@ -1,4 +1,4 @@
-//! Where a daemon is and by which right it is talked to: files in its state directory.
+//! Finds the daemon's address and the client's credentials in a state directory.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -10,44 +10,44 @@ use gantry_wire::Role;
 
 use crate::{CONNECT_TIMEOUT, ClientError};
 
-/// Where the daemon says that it listens: one line, `host:port`.
+/// The file in which the daemon records its address, as one line of the form `host:port`.
 pub const ENDPOINT_FILE: &str = "endpoint";
 
-/// Where the credentials of an operator are.
+/// The file with an administrator's credentials.
 pub const ADMIN_FILE: &str = "admin.pem";
 
-/// Where the credentials of somebody who may only look are.
+/// The file with read-only credentials.
 const READER_FILE: &str = "reader.pem";
 
-/// The same of a reader that also sees serial consoles.
+/// The file with read-only credentials that also give access to serial consoles.
 const CONSOLE_FILE: &str = "console.pem";
 
-/// Longest endpoint file: a host name and a port. A longer one is something else.
+/// Maximum length of the endpoint, which is only a host name and a port.
 const ENDPOINT_BYTES_MAX: usize = 512;
 
-/// All that is needed to connect.
+/// The settings for a connection over the network.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// Addresses of one node, tried in turn.
     pub addrs: Vec<SocketAddr>,
-    /// Who connects.
+    /// The client's certificate and key.
     pub credentials: Credentials,
-    /// Whom it believes.
+    /// The certificate authorities that the client trusts.
     pub trust: Trust,
-    /// Where both are kept. Read again when the connection is lost: the daemon renews them, and
-    /// closes connections that were made with what it does not accept any more.
+    /// The directory that holds the credentials. They are reloaded when the connection is lost,
+    /// because the daemon renews them and closes connections that use the old ones.
     pub state_dir: Option<PathBuf>,
     /// How long the first hello may take.
     pub connect_timeout: Duration,
 }
 
 impl ClientConfig {
-    /// Finds the daemon of a state directory and the credentials there: the operator's, or else a
-    /// reader's. `endpoint` takes the place of the daemon's own address, so that any node of the
-    /// cluster can be asked.
+    /// Reads the daemon's address and the most privileged credentials from a state directory.
+    /// `endpoint` overrides the address, so that any node of the cluster can be used.
     ///
     /// # Errors
-    /// When there are no credentials, or no daemon has run, or the address is none.
+    /// [`ClientError::NotACluster`] if there are no credentials, [`ClientError::NoEndpoint`] if the
+    /// daemon has never run, and [`ClientError::BadAddress`] if the address is invalid.
     pub async fn discover(state_dir: &Path, endpoint: Option<&str>) -> Result<Self, ClientError> {
         let (credentials, trust) = credentials_in(state_dir)?;
         let addrs = match endpoint {
@@ -60,8 +60,8 @@ impl ClientConfig {
     }
 }
 
-/// What it means that there are no credentials where nobody listens at the daemon's socket: most
-/// nodes have none, and are part of their cluster also while no daemon runs.
+/// Rewrites a connection error as "the daemon is not running" if `state_dir` belongs to a node.
+/// Most nodes have no client credentials, but are still in a cluster while their daemon is down.
 pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientError {
     let is_node = endpoint_in(state_dir).is_ok() || state_dir.join("node.json").exists();
     match error {
@@ -83,7 +83,7 @@ pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), C
         state_dir: state_dir.to_owned(),
         missing: ADMIN_FILE.to_owned(),
     };
-    // Opening an identity directory makes it; looking for one must not.
+    // Check first, because opening an identity directory would create it.
     let mut is_any_there = false;
     for file in [ADMIN_FILE, CONSOLE_FILE, READER_FILE] {
         is_any_there |= is_there(&state_dir.join(file))?;

@@ -1,4 +1,4 @@
-//! How a request of a client fails.
+//! The error type of the client.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,126 +7,126 @@ use gantry_link::identity::IdentityError;
 use gantry_model::errors::Fault;
 use gantry_wire::{AskError, CodecError, NotDelivered};
 
-/// Why there is no answer, or which refusal is the answer.
+/// Why a request failed: either there was no reply, or the reply was a fault.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The state directory holds no credentials: this host is in no cluster.
     #[error("no cluster in {}: {} is missing", state_dir.display(), missing)]
     NotACluster {
-        /// Where was looked.
+        /// The directory that was searched.
         state_dir: PathBuf,
-        /// Which file.
+        /// The name of the missing file.
         missing: String,
     },
-    /// The daemon has not written where it listens: it has never run, or is only starting.
+    /// The daemon has not recorded its address: it has never run, or is still starting.
     #[error("the file {} is missing in {}", missing, state_dir.display())]
     NoEndpoint {
-        /// Where was looked.
+        /// The directory that was searched.
         state_dir: PathBuf,
-        /// Which file.
+        /// The name of the missing file.
         missing: String,
     },
-    /// The daemon of this machine does not talk to this user.
+    /// The local daemon does not accept this user.
     #[error("{} refuses: {reason}", path.display())]
     NotPermitted {
-        /// Its socket.
+        /// The daemon's socket.
         path: PathBuf,
-        /// What it said, or the system.
+        /// The reason that the daemon or the operating system gave.
         reason: String,
     },
     /// A file cannot be read.
     #[error("cannot read {}", path.display())]
     File {
-        /// The path concerned.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A text that should be an address is none.
+    /// An address is malformed or cannot be resolved.
     #[error("{text:?} is not an address: {reason}")]
     BadAddress {
-        /// The text.
+        /// The address as it was given.
         text: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
     /// The credentials cannot be used.
     #[error("cannot use the credentials in {}", state_dir.display())]
     Credentials {
-        /// Where they are.
+        /// The directory that holds the credentials.
         state_dir: PathBuf,
-        /// What is wrong with them.
+        /// Why they are unusable.
         #[source]
         source: IdentityError,
     },
     /// The transport could not be set up on this machine.
     #[error("cannot set up the transport")]
     Setup(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Nobody answers there.
+    /// No daemon replies at the address.
     #[error("no daemon answers at {address}: {reason}")]
     NoDaemon {
-        /// Where was tried.
+        /// The addresses or the socket that were tried.
         address: String,
-        /// What was noticed last.
+        /// The last failure.
         reason: String,
     },
-    /// A daemon answers there, and does not let this client in.
+    /// A daemon replies at the address, but rejects this client.
     #[error("the daemon at {address} refuses: {reason}")]
     Refused {
-        /// Where.
+        /// The daemon's address.
         address: String,
-        /// What it said.
+        /// Why the connection was rejected.
         reason: String,
     },
-    /// The message had another outcome than *done*.
+    /// The message was not delivered or not started, or its outcome is unknown.
     #[error("{message} to {path} was not answered")]
     Ask {
-        /// Its wire name.
+        /// The wire name of the message.
         message: &'static str,
-        /// To whom.
+        /// The path of the receiving actor.
         path: String,
-        /// The outcome.
+        /// The transport's error.
         #[source]
         source: AskError,
     },
-    /// The message cannot be sent, or its answer not be read.
+    /// The message cannot be encoded, or its reply cannot be decoded.
     #[error("cannot {action} {message}")]
     Codec {
         /// `encode`, or `read the answer to`.
         action: &'static str,
-        /// Its wire name.
+        /// The wire name of the message.
         message: &'static str,
-        /// What is wrong.
+        /// The codec's error.
         #[source]
         source: CodecError,
     },
-    /// The receiver refused.
+    /// The receiver replied with a fault.
     #[error("refused")]
     Fault(#[source] Fault),
-    /// Attempts failed until patience ran out.
+    /// All attempts failed until the deadline passed.
     #[error("gave up on {message} after {} s", waited.as_secs())]
     GaveUp {
-        /// Its wire name.
+        /// The wire name of the message.
         message: &'static str,
-        /// For how long it was tried.
+        /// How long the request was retried.
         waited: Duration,
         /// How the last attempt failed.
         #[source]
         last: Box<ClientError>,
     },
-    /// The answer breaks the protocol, although it could be read.
+    /// The reply could be decoded, but violates the protocol.
     #[error("unexpected answer to {message}: {reason}")]
     Protocol {
-        /// Its wire name.
+        /// The wire name of the message.
         message: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the reply.
         reason: String,
     },
 }
 
 impl ClientError {
-    /// The refusal in it, if it is one or ends in one.
+    /// The receiver's fault, if this error or the last attempt's error is one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         match self {
@@ -136,7 +136,7 @@ impl ClientError {
         }
     }
 
-    /// Why no master could be asked, if that is what went wrong.
+    /// Why no master was reachable, if that caused the error.
     #[must_use]
     pub fn no_master(&self) -> Option<&str> {
         match self {
@@ -151,11 +151,11 @@ impl ClientError {
         }
     }
 
-    /// Whether the daemon of this machine, which was asked, does not run any more.
+    /// Whether the request failed because the local daemon is no longer running.
     #[must_use]
     pub fn is_daemon_gone(&self) -> bool {
         match self {
-            // Other nodes have a name or an id there.
+            // For the local daemon, `node` is the socket path; other nodes have a name or an id.
             Self::Ask { source: AskError::NotDelivered(why), .. } => {
                 matches!(why, NotDelivered::Unreachable { node, .. } if node.starts_with('/'))
             }
@@ -164,7 +164,7 @@ impl ClientError {
         }
     }
 
-    /// The transport's outcome in it, if it is one or ends in one.
+    /// The transport's error, if this error or the last attempt's error is one.
     #[must_use]
     pub fn ask_error(&self) -> Option<&AskError> {
         match self {

@@ -1,4 +1,4 @@
-//! Questions to a running guest, which its node answers.
+//! Requests about a running guest, which its node handles.
 
 use std::net::IpAddr;
 
@@ -10,10 +10,10 @@ use crate::client::{Client, flat};
 use crate::{ATTEMPT_TIMEOUT, ClientError};
 
 impl Client {
-    /// The display of a running guest, with a new password if it has `one_time_password`.
+    /// Opens the display of a running guest. With `one_time_password`, it gets a new password.
     ///
     /// # Errors
-    /// When the guest does not run, or its hypervisor has no displays.
+    /// [`ClientError::Fault`] if the guest is not running, or its hypervisor has no displays.
     pub async fn open_display(&self, instance: InstanceUuid) -> Result<OpenedDisplay, ClientError> {
         self.ask(&instance_path(instance), &OpenDisplay {}, ATTEMPT_TIMEOUT).await.and_then(flat)
     }
@@ -21,7 +21,7 @@ impl Client {
     /// The IP addresses that the agent in a guest reports, without loopback and link-local ones.
     ///
     /// # Errors
-    /// When the guest does not run, or its agent does not answer.
+    /// [`ClientError::Fault`] if the guest is not running, or its agent does not reply.
     pub async fn guest_addresses(
         &self,
         instance: InstanceUuid,

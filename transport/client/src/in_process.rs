@@ -1,6 +1,6 @@
 //! A transport without sockets: the messages go to a function in this process.
 //!
-//! For embedders that hold the actor system themselves, and for scripted clusters in tests.
+//! This is for embedders that run the actor system themselves, and for scripted clusters in tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::Transport;
 
 type Handler = dyn Fn(Envelope) -> BoxFuture<'static, Result<Bytes, AskError>> + Send + Sync;
 
-/// Gives every envelope to one function. The deadline is kept here, whatever the function does.
+/// A transport that passes every envelope to a function, and enforces the envelope's deadline.
 #[derive(Clone)]
 pub struct InProcess {
     name: String,
@@ -21,7 +21,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// A transport to `handler`; `name` is shown where an address would be.
+    /// Creates a transport to `handler`. Messages show `name` instead of an address.
     pub fn new(
         name: impl Into<String>,
         handler: impl Fn(Envelope) -> BoxFuture<'static, Result<Bytes, AskError>>

@@ -1,4 +1,5 @@
-//! Certificates for operators on other machines. The key is made here and stays here.
+//! Certificates for operators on other machines. The private key is generated locally and is never
+//! sent.
 
 use std::path::Path;
 
@@ -16,20 +17,21 @@ use crate::{Client, ClientError, READ_PATIENCE, distrust};
 /// A certificate that was issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuedCertificate {
-    /// Its owner's id, which the log of the master has beside the name.
+    /// The owner's id, which the master logs next to the name.
     pub id: Uuid,
-    /// Where a node can be asked, `host:port`.
+    /// The address of a node to connect to, as `host:port`.
     pub endpoint: String,
 }
 
 impl Client {
-    /// Has a certificate of an operator made, and writes it with its key and the authorities into
-    /// `dir`, which is made where it is missing and has to be closed to others. What is there of
-    /// the same role is replaced.
+    /// Requests an operator certificate, and writes it to `dir` with its key and the CA
+    /// certificates. `dir` is created if necessary, and must not be accessible to other users.
+    /// Existing credentials of the same role are replaced.
     ///
     /// # Errors
-    /// When the role is none of an operator's, this client may not ask, there is no answer, or the
-    /// files cannot be written.
+    /// [`ClientError::Protocol`] if `role` is not an operator role, [`ClientError::Ask`] if this
+    /// client may not issue certificates or there is no reply, and [`ClientError::Credentials`] if
+    /// the files cannot be written.
     pub async fn issue_certificate(
         &self,
         role: Role,
@@ -43,7 +45,7 @@ impl Client {
         };
         let failed =
             |source: IdentityError| ClientError::Credentials { state_dir: dir.to_owned(), source };
-        // Before anything is issued: a certificate that cannot be kept is one too many.
+        // Open the directory first, so that no certificate is issued that cannot be stored.
         let identities = IdentityDir::open(dir).map_err(failed)?;
         let key = NodeKey::generate().map_err(failed)?;
         let message = CertificateIssue {
@@ -63,19 +65,20 @@ impl Client {
         Ok(IssuedCertificate { id: name.id, endpoint: issued.endpoint })
     }
 
-    /// Asks which certificates operators on other machines have, the oldest first.
+    /// Lists the certificates of operators on other machines, oldest first.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn certificates(&self) -> Result<Vec<CertificateRow>, ClientError> {
         let answer = self.ask(&cluster_path(), &QueryCertificates {}, READ_PATIENCE).await?;
         answer.map_err(ClientError::Fault)
     }
 
-    /// Revokes the certificate of an operator: from now on nobody accepts it.
+    /// Revokes an operator's certificate, so that no node accepts it any more.
     ///
     /// # Errors
-    /// When this client may not, the id is that of a node, or there is no answer.
+    /// [`ClientError::Fault`] if `id` belongs to a node, and [`ClientError::Ask`] if this client
+    /// may not revoke certificates or there is no reply.
     pub async fn revoke_certificate(&self, id: Uuid) -> Result<(), ClientError> {
         let message = CertificateRevoke { id: HolderUuid(id) };
         let answer = self.ask(&cluster_path(), &message, READ_PATIENCE).await?;

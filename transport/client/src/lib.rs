@@ -1,13 +1,13 @@
-//! A typed client: for embedders, the command line and the gateway.
+//! A typed client for embedders, the command line and the gateway.
 //!
 //! A [`Client`] sends messages to the actors of a cluster by path, through one [`Transport`]: the
 //! socket of the daemon on this machine ([`LocalTransport`]), QUIC to any daemon
-//! ([`Client::connect`]), or a function in the same process ([`InProcess`]). Any node
-//! takes any message; the node that is asked passes it on. The client owns patience: which failures
-//! are worth another attempt, under which request id, and for how long.
+//! ([`Client::connect`]), or a function in the same process ([`InProcess`]). Any node accepts any
+//! message and forwards it to the receiver. The client implements the retry policy: which failures
+//! are retried, with which request id, and for how long.
 //!
-//! Anybody may use it. Deliberately absent: the runtime and its actors, opcodes' meaning, text for
-//! people, and any decision about retries of messages that are not idempotent.
+//! Messages that are not idempotent are never retried; that decision is left to the caller. This
+//! crate does not depend on the actor runtime, and neither interprets opcodes nor formats output.
 //!
 
 #![warn(missing_docs)]

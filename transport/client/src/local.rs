@@ -1,4 +1,4 @@
-//! The socket of the daemon on this machine: the transport of commands that run beside it.
+//! The transport over the local daemon's Unix socket.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -16,19 +16,20 @@ use uuid::Uuid;
 
 use crate::{CONNECT_TIMEOUT, ClientError, Transport};
 
-/// Where below its state directory a daemon has its socket.
+/// The daemon's socket, relative to its state directory.
 pub const SOCKET_FILE: &str = "socket/gantry.sock";
 
-/// In the state directory. A daemon locks it while it has a socket or is about to open one.
+/// A lock file in the state directory. A daemon holds the lock while it has a socket or is about to
+/// open one.
 pub const SERVING_FILE: &str = "serving";
 
-/// How long a daemon that is starting may take to open its socket, and how often that is tried.
-/// Lower fails commands on a busy node whose role changes; higher waits for one that cannot start.
+/// How long a starting daemon may take to open its socket. A shorter time would fail commands on a
+/// busy node whose role changes; a longer one delays the error if the daemon cannot start.
 const START_WAIT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(50);
 
-/// A connection to the daemon of this machine, made again when it is lost: a daemon that restarts
-/// is found again, as over the network.
+/// A connection to the local daemon. Like the network transport, it reconnects after the daemon has
+/// restarted.
 pub struct LocalTransport {
     shared: Arc<Shared>,
 }
@@ -39,11 +40,12 @@ struct Shared {
 }
 
 impl LocalTransport {
-    /// Connects to the daemon of a state directory; `None` when none listens there. Waits for a
-    /// daemon that is starting, as it does whenever the role of its node changes.
+    /// Connects to the daemon of a state directory, or returns `None` if none is running. Waits for
+    /// a daemon that is starting; a daemon restarts whenever its node's role changes.
     ///
     /// # Errors
-    /// When the daemon refuses this user, or the system does, or there is no answer in time.
+    /// [`ClientError::NotPermitted`] if the daemon or the operating system rejects this user, and
+    /// [`ClientError::NoDaemon`] if the daemon does not reply in time.
     pub async fn connect(state_dir: &Path) -> Result<Option<Self>, ClientError> {
         let path = state_dir.join(SOCKET_FILE);
         let until = Instant::now() + START_WAIT;
@@ -70,7 +72,7 @@ impl LocalTransport {
         tokio::time::timeout(START_WAIT, gone).await.is_ok()
     }
 
-    /// Over a connection that was made.
+    /// Creates a transport from an established connection.
     #[must_use]
     pub fn over(client: LocalClient) -> Self {
         let path = client.path().to_owned();
@@ -138,7 +140,7 @@ impl Transport for LocalTransport {
 
     fn close(&self, _grace: Duration) -> BoxFuture<'static, ()> {
         let shared = self.shared.clone();
-        // The kernel tells the daemon.
+        // Closing the socket is enough: the kernel notifies the daemon.
         async move { drop(shared.client.lock().await.take()) }.boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! The steps of merging one cluster into another.
+//! The requests that merge one cluster into another.
 
 use std::time::Duration;
 
@@ -11,22 +11,23 @@ use gantry_model::rpc::calls::node_path;
 use crate::client::{Client, flat};
 use crate::error::ClientError;
 
-/// A whole configuration may have to be sent, checked and committed.
+/// The timeout of each request. A whole configuration may have to be sent, checked and committed.
 const ANSWER: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Everything that another cluster would take over from this one, with secrets.
+    /// Returns everything that another cluster would take over from this one, including secrets.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn holdings(&self) -> Result<Box<Holdings>, ClientError> {
         self.ask(&cluster_path(), &QueryHoldings {}, ANSWER).await.and_then(flat)
     }
 
-    /// Ends this cluster in favour of another one.
+    /// Hands this cluster over to another one, which ends this cluster. It is safe to repeat.
     ///
     /// # Errors
-    /// When a job is unfinished or a guest may run, or there is no answer; it is safe to ask again.
+    /// [`ClientError::Fault`] if a job is unfinished or a guest may be running, and
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn hand_over(&self, wanted: &HandOver) -> Result<(), ClientError> {
         self.ask(&cluster_path(), wanted, ANSWER).await.and_then(flat)
     }
@@ -34,15 +35,17 @@ impl Client {
     /// Adds the objects of another cluster to this one, unless the report has conflicts.
     ///
     /// # Errors
-    /// When they were not handed over to this cluster, or there is no answer.
+    /// [`ClientError::Fault`] if the objects were not handed over to this cluster, and
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn merge(&self, wanted: &Merge) -> Result<MergeReport, ClientError> {
         self.ask(&cluster_path(), wanted, ANSWER).await.and_then(flat)
     }
 
-    /// Tells a node to join the cluster of a token. Only that cluster shows whether it has.
+    /// Tells a node to join the cluster that issued `token`. Query that cluster to see whether the
+    /// node has joined.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::Ask`] if there is no reply.
     pub async fn move_node(&self, node: NodeUuid, token: String) -> Result<(), ClientError> {
         self.ask(&node_path(node), &MoveToCluster { token }, ANSWER).await.and_then(flat)
     }

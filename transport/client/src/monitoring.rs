@@ -1,4 +1,4 @@
-//! Questions of programs that watch a cluster.
+//! Queries for monitoring programs.
 
 use std::time::Duration;
 
@@ -11,30 +11,30 @@ use gantry_model::rpc::calls::node_path;
 use crate::ClientError;
 use crate::client::{Client, flat};
 
-/// A node answers from memory. Higher lets one that hangs delay a page about all nodes.
+/// A node replies from memory. A longer timeout would let a hung node delay a page about all nodes.
 const NODE_TIME: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// A value that changes whenever the tables may have. It costs the master almost nothing.
+    /// Returns a value that changes whenever a table may have changed. It is very cheap to poll.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn stamp(&self) -> Result<Stamp, ClientError> {
         self.read(&cluster_path(), &QueryStamp {}).await
     }
 
-    /// What a node and its guests use.
+    /// Returns the current resource usage of a node and its guests.
     ///
     /// # Errors
-    /// When the node does not answer within two seconds.
+    /// [`ClientError::Ask`] if the node does not reply within two seconds.
     pub async fn usage(&self, node: NodeUuid) -> Result<NodeUsage, ClientError> {
         self.ask(&node_path(node), &QueryUsage {}, NODE_TIME).await.and_then(flat)
     }
 
-    /// What a node or one of its guests has used, oldest first.
+    /// Returns the past resource usage of a node or one of its guests, oldest first.
     ///
     /// # Errors
-    /// When the node does not answer within two seconds.
+    /// [`ClientError::Ask`] if the node does not reply within two seconds.
     pub async fn usage_history(
         &self,
         node: NodeUuid,

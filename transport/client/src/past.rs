@@ -1,4 +1,4 @@
-//! What has happened in a cluster, and how it was configured earlier.
+//! Queries for a cluster's events and its earlier configurations.
 
 use gantry_model::ids::Revision;
 use gantry_model::messages::{EventCursor, News, QueryHistory, QueryNews, cluster_path};
@@ -7,27 +7,28 @@ use crate::client::Client;
 use crate::error::ClientError;
 
 impl Client {
-    /// The same client, whose tables and [`Client::cluster`] show the configuration as it was
-    /// before the change with this revision. `None` shows the present one.
+    /// Makes table queries and [`Client::cluster`] return the configuration as it was before the
+    /// change with this revision. `None` selects the current configuration.
     #[must_use]
     pub fn at(mut self, revision: Option<Revision>) -> Self {
         self.at = revision;
         self
     }
 
-    /// The latest changes of the configuration and of guests, oldest first.
+    /// Returns the latest changes to the configuration and to guests, oldest first.
     ///
     /// # Errors
-    /// When the history cannot be read, or there is no answer.
+    /// [`ClientError::Fault`] if the history cannot be read, and [`ClientError::GaveUp`] if there
+    /// is no reply.
     pub async fn history(&self, wanted: &QueryHistory) -> Result<News, ClientError> {
         self.read(&cluster_path(), wanted).await
     }
 
-    /// What has happened since the answer that had this cursor. Answers at once, so pause between
-    /// calls. Without a cursor there are no events.
+    /// Returns the events after the cursor of an earlier reply. This does not block, so pause
+    /// between calls. Without a cursor, the reply has no events.
     ///
     /// # Errors
-    /// When the history cannot be read, or there is no answer.
+    /// As [`Client::history`].
     pub async fn news(&self, after: Option<EventCursor>) -> Result<News, ClientError> {
         self.read(&cluster_path(), &QueryNews { after }).await
     }

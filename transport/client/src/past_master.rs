@@ -1,7 +1,7 @@
-//! Asking the node of this machine past the master.
+//! Local overrides: requests to this machine's node that bypass the master.
 //!
-//! Only a client that came through the daemon's socket is answered. Nothing is repeated: whoever
-//! asks stands at the machine and sees what became of it.
+//! The node only accepts them over the daemon's Unix socket. Changes are not retried, because the
+//! operator is at the machine and can check the outcome.
 
 use std::time::Duration;
 
@@ -16,26 +16,28 @@ use crate::client::{Client, flat};
 use crate::patience::Attempts;
 use crate::{ATTEMPT_TIMEOUT, ClientError, READ_PATIENCE};
 
-/// How long a node may take to start a guest, or to stop it beyond the time that the guest was
-/// given. It gives up itself after two minutes; lower and nobody hears how it ended.
+/// How long a node may take to start a guest, or to stop it after the guest's shutdown timeout. The
+/// node gives up after two minutes, so a shorter timeout would lose its reply.
 const ACT_TIMEOUT: Duration = Duration::from_secs(150);
 
 impl Client {
-    /// Which guests run or are known on the node of this machine, and where that is wanted whether
-    /// it has a master, which takes seconds if it has none.
+    /// Lists the guests that the local node runs or knows. With `look_for_master`, it also checks
+    /// whether a master is reachable, which takes seconds if none is.
     ///
     /// # Errors
-    /// When a hypervisor does not say, or there is no answer.
+    /// [`ClientError::Fault`] if a hypervisor cannot list its guests, and [`ClientError::Ask`] if
+    /// there is no reply.
     pub async fn local_guests(&self, look_for_master: bool) -> Result<LocalGuests, ClientError> {
         let message = QueryLocalGuests { look_for_master };
         self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
     }
 
-    /// Stops a guest of this machine past the master; `force` although there is one. Gives notes
-    /// for people.
+    /// Stops a local guest without the master, and returns notes for the operator. `force` allows
+    /// this even if a master is reachable.
     ///
     /// # Errors
-    /// When it does not run here, a master is reachable, or it could not be stopped.
+    /// [`ClientError::Fault`] if the guest is not running here, a master is reachable, or the stop
+    /// fails.
     pub async fn stop_locally(
         &self,
         instance: InstanceUuid,
@@ -47,11 +49,12 @@ impl Client {
         self.ask(&local_path(), &message, patience).await.and_then(flat)
     }
 
-    /// Starts a guest on this machine past the master, as it was started here last; `force`
-    /// although there is one. Gives notes for people.
+    /// Starts a local guest without the master, with the settings of its last start here, and
+    /// returns notes for the operator. `force` allows this even if a master is reachable.
     ///
     /// # Errors
-    /// When it runs here, the node does not know it, a master is reachable, or the start fails.
+    /// [`ClientError::Fault`] if the guest is already running here, the node does not know it, a
+    /// master is reachable, or the start fails.
     pub async fn start_locally(
         &self,
         instance: InstanceUuid,
@@ -61,10 +64,10 @@ impl Client {
         self.ask(&local_path(), &message, ACT_TIMEOUT).await.and_then(flat)
     }
 
-    /// As [`Client::read_console`], of a guest of this machine.
+    /// Like [`Client::read_console`], for a local guest.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn read_local_console(
         &self,
         instance: InstanceUuid,
@@ -78,10 +81,10 @@ impl Client {
         self.ask_patiently(&local_path(), &message, None, attempts, flat).await
     }
 
-    /// As [`Client::write_console`], to a guest of this machine.
+    /// Like [`Client::write_console`], for a local guest.
     ///
     /// # Errors
-    /// When the guest does not run, or there is no answer.
+    /// As [`Client::write_console`].
     pub async fn write_local_console(
         &self,
         instance: InstanceUuid,

@@ -1,4 +1,4 @@
-//! Which failures deserve another attempt, and for how long.
+//! The retry policy: which failures are retried, and for how long.
 
 use std::time::Duration;
 
@@ -7,43 +7,44 @@ use gantry_wire::{AskError, NotDelivered};
 
 use crate::ClientError;
 
-/// Time for a daemon to answer the first hello. Lower fails on a loaded machine (a handshake took
-/// a second at load 15), higher makes everybody wait who only forgot to start the daemon.
+/// How long a daemon may take to reply to the first hello. A handshake took a second at load 15; a
+/// longer timeout only delays the error if the daemon is not running.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time of one attempt. Lower repeats what a busy leader would still have answered, higher delays
-/// the attempt that reaches the next leader (a change of leader takes up to two seconds).
+/// The timeout of one attempt. A shorter one repeats requests that a busy leader would still have
+/// handled; a longer one delays the attempt that reaches a new leader (an election takes up to two
+/// seconds).
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a question is asked again. A change of leader must fit in several times; higher keeps
-/// people waiting for a cluster without a majority.
+/// How long a query is retried. It must cover several leader changes; a longer time keeps users
+/// waiting for a cluster that has no quorum.
 pub const READ_PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long a submission is repeated under its request id. Twice [`READ_PATIENCE`]: giving up on a
-/// submission leaves its outcome unknown, which costs people more than waiting.
+/// How long a submission is retried with the same request id. This is twice [`READ_PATIENCE`],
+/// because giving up leaves the outcome unknown, which is worse for users than waiting.
 pub const SUBMIT_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a watched job may be out of sight. Jobs go on meanwhile; so does the watch, over the
-/// restart of the daemon that is asked. Higher hides from a script that its cluster is gone.
+/// How long a job watch is retried without a reply. It covers a restart of the daemon, during which
+/// the job continues; a longer time would hide from a script that its cluster is gone.
 pub const WATCH_PATIENCE: Duration = Duration::from_secs(120);
 
-/// How long a request waits for a master before somebody is told. A change of master takes up to
-/// two seconds; lower tells of each, higher leaves people in the dark.
+/// How long a request waits for a master before the user is notified. An ordinary master failover
+/// takes up to two seconds and should not cause a notice.
 const TOLD_AFTER: Duration = Duration::from_millis(2500);
 
-/// First pause between attempts, doubled up to [`BACKOFF_MAX`]. Lower burns CPU during a change of
-/// leader, higher delays the answer after it.
+/// The first delay between attempts, which doubles up to [`BACKOFF_MAX`]. A shorter one wastes CPU
+/// during a leader change; a longer one delays the reply after it.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 
-/// Longest pause between attempts. Higher delays what waits for a daemon that came back; lower
-/// makes hundreds of waiting commands knock too often.
+/// The longest delay between attempts. A longer one is slow to notice that a daemon is back; with a
+/// shorter one, hundreds of waiting commands retry too often.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(ATTEMPT_TIMEOUT.as_secs() < READ_PATIENCE.as_secs());
 const _: () = assert!(READ_PATIENCE.as_secs() < SUBMIT_PATIENCE.as_secs());
 
-/// Whether sending the same again may help. Only for messages whose repetition is harmless:
-/// questions and what carries a request id.
+/// Whether a retry may succeed. This only applies to messages that are safe to repeat: queries, and
+/// messages with a request id.
 pub(crate) fn is_passing(error: &ClientError) -> bool {
     match error {
         ClientError::Ask { source, .. } => match source {
@@ -75,8 +76,8 @@ pub(crate) fn is_passing(error: &ClientError) -> bool {
     }
 }
 
-/// Faults of the way to the receiver. A refusal by the receiver is an answer, even a retryable one:
-/// whether to try a full queue again is for the user to say.
+/// Whether the fault arose on the way to the receiver. A rejection by the receiver is final, even
+/// if it is marked retryable: the user decides whether to try a full queue again.
 fn is_passing_code(code: FaultCode) -> bool {
     match code {
         FaultCode::NotMaster
@@ -107,7 +108,7 @@ fn is_passing_code(code: FaultCode) -> bool {
     }
 }
 
-/// Counts down one request's patience and doubles its pauses.
+/// The deadline and the exponential backoff of one request.
 pub(crate) struct Attempts {
     until: tokio::time::Instant,
     total: Duration,
@@ -117,18 +118,19 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Attempts of up to `each`, for `patience` in all.
+    /// Allows `attempt_timeout` for each attempt, and `total` for all of them.
     pub(crate) fn new(patience: Duration, each: Duration) -> Self {
         let until = tokio::time::Instant::now() + patience;
         Self { until, total: patience, each, pause: BACKOFF_FIRST, is_told: false }
     }
 
-    /// Time that the next attempt may take.
+    /// The timeout of the next attempt.
     pub(crate) fn timeout(&self) -> Duration {
         self.each.min(self.until.saturating_duration_since(tokio::time::Instant::now()))
     }
 
-    /// How long it may still take, when it is time to tell somebody why; once.
+    /// Returns the remaining time if the user should now be notified of the delay. This happens at
+    /// most once.
     pub(crate) fn is_time_to_tell(&mut self) -> Option<Duration> {
         let left = self.until.saturating_duration_since(tokio::time::Instant::now());
         let is_due = !self.is_told && self.total.saturating_sub(left) >= TOLD_AFTER;
@@ -139,8 +141,8 @@ impl Attempts {
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// With `error` as the cause when there is no time for another attempt, and with `error` itself
-    /// when another attempt would not help.
+    /// [`ClientError::GaveUp`] if there is no time for another attempt, and `error` itself if it is
+    /// permanent.
     pub(crate) async fn pause_after(
         &mut self,
         message: &'static str,

@@ -1,7 +1,7 @@
-//! QUIC to a daemon: the transport of commands and gateways.
+//! The QUIC transport, which commands and gateways use to reach a daemon over the network.
 //!
-//! Any node may be asked what is no secret. Changes and hidden parameters are sent to master
-//! candidates only: an ordinary node, or one that was removed, could be at the address as well.
+//! Queries without secrets may go to any node. Changes and hidden parameters are only sent to
+//! master candidates, because the peer could also be an ordinary node or one that was removed.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -27,15 +27,15 @@ use uuid::Uuid;
 use crate::endpoint::credentials_in;
 use crate::{ClientConfig, ClientError, Transport, distrust};
 
-/// How long the master may take to say whom to distrust. Lower gives up on a slow line, higher
-/// delays what works without a master, such as the console of a guest.
+/// The timeout for fetching the revocation list. A shorter one fails on a slow link; a longer one
+/// delays requests that work without a master, such as those for a guest's console.
 const DISTRUST_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How old that may be. Commands end before. Lower makes a program that runs for long ask more
-/// often, higher lets it send more to a node that was removed meanwhile.
+/// How long the revocation list is cached. Most commands end sooner. A longer time lets a
+/// long-running program send more requests to a node that has since been removed.
 const DISTRUST_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Why the master did not say which certificates are revoked.
+/// Why the revocation list could not be fetched.
 #[derive(Debug, thiserror::Error)]
 enum DistrustQueryError {
     #[error(transparent)]
@@ -46,16 +46,16 @@ enum DistrustQueryError {
     Refused(Fault),
 }
 
-/// A link to one node at a time. When that node cannot be reached, the next attempt of the caller
-/// finds whichever of the known addresses answers.
+/// A connection to one node at a time. If that node becomes unreachable, the caller's next attempt
+/// goes to whichever of the known addresses replies.
 pub struct QuicTransport {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// Another one when the credentials were renewed: a link stays who it is.
+    /// Replaced when the credentials are renewed, because a link's identity is fixed.
     link: Mutex<Arc<QuicLink>>,
-    /// Of the present link.
+    /// The credentials of the current link.
     credentials: Mutex<Credentials>,
     state_dir: Option<PathBuf>,
     addrs: Vec<SocketAddr>,
@@ -64,19 +64,20 @@ struct Shared {
     distrust: tokio::sync::Mutex<Heard>,
 }
 
-/// Whom not to take for a master candidate.
+/// The cached revocation list, which says which certificates no longer prove a master candidate.
 struct Heard {
-    /// As the last accepted candidate has said.
+    /// The list from the last candidate that was accepted.
     distrust: Distrust,
-    /// The node that was asked last, and when.
+    /// The node that was last asked for the list, and when.
     asked: Option<(NodeId, Instant)>,
 }
 
 impl QuicTransport {
-    /// Connects to whichever of the addresses answers first.
+    /// Connects to whichever of the addresses replies first.
     ///
     /// # Errors
-    /// When none answers in time as a node of the cluster, or no socket can be had.
+    /// [`ClientError::NoDaemon`] if none replies in time, [`ClientError::Refused`] if the handshake
+    /// is rejected, and [`ClientError::Setup`] if no socket can be opened.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let ClientConfig { addrs, credentials, trust, state_dir, connect_timeout } = config;
         let distrust = match &state_dir {
@@ -135,7 +136,7 @@ fn join(addrs: &[SocketAddr]) -> String {
 }
 
 impl Shared {
-    /// The node that is asked, as it has shown itself last: it may have another role since.
+    /// The peer as of its latest handshake. Its role may have changed since the first one.
     fn node(&self) -> Peer {
         let found = self.node.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut connected = self.link().peers().into_iter();
@@ -157,7 +158,7 @@ impl Shared {
         NotDelivered::Forbidden { role, message }
     }
 
-    /// Turns to another address, so that the caller's next attempt goes there.
+    /// Dials all addresses again, so that the caller's next attempt goes to a reachable node.
     async fn turn_away_from(&self, lost: NodeId) {
         match dial(&self.link(), &self.addrs, self.connect_timeout).await {
             Ok(found) => {
@@ -168,8 +169,8 @@ impl Shared {
         }
     }
 
-    /// Refuses a message that is not for every node, unless this one is a master candidate: by its
-    /// certificate, by what was heard before, and by what the master says now.
+    /// Checks that `node` is a master candidate, according to its certificate, the cached
+    /// revocation list and the master's current list.
     async fn check_candidate(&self, node: &Peer, message: &str) -> Result<(), NotDelivered> {
         let mut heard = self.distrust.lock().await;
         let issued = Revision(node.certificate.revision);
@@ -221,7 +222,7 @@ impl Shared {
         *known = now;
     }
 
-    /// The connection is lost; if other credentials are in their place now, connects with these.
+    /// After a lost connection, reconnects with renewed credentials if the state directory has any.
     async fn look_for_other_credentials(&self) {
         let Some(state_dir) = &self.state_dir else { return };
         let (credentials, trust) = match credentials_in(state_dir) {
@@ -269,7 +270,7 @@ impl Transport for QuicTransport {
             }
             let node = peer.node;
             let answer = shared.link().ask(node, envelope).await;
-            // With one address the link itself goes on dialing it.
+            // With a single address, the link keeps redialing it.
             if matches!(answer, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })))
                 && shared.addrs.len() > 1
             {

@@ -1,4 +1,4 @@
-//! Commands and files for nodes. Nothing here is repeated, because it may have had its effect.
+//! Runs commands and writes files on nodes. Nothing is retried, because it may have taken effect.
 
 use std::time::Duration;
 
@@ -10,24 +10,27 @@ use uuid::Uuid;
 use crate::client::{Client, flat};
 use crate::error::ClientError;
 
-/// How long a node may take to answer when its work is done, or to store a piece of a file. Lower
-/// gives up on a busy disk, higher waits longer for a node that hangs.
+/// How long a node may take to reply once its work is done, or to store a piece of a file. A
+/// shorter timeout fails on a busy disk; a longer one is slow to detect a hung node.
 const ANSWER: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Runs a command line on a node, with `/bin/sh`.
     ///
     /// # Errors
-    /// When it is killed after its timeout, or there is no answer; it may have run then.
+    /// [`ClientError::Fault`] if the command is killed after its timeout, and [`ClientError::Ask`]
+    /// if there is no reply. The command may have run in both cases.
     pub async fn run_shell(&self, node: NodeUuid, wanted: &RunShell) -> Result<Ran, ClientError> {
         let time = Duration::from(wanted.timeout) + ANSWER;
         self.ask(&node_path(node), wanted, time).await.and_then(flat)
     }
 
-    /// Starts a command line on a node unless that run has begun before, and says how far it is.
+    /// Starts a command line on a node unless this run has already started, and returns its
+    /// progress. It is safe to repeat.
     ///
     /// # Errors
-    /// When the node cannot start it, or there is no answer; it is safe to ask again.
+    /// [`ClientError::Fault`] if the node cannot start it, and [`ClientError::Ask`] if there is no
+    /// reply.
     pub async fn run_once(
         &self,
         node: NodeUuid,
@@ -36,10 +39,11 @@ impl Client {
         self.ask(&node_path(node), wanted, ANSWER).await.and_then(flat)
     }
 
-    /// Creates or replaces a file on a node. The node has either the old content or all of the new.
+    /// Creates or replaces a file on a node atomically.
     ///
     /// # Errors
-    /// When the node cannot write it, or there is no answer.
+    /// [`ClientError::Fault`] if the node cannot write it, and [`ClientError::Ask`] if there is no
+    /// reply.
     pub async fn put_file(
         &self,
         node: NodeUuid,

@@ -1,4 +1,4 @@
-//! What carries a client's messages.
+//! The trait for the transports that carry a client's messages.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_wire::{Access, AskError, Envelope};
 
-/// A way into a cluster. It makes one attempt per call and never repeats a message.
+/// A connection to a cluster. It makes one attempt per call and never retries.
 pub trait Transport: Send + Sync + 'static {
-    /// Hands over an envelope and waits for the encoded reply, at most until its deadline. `access`
-    /// is that of the message: not every node may be sent everything.
+    /// Sends an envelope and waits for the encoded reply, at most until the envelope's deadline.
+    /// `access` is the message's access level, which determines the nodes that it may be sent to.
     fn ask(
         &self,
         envelope: Envelope,
         access: Access,
     ) -> BoxFuture<'static, Result<Bytes, AskError>>;
 
-    /// Whom it talks to, for people.
+    /// A human-readable description of the peer, such as its address.
     fn describe(&self) -> String;
 
-    /// Says goodbye, at most for `grace`.
+    /// Closes the connection, waiting at most `grace` for the peer to be notified.
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()>;
 }

@@ -63,7 +63,7 @@ impl Client {
     /// Lists the objects with these names, in this order, or all objects if there are no names.
     ///
     /// # Errors
-    /// When a name does not exist, there is no answer, or the answer does not fit the view.
+    /// As [`Client::query`], and [`ClientError::Protocol`] if the reply does not fit the view.
     pub async fn list<V: View>(&self, names: &[String]) -> Result<Vec<V>, ClientError> {
         V::from_table(&self.query(V::RESOURCE, V::fields(), names).await?)
     }
@@ -71,7 +71,7 @@ impl Client {
     /// Lists the objects that match a filter, which may use fields that the view does not have.
     ///
     /// # Errors
-    /// When the filter cannot be applied, there is no answer, or the answer does not fit the view.
+    /// As [`Client::table`], and [`ClientError::Protocol`] if the reply does not fit the view.
     pub async fn list_matching<V: View>(&self, filter: Filter) -> Result<Vec<V>, ClientError> {
         let query = QueryTable {
             resource: V::RESOURCE,
@@ -118,7 +118,7 @@ fn unexpected(reason: impl ToString) -> ClientError {
     ClientError::Protocol { message: QueryTable::WIRE_NAME, reason: reason.to_string() }
 }
 
-/// Where a field is in the rows of a table.
+/// The position of a field in the rows of a table.
 struct Column<'a> {
     field: &'a str,
     index: usize,
@@ -171,7 +171,7 @@ impl<'de> SeqAccess<'de> for Row<'de> {
     }
 }
 
-/// Records the names of a struct's fields, which serde tells only a deserializer.
+/// Records the names of a struct's fields, which serde only reveals to a deserializer.
 struct FieldProbe<'a> {
     fields: &'a mut Option<&'static [&'static str]>,
 }

@@ -15,13 +15,13 @@ use serde::Deserialize;
 
 use crate::View;
 
-/// An instance: where it is, what it has, and what it does.
+/// An instance with its nodes, its resources and its status.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct InstanceView {
-    /// Its full name.
+    /// The full name of the instance.
     pub name: InstanceName,
-    /// Its id, which stays the same when it is renamed.
+    /// The instance's id, which stays the same when it is renamed.
     pub uuid: InstanceUuid,
     /// The hypervisor that runs it.
     pub hypervisor: HypervisorKind,
@@ -35,10 +35,10 @@ pub struct InstanceView {
     pub admin_state: AdminState,
     /// `None` if its node cannot read the guest's state, and in queries about the past.
     pub status: Option<InstanceStatus>,
-    /// The most memory that it is configured to use.
+    /// The configured maximum memory.
     #[serde(rename = "be/maxmem")]
     pub max_memory: MiB,
-    /// The number of virtual CPUs that it is configured to have.
+    /// The configured number of virtual CPUs.
     #[serde(rename = "be/vcpus")]
     pub vcpus: u32,
     /// How its disks are stored.
@@ -46,7 +46,7 @@ pub struct InstanceView {
     /// The size of each disk, as the guest sees it.
     #[serde(rename = "disk.sizes")]
     pub disk_sizes: Vec<MiB>,
-    /// Its tags.
+    /// The instance's tags.
     pub tags: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ impl View for InstanceView {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct InstanceStatusView {
-    /// Its full name.
+    /// The full name of the instance.
     pub name: InstanceName,
     /// `None` if its node cannot read the guest's state, and in queries about the past.
     pub status: Option<InstanceStatus>,
@@ -72,13 +72,13 @@ impl View for InstanceStatusView {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct NodeView {
-    /// Its full name.
+    /// The full name of the node.
     pub name: NodeName,
-    /// Its id.
+    /// The node's id.
     pub uuid: NodeUuid,
     /// The group that it belongs to.
     pub group: GroupName,
-    /// Its role, as `gantry node list` shows it.
+    /// The node's role, as `gantry node list` shows it.
     pub role: ListedRole,
     /// Whether it may become the master. This is true of the master too.
     pub master_candidate: bool,
@@ -88,7 +88,7 @@ pub struct NodeView {
     pub drained: bool,
     /// Whether it may run instances.
     pub vm_capable: bool,
-    /// Its tags.
+    /// The node's tags.
     pub tags: Vec<String>,
 }
 
@@ -100,16 +100,16 @@ impl View for NodeView {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct GroupView {
-    /// Its name.
+    /// The name of the group.
     pub name: GroupName,
-    /// Its id.
+    /// The group's id, which stays the same when it is renamed.
     pub uuid: GroupUuid,
-    /// Whether allocators may put instances there.
+    /// Whether allocators may place instances in the group.
     pub alloc_policy: AllocPolicy,
-    /// Its nodes, sorted by name.
+    /// The group's nodes, sorted by name.
     #[serde(rename = "node_list")]
     pub nodes: Vec<NodeName>,
-    /// Its tags.
+    /// The group's tags.
     pub tags: Vec<String>,
 }
 
@@ -121,23 +121,23 @@ impl View for GroupView {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct NetworkView {
-    /// Its name.
+    /// The name of the network.
     pub name: NetworkName,
-    /// Its id.
+    /// The network's id, which stays the same when it is renamed.
     pub uuid: NetworkUuid,
-    /// Its IPv4 subnet, if it has one.
+    /// The IPv4 subnet, if any.
     #[serde(rename = "network")]
     pub subnet: Option<Subnet>,
-    /// Its IPv4 gateway, if it has one.
+    /// The IPv4 gateway, if any.
     pub gateway: Option<Address>,
-    /// Its IPv6 subnet, if it has one.
+    /// The IPv6 subnet, if any.
     #[serde(rename = "network6")]
     pub subnet6: Option<Subnet>,
-    /// Its IPv6 gateway, if it has one.
+    /// The IPv6 gateway, if any.
     pub gateway6: Option<Address>,
     /// How many addresses `ip=pool` can still hand out.
     pub free_count: u64,
-    /// Its tags.
+    /// The network's tags.
     pub tags: Vec<String>,
 }
 
@@ -145,7 +145,7 @@ impl View for NetworkView {
     const RESOURCE: Resource = Resource::Network;
 }
 
-/// A job, without its logs and results; [`Client::jobs`] has these.
+/// A job without its logs and results, which [`Client::jobs`] returns.
 ///
 /// The name of a job is its number. A number that the cluster does not know has no status, so
 /// asking for it fails with [`ClientError::Protocol`].
@@ -155,9 +155,9 @@ impl View for NetworkView {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct JobView {
-    /// Its number.
+    /// The job's number.
     pub id: JobId,
-    /// How far it has come.
+    /// The job's current status.
     pub status: JobStatus,
     /// One line for each opcode, such as `INSTANCE_STARTUP(web1.example)`.
     pub summary: Vec<String>,

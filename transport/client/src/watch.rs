@@ -1,4 +1,4 @@
-//! Following a job over reconnects and changes of leader.
+//! Watches a job across reconnects and leader changes.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use gantry_model::units::Millis;
 use crate::patience::Attempts;
 use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_PATIENCE};
 
-/// One job, followed. No log line is told twice and none is left out, because each question names
-/// the last line that is known.
+/// A watch on one job. Every log line is returned exactly once, because each request names the last
+/// line that was received.
 #[derive(Debug)]
 pub struct JobWatch {
     client: Client,
@@ -27,17 +27,18 @@ impl JobWatch {
         Self { client, job, known: None, log_after: 0, ended: false }
     }
 
-    /// Which job.
+    /// The id of the watched job.
     #[must_use]
     pub fn job(&self) -> JobId {
         self.job
     }
 
-    /// The next change, or what the job is like after `wait` without one. `None` after its end.
+    /// Returns the next change, or the job's current state if nothing changes within `wait`.
+    /// Returns `None` once the final state has been returned.
     ///
     /// # Errors
-    /// When the job does not exist, or nobody answers for [`WATCH_PATIENCE`]. The watch can be
-    /// asked again after that.
+    /// [`ClientError::Fault`] if the job is unknown, and [`ClientError::GaveUp`] if there is no
+    /// reply for [`WATCH_PATIENCE`]. The watch remains usable afterwards.
     pub async fn next(&mut self, wait: Duration) -> Result<Option<JobChange>, ClientError> {
         if self.ended {
             return Ok(None);
@@ -50,7 +51,7 @@ impl JobWatch {
             log_after: self.log_after,
             wait: Millis(wait_ms),
         };
-        // The receiver answers after `wait` at the latest; an attempt's time comes on top.
+        // The receiver may hold the request for `wait`, so add that to the attempt's timeout.
         let attempts = Attempts::new(WATCH_PATIENCE, wait + ATTEMPT_TIMEOUT);
         let change = self
             .client

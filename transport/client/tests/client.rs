@@ -1,4 +1,4 @@
-//! The client against a scripted cluster in the same process, on a paused clock.
+//! Tests of the client against a scripted cluster in the same process, on a paused clock.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
 
 type Answer = Result<Bytes, AskError>;
 
-/// Answers one envelope after the other; what was asked is kept.
+/// A fake cluster that returns scripted replies in order, and records the requests.
 #[derive(Clone, Default)]
 struct Script {
     answers: Arc<Mutex<VecDeque<Answer>>>,
@@ -162,7 +162,7 @@ async fn a_watch_goes_on_after_lost_connections_and_tells_each_line_once() {
         done::<WaitJob>(&Ok(change(JobStatus::Running, &[1, 2]))),
         unreachable(),
         Err(AskError::Unknown("connection lost".into())),
-        // The next leader sends a line again that was told already.
+        // The new leader resends a line that the client already has.
         done::<WaitJob>(&Ok(change(JobStatus::Running, &[2, 3]))),
         done::<WaitJob>(&Ok(change(JobStatus::Success, &[4]))),
     ]);

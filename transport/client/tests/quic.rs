@@ -1,4 +1,4 @@
-//! The client over real QUIC on loopback.
+//! Tests of the client over real QUIC on loopback.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -19,8 +19,8 @@ use gantry_model::messages::{ArchiveJobs, QueryCluster, QueryDistrust};
 use gantry_wire::{AskError, BootId, Envelope, ErrorChain, Message, NotDelivered, Role, encode};
 use uuid::Uuid;
 
-/// Refuses every question with a fault that tells the asker's role, except whom to distrust. What
-/// was asked is kept.
+/// A fake daemon that records the requests. It serves its revocation list, and rejects every other
+/// request with a fault that names the sender's role.
 #[derive(Default)]
 struct TellRole {
     distrust: Distrust,
@@ -44,7 +44,7 @@ impl Inbound for TellRole {
     }
 }
 
-/// The authority of one cluster.
+/// The certificate authority of one cluster.
 struct Identities(CertificateAuthority);
 
 impl Identities {
@@ -97,7 +97,7 @@ fn state_dir(cluster: &Identities, endpoint: SocketAddr) -> tempfile::TempDir {
     dir
 }
 
-/// Below the temporary directory, because that one may be readable by others.
+/// Returns a subdirectory, because the temporary directory itself may be readable by others.
 fn state_path(dir: &tempfile::TempDir) -> PathBuf {
     dir.path().join("state")
 }
@@ -161,8 +161,8 @@ async fn a_daemon_of_another_cluster_is_not_talked_to() {
     server.close(Duration::from_secs(1)).await;
 }
 
-/// Looks at the cluster, then tries to change it, through a node with these credentials. Gives how
-/// the change failed, and what the node was asked.
+/// Sends a query and then a change through a node with these credentials. Returns the error of the
+/// change, and the names of the messages that the node received.
 async fn change_through(
     credentials: Credentials,
     dir: &tempfile::TempDir,
@@ -195,7 +195,7 @@ async fn an_ordinary_node_is_asked_and_never_sent_a_change() {
     assert_eq!(asked, [LOOK]);
 }
 
-/// Its certificate still says that it is a master candidate.
+/// The removed node's certificate still says that it is a master candidate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_removed_candidate_is_sent_no_change_by_who_has_heard_of_it() {
     let cluster = Identities::new();
@@ -205,7 +205,7 @@ async fn a_removed_candidate_is_sent_no_change_by_who_has_heard_of_it() {
     distrust.revoked.insert(HolderUuid(removed.name().id), Revision(9));
     let (_, asked) = change_through(good, &dir, distrust).await;
     assert_eq!(asked, [LOOK, QueryDistrust::WIRE_NAME, CHANGE]);
-    // This is another process as far as the client can know: only the directory is the same.
+    // This client only shares the state directory with the first one, like a new process.
     let (refused, asked) = change_through(removed, &dir, Distrust::default()).await;
     assert!(refused.contains("not a master candidate"), "{refused}");
     assert_eq!(asked, [LOOK]);
