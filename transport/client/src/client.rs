@@ -221,10 +221,10 @@ impl Client {
             match answer {
                 Ok(value) => return Ok(value),
                 Err(error) => {
-                    if let (Some(why), Some(tell)) = (error.no_master(), &self.on_delay)
-                        && let Some(left) = attempts.is_time_to_tell()
+                    if let (Some(reason), Some(on_delay)) = (error.no_master(), &self.on_delay)
+                        && let Some(remaining) = attempts.is_time_to_tell()
                     {
-                        tell(why, left);
+                        on_delay(reason, remaining);
                     }
                     attempts.pause_after(M::WIRE_NAME, error).await?;
                 }
@@ -279,9 +279,9 @@ impl Client {
     /// [`ClientError::Fault`] if the job would be rejected, and [`ClientError::GaveUp`] if there is
     /// no reply. The timeout is long, because an allocator may have to run.
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
-        let patience = ALLOCATOR_TIME + READ_PATIENCE;
-        let each = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
-        let attempts = Attempts::new(patience, each);
+        let total_timeout = ALLOCATOR_TIME + READ_PATIENCE;
+        let attempt_timeout = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
+        let attempts = Attempts::new(total_timeout, attempt_timeout);
         self.ask_patiently(&cluster_path(), &PlanJob { job }, None, attempts, flat).await
     }
 
@@ -340,13 +340,13 @@ impl Client {
         let mut table = self.part(message).await?;
         while let Some(from) = table.rest.take() {
             let next = QueryTable { from: Some(from), ..message.clone() };
-            let part = self.part(&next).await?;
-            if part.fields != table.fields || part.rest == next.from {
+            let page = self.part(&next).await?;
+            if page.fields != table.fields || page.rest == next.from {
                 let reason = "the parts of a table do not fit together".to_owned();
                 return Err(ClientError::Protocol { message: QueryTable::WIRE_NAME, reason });
             }
-            table.rows.extend(part.rows);
-            table.rest = part.rest;
+            table.rows.extend(page.rows);
+            table.rest = page.rest;
         }
         Ok(table)
     }
@@ -413,12 +413,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if a job is unknown, [`ClientError::GaveUp`] if there is no reply.
     pub async fn jobs(&self, jobs: Vec<JobId>) -> Result<Vec<JobRecord>, ClientError> {
-        let mut found = Vec::with_capacity(jobs.len());
+        let mut records = Vec::with_capacity(jobs.len());
         for jobs in jobs.chunks(WHOLE_JOBS_MAX) {
             let jobs = jobs.to_vec();
-            found.extend(self.read(&cluster_path(), &QueryJobs { jobs }).await?);
+            records.extend(self.read(&cluster_path(), &QueryJobs { jobs }).await?);
         }
-        Ok(found)
+        Ok(records)
     }
 
     /// Cancels a job that has not started to make changes, and waits for it to end. Canceling is
@@ -453,9 +453,9 @@ impl Client {
     /// [`ClientError::Fault`] if the node is not a candidate or does not take over in time, and
     /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn fail_master_over(&self, to: NodeUuid) -> Result<(), ClientError> {
-        let patience = FAILOVER_WAIT + READ_PATIENCE;
-        let each = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
-        let attempts = Attempts::new(patience, each);
+        let total_timeout = FAILOVER_WAIT + READ_PATIENCE;
+        let attempt_timeout = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
+        let attempts = Attempts::new(total_timeout, attempt_timeout);
         self.ask_patiently(&cluster_path(), &MasterFailover { to }, None, attempts, flat).await
     }
 
@@ -542,8 +542,8 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Fault`] if the name is taken, [`ClientError::Ask`] if there is no reply.
-    pub async fn issue_token(&self, wanted: &TokenIssue) -> Result<TokenIssued, ClientError> {
-        self.ask(&cluster_path(), wanted, READ_PATIENCE).await.and_then(flat)
+    pub async fn issue_token(&self, request: &TokenIssue) -> Result<TokenIssued, ClientError> {
+        self.ask(&cluster_path(), request, READ_PATIENCE).await.and_then(flat)
     }
 
     /// Exports the whole cluster state, in the format of the export file.
@@ -555,14 +555,14 @@ impl Client {
         let mut document = Vec::new();
         let mut revision = None;
         loop {
-            let wanted = ExportState { revision, offset: document.len() as u64 };
-            let piece = self.ask(&cluster_path(), &wanted, READ_PATIENCE).await.and_then(flat)?;
-            let StatePiece { revision: of, size_bytes, data } = piece;
+            let request = ExportState { revision, offset: document.len() as u64 };
+            let piece = self.ask(&cluster_path(), &request, READ_PATIENCE).await.and_then(flat)?;
+            let StatePiece { revision: piece_revision, size_bytes, data } = piece;
             document.extend(&data);
             if document.len() as u64 >= size_bytes || data.is_empty() {
                 return Ok(document);
             }
-            revision = Some(of);
+            revision = Some(piece_revision);
         }
     }
 

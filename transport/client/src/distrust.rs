@@ -22,16 +22,16 @@ const BYTES_MAX: u64 = 1024 * 1024;
 /// Loads the cached list of `cluster`. The list is empty if the file does not exist.
 pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, IdentityError> {
     let path = state_dir.join(FILE);
-    let failed = |source| IdentityError::File { action: "read", path: path.clone(), source };
+    let file_error = |source| IdentityError::File { action: "read", path: path.clone(), source };
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Distrust::default()),
-        Err(error) => return Err(failed(error)),
+        Err(error) => return Err(file_error(error)),
     };
     let mut bytes = Vec::new();
-    file.take(BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
+    file.take(BYTES_MAX).read_to_end(&mut bytes).map_err(file_error)?;
     match gantry_wire::decode::<(ClusterUuid, Distrust)>(&bytes) {
-        Ok((of, distrust)) if of == cluster => Ok(distrust),
+        Ok((stored_cluster, revocations)) if stored_cluster == cluster => Ok(revocations),
         // The directory was used in another cluster before.
         Ok(_) => Ok(Distrust::default()),
         Err(error) => {
@@ -45,24 +45,24 @@ pub(crate) fn load(state_dir: &Path, cluster: ClusterUuid) -> Result<Distrust, I
 pub(crate) fn save(
     state_dir: &Path,
     cluster: ClusterUuid,
-    distrust: &Distrust,
+    revocations: &Distrust,
 ) -> Result<(), IdentityError> {
     let path = state_dir.join(FILE);
-    let own = state_dir.join(format!("{FILE}.{}", std::process::id()));
-    let failed = |source| IdentityError::File { action: "replace", path: path.clone(), source };
-    let bytes = gantry_wire::encode(&(cluster, distrust))
-        .map_err(|error| failed(std::io::Error::other(error)))?;
+    let temp_path = state_dir.join(format!("{FILE}.{}", std::process::id()));
+    let file_error = |source| IdentityError::File { action: "replace", path: path.clone(), source };
+    let bytes = gantry_wire::encode(&(cluster, revocations))
+        .map_err(|error| file_error(std::io::Error::other(error)))?;
     let written = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&own)
+        .open(&temp_path)
         .and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_all()))
-        .and_then(|()| std::fs::rename(&own, &path));
+        .and_then(|()| std::fs::rename(&temp_path, &path));
     written.map_err(|source| {
-        drop(std::fs::remove_file(&own));
-        failed(source)
+        drop(std::fs::remove_file(&temp_path));
+        file_error(source)
     })
 }
 
@@ -74,14 +74,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_heard_counts_for_its_cluster_alone() {
+    fn the_cached_list_only_applies_to_its_own_cluster() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let [ours, other] = [1, 2].map(|id| ClusterUuid(Uuid::from_u128(id)));
         assert_eq!(load(dir.path(), ours).expect("no file"), Distrust::default());
-        let mut heard = Distrust::default();
-        heard.revoked.insert(HolderUuid(Uuid::from_u128(7)), Revision(9));
-        save(dir.path(), ours, &heard).expect("saved");
-        assert_eq!(load(dir.path(), ours).expect("read"), heard);
+        let mut revocations = Distrust::default();
+        revocations.revoked.insert(HolderUuid(Uuid::from_u128(7)), Revision(9));
+        save(dir.path(), ours, &revocations).expect("saved");
+        assert_eq!(load(dir.path(), ours).expect("read"), revocations);
         assert_eq!(load(dir.path(), other).expect("read"), Distrust::default());
         std::fs::write(dir.path().join(FILE), b"?").expect("written");
         assert!(matches!(load(dir.path(), ours), Err(IdentityError::Damaged { .. })));

@@ -79,19 +79,19 @@ pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientErro
 }
 
 pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), ClientError> {
-    let none = || ClientError::NotACluster {
+    let not_a_cluster = || ClientError::NotACluster {
         state_dir: state_dir.to_owned(),
         missing: ADMIN_FILE.to_owned(),
     };
     // Check first, because opening an identity directory would create it.
-    let mut is_any_there = false;
+    let mut has_credentials = false;
     for file in [ADMIN_FILE, CONSOLE_FILE, READER_FILE] {
-        is_any_there |= is_there(&state_dir.join(file))?;
+        has_credentials |= is_there(&state_dir.join(file))?;
     }
-    if !is_any_there {
-        return Err(none());
+    if !has_credentials {
+        return Err(not_a_cluster());
     }
-    let bad = |source| match source {
+    let to_client_error = |source| match source {
         IdentityError::File { path, source, .. }
             if source.kind() == ErrorKind::PermissionDenied =>
         {
@@ -99,15 +99,15 @@ pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), C
         }
         source => ClientError::Credentials { state_dir: state_dir.to_owned(), source },
     };
-    let dir = IdentityDir::open(state_dir).map_err(bad)?;
+    let dir = IdentityDir::open(state_dir).map_err(to_client_error)?;
     let mut found = None;
     for role in [Role::Admin, Role::Console, Role::Reader] {
         if found.is_none() {
-            found = dir.load_credentials(role).map_err(bad)?;
+            found = dir.load_credentials(role).map_err(to_client_error)?;
         }
     }
-    let credentials = found.ok_or_else(none)?;
-    let stored = dir.load_trust(credentials.name().cluster).map_err(bad)?;
+    let credentials = found.ok_or_else(not_a_cluster)?;
+    let stored = dir.load_trust(credentials.name().cluster).map_err(to_client_error)?;
     let trust = stored.unwrap_or_else(|| Trust::of(&credentials));
     Ok((credentials, trust))
 }
@@ -145,13 +145,17 @@ async fn resolve(text: &str) -> Result<Vec<SocketAddr>, ClientError> {
     if let Ok(addr) = text.parse() {
         return Ok(vec![addr]);
     }
-    let refuse = |reason: String| ClientError::BadAddress { text: text.to_owned(), reason };
+    let bad_address = |reason: String| ClientError::BadAddress { text: text.to_owned(), reason };
     if !text.contains(':') {
-        return Err(refuse("the port is missing, as in HOST:PORT".to_owned()));
+        return Err(bad_address("the port is missing, as in HOST:PORT".to_owned()));
     }
     let found = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(text))
         .await
-        .map_err(|_| refuse("its name was not resolved in time".to_owned()))?;
-    let addrs: Vec<SocketAddr> = found.map_err(|error| refuse(error.to_string()))?.collect();
-    if addrs.is_empty() { Err(refuse("its name has no address".to_owned())) } else { Ok(addrs) }
+        .map_err(|_| bad_address("its name was not resolved in time".to_owned()))?;
+    let addrs: Vec<SocketAddr> = found.map_err(|error| bad_address(error.to_string()))?.collect();
+    if addrs.is_empty() {
+        Err(bad_address("its name has no address".to_owned()))
+    } else {
+        Ok(addrs)
+    }
 }

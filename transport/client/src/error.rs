@@ -140,7 +140,7 @@ impl ClientError {
     #[must_use]
     pub fn no_master(&self) -> Option<&str> {
         match self {
-            Self::Ask { path, source: AskError::NotDelivered(why), .. } => match why {
+            Self::Ask { path, source: AskError::NotDelivered(cause), .. } => match cause {
                 NotDelivered::Unreachable { reason, .. } if path.starts_with("/cluster") => {
                     Some(reason)
                 }
@@ -156,8 +156,8 @@ impl ClientError {
     pub fn is_daemon_gone(&self) -> bool {
         match self {
             // For the local daemon, `node` is the socket path; other nodes have a name or an id.
-            Self::Ask { source: AskError::NotDelivered(why), .. } => {
-                matches!(why, NotDelivered::Unreachable { node, .. } if node.starts_with('/'))
+            Self::Ask { source: AskError::NotDelivered(cause), .. } => {
+                matches!(cause, NotDelivered::Unreachable { node, .. } if node.starts_with('/'))
             }
             Self::GaveUp { last, .. } => last.is_daemon_gone(),
             _ => false,

@@ -43,25 +43,26 @@ impl Client {
             let reason = format!("{role} is not an operator role");
             return Err(ClientError::Protocol { message: CertificateIssue::WIRE_NAME, reason });
         };
-        let failed =
+        let credentials_error =
             |source: IdentityError| ClientError::Credentials { state_dir: dir.to_owned(), source };
         // Open the directory first, so that no certificate is issued that cannot be stored.
-        let identities = IdentityDir::open(dir).map_err(failed)?;
-        let key = NodeKey::generate().map_err(failed)?;
+        let identities = IdentityDir::open(dir).map_err(credentials_error)?;
+        let key = NodeKey::generate().map_err(credentials_error)?;
         let message = CertificateIssue {
             kind,
             holder: holder.to_owned(),
-            csr: key.request().map_err(failed)?,
+            csr: key.request().map_err(credentials_error)?,
         };
         let answer = self.ask(&cluster_path(), &message, READ_PATIENCE).await?;
         let issued = answer.map_err(ClientError::Fault)?;
-        let credentials = key.certified(issued.certificate.chain).map_err(failed)?;
+        let credentials = key.certified(issued.certificate.chain).map_err(credentials_error)?;
         let name = credentials.name();
         let bundle = &issued.certificate.trust.bundle;
-        let trust = Trust::from_pem(ClusterUuid(name.cluster.0), bundle).map_err(failed)?;
-        identities.save_trust(&trust).map_err(failed)?;
-        distrust::save(dir, name.cluster, &issued.distrust).map_err(failed)?;
-        identities.save_credentials(&credentials).map_err(failed)?;
+        let trust =
+            Trust::from_pem(ClusterUuid(name.cluster.0), bundle).map_err(credentials_error)?;
+        identities.save_trust(&trust).map_err(credentials_error)?;
+        distrust::save(dir, name.cluster, &issued.distrust).map_err(credentials_error)?;
+        identities.save_credentials(&credentials).map_err(credentials_error)?;
         Ok(IssuedCertificate { id: name.id, endpoint: issued.endpoint })
     }
 

@@ -48,12 +48,12 @@ impl LocalTransport {
     /// [`ClientError::NoDaemon`] if the daemon does not reply in time.
     pub async fn connect(state_dir: &Path) -> Result<Option<Self>, ClientError> {
         let path = state_dir.join(SOCKET_FILE);
-        let until = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_WAIT;
         loop {
             match dial(&path).await {
                 Ok(client) => return Ok(Some(Self::over(client))),
                 Err(LocalDialError::Absent { .. }) if !is_serving(state_dir) => return Ok(None),
-                Err(LocalDialError::Absent { .. }) if Instant::now() < until => {
+                Err(LocalDialError::Absent { .. }) if Instant::now() < deadline => {
                     tokio::time::sleep(START_POLL).await;
                 }
                 Err(error) => return Err(refused(error)),

@@ -28,8 +28,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if a job is unfinished or a guest may be running, and
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn hand_over(&self, wanted: &HandOver) -> Result<(), ClientError> {
-        self.ask(&cluster_path(), wanted, ANSWER).await.and_then(flat)
+    pub async fn hand_over(&self, request: &HandOver) -> Result<(), ClientError> {
+        self.ask(&cluster_path(), request, ANSWER).await.and_then(flat)
     }
 
     /// Adds the objects of another cluster to this one, unless the report has conflicts.
@@ -37,8 +37,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the objects were not handed over to this cluster, and
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn merge(&self, wanted: &Merge) -> Result<MergeReport, ClientError> {
-        self.ask(&cluster_path(), wanted, ANSWER).await.and_then(flat)
+    pub async fn merge(&self, request: &Merge) -> Result<MergeReport, ClientError> {
+        self.ask(&cluster_path(), request, ANSWER).await.and_then(flat)
     }
 
     /// Tells a node to join the cluster that issued `token`. Query that cluster to see whether the

@@ -38,8 +38,8 @@ impl Client {
     pub async fn usage_history(
         &self,
         node: NodeUuid,
-        wanted: &QueryUsageHistory,
+        query: &QueryUsageHistory,
     ) -> Result<Vec<UsagePoint>, ClientError> {
-        self.ask(&node_path(node), wanted, NODE_TIME).await.and_then(flat)
+        self.ask(&node_path(node), query, NODE_TIME).await.and_then(flat)
     }
 }

@@ -20,8 +20,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the history cannot be read, and [`ClientError::GaveUp`] if there
     /// is no reply.
-    pub async fn history(&self, wanted: &QueryHistory) -> Result<News, ClientError> {
-        self.read(&cluster_path(), wanted).await
+    pub async fn history(&self, query: &QueryHistory) -> Result<News, ClientError> {
+        self.read(&cluster_path(), query).await
     }
 
     /// Returns the events after the cursor of an earlier reply. This does not block, so pause

@@ -45,8 +45,8 @@ impl Client {
         force: bool,
     ) -> Result<Vec<String>, ClientError> {
         let message = StopLocally { instance, timeout, force };
-        let patience = ACT_TIMEOUT + Duration::from(timeout);
-        self.ask(&local_path(), &message, patience).await.and_then(flat)
+        let request_timeout = ACT_TIMEOUT + Duration::from(timeout);
+        self.ask(&local_path(), &message, request_timeout).await.and_then(flat)
     }
 
     /// Starts a local guest without the master, with the settings of its last start here, and

@@ -119,9 +119,9 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     /// Allows `attempt_timeout` for each attempt, and `total` for all of them.
-    pub(crate) fn new(patience: Duration, each: Duration) -> Self {
-        let until = tokio::time::Instant::now() + patience;
-        Self { until, total: patience, each, pause: BACKOFF_FIRST, is_told: false }
+    pub(crate) fn new(total: Duration, attempt_timeout: Duration) -> Self {
+        let deadline = tokio::time::Instant::now() + total;
+        Self { until: deadline, total, each: attempt_timeout, pause: BACKOFF_FIRST, is_told: false }
     }
 
     /// The timeout of the next attempt.
@@ -132,10 +132,10 @@ impl Attempts {
     /// Returns the remaining time if the user should now be notified of the delay. This happens at
     /// most once.
     pub(crate) fn is_time_to_tell(&mut self) -> Option<Duration> {
-        let left = self.until.saturating_duration_since(tokio::time::Instant::now());
-        let is_due = !self.is_told && self.total.saturating_sub(left) >= TOLD_AFTER;
+        let remaining = self.until.saturating_duration_since(tokio::time::Instant::now());
+        let is_due = !self.is_told && self.total.saturating_sub(remaining) >= TOLD_AFTER;
         self.is_told |= is_due;
-        is_due.then_some(left)
+        is_due.then_some(remaining)
     }
 
     /// Waits before the next attempt.

@@ -80,7 +80,7 @@ impl QuicTransport {
     /// is rejected, and [`ClientError::Setup`] if no socket can be opened.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let ClientConfig { addrs, credentials, trust, state_dir, connect_timeout } = config;
-        let distrust = match &state_dir {
+        let revocations = match &state_dir {
             Some(dir) => distrust::load(dir, credentials.name().cluster)
                 .map_err(|source| ClientError::Credentials { state_dir: dir.clone(), source })?,
             None => Distrust::default(),
@@ -94,7 +94,7 @@ impl QuicTransport {
             addrs,
             node: Mutex::new(node),
             connect_timeout,
-            distrust: tokio::sync::Mutex::new(Heard { distrust, asked: None }),
+            distrust: tokio::sync::Mutex::new(Heard { distrust: revocations, asked: None }),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -111,7 +111,7 @@ async fn dial(
     addrs: &[SocketAddr],
     timeout: Duration,
 ) -> Result<Peer, ClientError> {
-    let fail = |reason| ClientError::NoDaemon { address: join(addrs), reason };
+    let no_daemon = |reason| ClientError::NoDaemon { address: join(addrs), reason };
     match tokio::time::timeout(timeout, link.connect(addrs.to_vec())).await {
         Ok(Ok(peer)) => Ok(peer),
         Ok(Err(DialError::Hello { addr, reason })) => {
@@ -125,8 +125,8 @@ async fn dial(
             );
             Err(ClientError::Refused { address: join(addrs), reason })
         }
-        Ok(Err(error)) => Err(fail(ErrorChain(&error).to_string())),
-        Err(_) => Err(fail(format!("no hello within {} ms", timeout.as_millis()))),
+        Ok(Err(error)) => Err(no_daemon(ErrorChain(&error).to_string())),
+        Err(_) => Err(no_daemon(format!("no hello within {} ms", timeout.as_millis()))),
     }
 }
 
@@ -138,9 +138,9 @@ fn join(addrs: &[SocketAddr]) -> String {
 impl Shared {
     /// The peer as of its latest handshake. Its role may have changed since the first one.
     fn node(&self) -> Peer {
-        let found = self.node.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.node.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut connected = self.link().peers().into_iter();
-        connected.find(|peer| peer.node == found.node).unwrap_or(found)
+        connected.find(|peer| peer.node == current.node).unwrap_or(current)
     }
 
     fn name(&self) -> PeerName {
@@ -172,18 +172,18 @@ impl Shared {
     /// Checks that `node` is a master candidate, according to its certificate, the cached
     /// revocation list and the master's current list.
     async fn check_candidate(&self, node: &Peer, message: &str) -> Result<(), NotDelivered> {
-        let mut heard = self.distrust.lock().await;
+        let mut cache = self.distrust.lock().await;
         let issued = Revision(node.certificate.revision);
-        let permits = |distrust: &Distrust| distrust.permits(node.node.into(), issued);
-        let mut is_candidate = node.role == Role::Candidate && permits(&heard.distrust);
+        let permits = |revocations: &Distrust| revocations.permits(node.node.into(), issued);
+        let mut is_candidate = node.role == Role::Candidate && permits(&cache.distrust);
         let is_recent =
             |(asked, at): (NodeId, Instant)| asked == node.node && at.elapsed() < DISTRUST_AGE_MAX;
-        if is_candidate && !heard.asked.is_some_and(is_recent) {
-            heard.asked = Some((node.node, Instant::now()));
+        if is_candidate && !cache.asked.is_some_and(is_recent) {
+            cache.asked = Some((node.node, Instant::now()));
             match self.ask_distrust(node.node).await {
-                Ok(now) => {
-                    is_candidate = permits(&now);
-                    self.keep(&mut heard.distrust, now);
+                Ok(latest) => {
+                    is_candidate = permits(&latest);
+                    self.keep(&mut cache.distrust, latest);
                 }
                 Err(reason) => {
                     tracing::debug!(%reason, "could not refresh the list of revoked certificates");
@@ -210,16 +210,16 @@ impl Shared {
         answer.map_err(DistrustQueryError::Refused)
     }
 
-    fn keep(&self, known: &mut Distrust, now: Distrust) {
-        if *known == now {
+    fn keep(&self, cached: &mut Distrust, latest: Distrust) {
+        if *cached == latest {
             return;
         }
         if let Some(dir) = &self.state_dir
-            && let Err(error) = distrust::save(dir, self.name().cluster, &now)
+            && let Err(error) = distrust::save(dir, self.name().cluster, &latest)
         {
             tracing::warn!(%error, "could not save the list of revoked certificates");
         }
-        *known = now;
+        *cached = latest;
     }
 
     /// After a lost connection, reconnects with renewed credentials if the state directory has any.
@@ -234,7 +234,9 @@ impl Shared {
             return;
         }
         let dialed = match start(credentials.clone(), trust) {
-            Ok(link) => dial(&link, &self.addrs, self.connect_timeout).await.map(|n| (link, n)),
+            Ok(link) => {
+                dial(&link, &self.addrs, self.connect_timeout).await.map(|node| (link, node))
+            }
             Err(error) => Err(error),
         };
         match dialed {

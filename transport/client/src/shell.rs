@@ -20,9 +20,9 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the command is killed after its timeout, and [`ClientError::Ask`]
     /// if there is no reply. The command may have run in both cases.
-    pub async fn run_shell(&self, node: NodeUuid, wanted: &RunShell) -> Result<Ran, ClientError> {
-        let time = Duration::from(wanted.timeout) + ANSWER;
-        self.ask(&node_path(node), wanted, time).await.and_then(flat)
+    pub async fn run_shell(&self, node: NodeUuid, request: &RunShell) -> Result<Ran, ClientError> {
+        let timeout = Duration::from(request.timeout) + ANSWER;
+        self.ask(&node_path(node), request, timeout).await.and_then(flat)
     }
 
     /// Starts a command line on a node unless this run has already started, and returns its
@@ -34,9 +34,9 @@ impl Client {
     pub async fn run_once(
         &self,
         node: NodeUuid,
-        wanted: &RunOnce,
+        request: &RunOnce,
     ) -> Result<RunProgress, ClientError> {
-        self.ask(&node_path(node), wanted, ANSWER).await.and_then(flat)
+        self.ask(&node_path(node), request, ANSWER).await.and_then(flat)
     }
 
     /// Creates or replaces a file on a node atomically.

@@ -91,7 +91,7 @@ fn change(status: JobStatus, serials: &[u64]) -> JobChange {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_submission_is_repeated_under_its_request_id_until_it_is_answered() {
+async fn a_submission_is_retried_with_the_same_request_id() {
     let not_master = Fault::new(FaultCode::NotMaster, "no leader");
     let script = Script::new(vec![
         unreachable(),
@@ -101,11 +101,11 @@ async fn a_submission_is_repeated_under_its_request_id_until_it_is_answered() {
     ]);
     let ids = script.client().submit(one_job()).await.expect("submitted");
     assert_eq!(ids, [Ok(JobId(7))]);
-    let asked = script.asked::<SubmitJobs>();
-    assert_eq!(asked.len(), 4);
-    assert!(asked.iter().all(|message| message.request == asked[0].request));
+    let requests = script.asked::<SubmitJobs>();
+    assert_eq!(requests.len(), 4);
+    assert!(requests.iter().all(|message| message.request == requests[0].request));
     let envelopes = script.asked.lock().expect("not poisoned");
-    assert!(envelopes.iter().all(|envelope| envelope.request == Some(asked[0].request)));
+    assert!(envelopes.iter().all(|envelope| envelope.request == Some(requests[0].request)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,12 +115,12 @@ async fn two_submissions_have_two_request_ids() {
     let client = script.client();
     client.submit(one_job()).await.expect("submitted");
     client.submit(one_job()).await.expect("submitted");
-    let asked = script.asked::<SubmitJobs>();
-    assert_ne!(asked[0].request, asked[1].request);
+    let requests = script.asked::<SubmitJobs>();
+    assert_ne!(requests[0].request, requests[1].request);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_an_answer_and_not_repeated() {
+async fn a_fault_from_the_receiver_is_not_retried() {
     let full = Fault::new(FaultCode::QueueFull, "the queue is full");
     let script = Script::new(vec![done::<SubmitJobs>(&Err(full.clone())), unreachable()]);
     let error = script.client().submit(one_job()).await.expect_err("refused");
@@ -129,7 +129,7 @@ async fn a_refusal_is_an_answer_and_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forbidden_message_is_not_repeated() {
+async fn a_forbidden_message_is_not_retried() {
     let forbidden =
         NotDelivered::Forbidden { role: "reader".into(), message: "cluster.submit-jobs".into() };
     let script = Script::new(vec![Err(forbidden.clone().into()), unreachable()]);
@@ -139,7 +139,7 @@ async fn a_forbidden_message_is_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_submission_gives_up_when_its_patience_is_over_and_keeps_the_last_cause() {
+async fn a_submission_gives_up_at_its_deadline_and_keeps_the_last_error() {
     let script = Script::new(Vec::new());
     let begun = tokio::time::Instant::now();
     let error = script.client().submit(one_job()).await.expect_err("no answer");
@@ -150,14 +150,14 @@ async fn a_submission_gives_up_when_its_patience_is_over_and_keeps_the_last_caus
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_for_another_number_of_jobs_is_no_answer() {
+async fn a_reply_for_the_wrong_number_of_jobs_is_a_protocol_error() {
     let script = Script::new(vec![done::<SubmitJobs>(&Ok(Vec::new()))]);
     let error = script.client().submit(one_job()).await.expect_err("protocol");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_goes_on_after_lost_connections_and_tells_each_line_once() {
+async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
     let script = Script::new(vec![
         done::<WaitJob>(&Ok(change(JobStatus::Running, &[1, 2]))),
         unreachable(),
@@ -167,12 +167,17 @@ async fn a_watch_goes_on_after_lost_connections_and_tells_each_line_once() {
         done::<WaitJob>(&Ok(change(JobStatus::Success, &[4]))),
     ]);
     let changes: Vec<_> = script.client().watch(JobId(3)).into_stream().collect().await;
-    let changes: Vec<JobChange> = changes.into_iter().map(|c| c.expect("answered")).collect();
-    let serials: Vec<u64> = changes.iter().flat_map(|c| &c.log).map(|line| line.serial).collect();
+    let changes: Vec<JobChange> =
+        changes.into_iter().map(|change| change.expect("answered")).collect();
+    let serials: Vec<u64> =
+        changes.iter().flat_map(|change| &change.log).map(|line| line.serial).collect();
     assert_eq!(serials, [1, 2, 3, 4]);
-    assert_eq!(changes.last().map(|c| c.status), Some(JobStatus::Success));
-    let known: Vec<_> =
-        script.asked::<WaitJob>().into_iter().map(|w| (w.known, w.log_after)).collect();
+    assert_eq!(changes.last().map(|change| change.status), Some(JobStatus::Success));
+    let known: Vec<_> = script
+        .asked::<WaitJob>()
+        .into_iter()
+        .map(|request| (request.known, request.log_after))
+        .collect();
     let running = Some(JobStatus::Running);
     assert_eq!(known, [(None, 0), (running, 2), (running, 2), (running, 2), (running, 3)]);
 }
@@ -188,7 +193,7 @@ async fn a_watch_of_an_unknown_job_ends_with_the_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_gives_up_when_nobody_answers_for_long() {
+async fn a_watch_gives_up_after_its_timeout() {
     let script = Script::new(Vec::new());
     let begun = tokio::time::Instant::now();
     let error = script.client().watch(JobId(1)).next(Duration::ZERO).await.expect_err("silence");
@@ -220,10 +225,10 @@ async fn a_view_asks_only_for_its_own_fields() {
     let jobs: Vec<JobView> = script.client().list_matching(filter.clone()).await.expect("fits");
 
     assert_eq!((jobs[0].id, jobs[0].status), (JobId(7), JobStatus::Running));
-    let asked = script.asked::<QueryTable>().remove(0);
-    assert_eq!(asked.resource, Resource::Job);
-    assert_eq!(asked.fields, fields);
-    assert_eq!(asked.filter, Some(filter));
+    let request = script.asked::<QueryTable>().remove(0);
+    assert_eq!(request.resource, Resource::Job);
+    assert_eq!(request.fields, fields);
+    assert_eq!(request.filter, Some(filter));
 }
 
 #[tokio::test(start_paused = true)]
@@ -273,6 +278,6 @@ async fn reading_a_console_survives_a_lost_connection() {
     let instance = gantry_model::ids::InstanceUuid(uuid::Uuid::nil());
     let read = script.client().read_console(instance, 5, Duration::from_secs(20)).await;
     assert_eq!(read.expect("answered"), chunk);
-    let asked = script.asked::<gantry_model::messages::ReadConsole>();
-    assert_eq!(asked.iter().map(|read| read.offset).collect::<Vec<_>>(), [5, 5]);
+    let requests = script.asked::<gantry_model::messages::ReadConsole>();
+    assert_eq!(requests.iter().map(|read| read.offset).collect::<Vec<_>>(), [5, 5]);
 }

@@ -116,7 +116,7 @@ async fn a_command_finds_its_daemon_by_the_state_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_command_whose_certificate_is_revoked_meanwhile_gives_up_at_once() {
+async fn a_client_fails_at_once_when_its_certificate_is_revoked() {
     let cluster = Identities::new();
     let server = serve(&cluster, loopback());
     let dir = state_dir(&cluster, server.local_addr());
@@ -135,7 +135,7 @@ async fn a_command_whose_certificate_is_revoked_meanwhile_gives_up_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_port_where_nobody_answers_is_named() {
+async fn the_error_for_a_silent_port_names_the_address() {
     let cluster = Identities::new();
     // Bound and silent, so that no other process answers there.
     let silent = UdpSocket::bind(loopback()).expect("bound");
@@ -150,7 +150,7 @@ async fn a_port_where_nobody_answers_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_daemon_of_another_cluster_is_not_talked_to() {
+async fn a_daemon_of_another_cluster_is_rejected() {
     let ours = Identities::new();
     let theirs = Identities::new();
     let server = serve(&theirs, loopback());
@@ -166,47 +166,50 @@ async fn a_daemon_of_another_cluster_is_not_talked_to() {
 async fn change_through(
     credentials: Credentials,
     dir: &tempfile::TempDir,
-    distrust: Distrust,
+    revocations: Distrust,
 ) -> (String, Vec<String>) {
-    let inbound = Arc::new(TellRole { distrust, asked: Mutex::default() });
+    let inbound = Arc::new(TellRole { distrust: revocations, asked: Mutex::default() });
     let server = serve_as(credentials, loopback(), inbound.clone());
     let address = server.local_addr().to_string();
     let config = ClientConfig::discover(&state_path(dir), Some(&address)).await.expect("found");
     let client = Client::connect(config).await.expect("connected");
-    let seen = client.cluster().await.expect_err("refused with the role");
-    assert_eq!(seen.fault().map(|fault| fault.message.as_str()), Some("admin"));
-    let refused = client.archive(vec![JobId(1)]).await.expect_err("refused");
+    let query_error = client.cluster().await.expect_err("refused with the role");
+    assert_eq!(query_error.fault().map(|fault| fault.message.as_str()), Some("admin"));
+    let change_error = client.archive(vec![JobId(1)]).await.expect_err("refused");
     client.close(Duration::from_secs(1)).await;
     server.close(Duration::from_secs(1)).await;
-    let asked = std::mem::take(&mut *inbound.asked.lock().expect("not poisoned"));
-    (ErrorChain(&refused).to_string(), asked)
+    let received = std::mem::take(&mut *inbound.asked.lock().expect("not poisoned"));
+    (ErrorChain(&change_error).to_string(), received)
 }
 
 const LOOK: &str = QueryCluster::WIRE_NAME;
 const CHANGE: &str = ArchiveJobs::WIRE_NAME;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_ordinary_node_is_asked_and_never_sent_a_change() {
+async fn an_ordinary_node_receives_queries_but_no_changes() {
     let cluster = Identities::new();
     let dir = state_dir(&cluster, loopback());
     let node = cluster.issue(Role::Node, 5);
-    let (refused, asked) = change_through(node, &dir, Distrust::default()).await;
-    assert!(refused.contains("admin on a node that is not a master candidate"), "{refused}");
-    assert_eq!(asked, [LOOK]);
+    let (change_error, received) = change_through(node, &dir, Distrust::default()).await;
+    assert!(
+        change_error.contains("admin on a node that is not a master candidate"),
+        "{change_error}"
+    );
+    assert_eq!(received, [LOOK]);
 }
 
 /// The removed node's certificate still says that it is a master candidate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_removed_candidate_is_sent_no_change_by_who_has_heard_of_it() {
+async fn a_client_that_knows_of_a_revocation_sends_that_node_no_changes() {
     let cluster = Identities::new();
     let dir = state_dir(&cluster, loopback());
     let [good, removed] = [1, 5].map(|id| cluster.issue(Role::Candidate, id));
-    let mut distrust = Distrust::default();
-    distrust.revoked.insert(HolderUuid(removed.name().id), Revision(9));
-    let (_, asked) = change_through(good, &dir, distrust).await;
-    assert_eq!(asked, [LOOK, QueryDistrust::WIRE_NAME, CHANGE]);
+    let mut revocations = Distrust::default();
+    revocations.revoked.insert(HolderUuid(removed.name().id), Revision(9));
+    let (_, received) = change_through(good, &dir, revocations).await;
+    assert_eq!(received, [LOOK, QueryDistrust::WIRE_NAME, CHANGE]);
     // This client only shares the state directory with the first one, like a new process.
-    let (refused, asked) = change_through(removed, &dir, Distrust::default()).await;
-    assert!(refused.contains("not a master candidate"), "{refused}");
-    assert_eq!(asked, [LOOK]);
+    let (change_error, received) = change_through(removed, &dir, Distrust::default()).await;
+    assert!(change_error.contains("not a master candidate"), "{change_error}");
+    assert_eq!(received, [LOOK]);
 }
