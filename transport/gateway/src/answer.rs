@@ -1,4 +1,4 @@
-//! Answers and refusals, in the form of each version of the API.
+//! HTTP responses and errors, in the format of each API version.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,15 +28,15 @@ pub(crate) fn empty(status: StatusCode) -> Answer {
     Answer::default().with_status(status)
 }
 
-/// Server-sent events.
+/// A response that streams server-sent events.
 pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Answer {
     let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync();
-    // nginx would otherwise collect the events.
+    // nginx would otherwise buffer the events.
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     Response::new(body).with(CONTENT_TYPE, "text/event-stream").with(unbuffered, "no")
 }
 
-/// As version 2 writes a value.
+/// A JSON response in the format of API version 2.
 pub(crate) fn python(value: &Value) -> Answer {
     let mut body = Vec::new();
     write_python(&mut body, value);
@@ -45,7 +45,7 @@ pub(crate) fn python(value: &Value) -> Answer {
 }
 
 pub(crate) trait With {
-    /// Adds a header, unless the value cannot be one.
+    /// Adds a header, unless `value` is not a valid header value.
     fn with(self, name: HeaderName, value: &str) -> Self;
     fn with_status(self, status: StatusCode) -> Self;
 }
@@ -64,7 +64,7 @@ impl With for Answer {
     }
 }
 
-/// JSON as Python writes it: a blank after each comma and colon, and only ASCII.
+/// Writes JSON as Python does: with a space after each comma and colon, and only ASCII.
 pub(crate) fn write_python(out: &mut Vec<u8>, value: &Value) {
     let mut serializer = serde_json::Serializer::with_formatter(out, Python);
     serde::Serialize::serialize(value, &mut serializer).expect("memory takes any value");
@@ -108,11 +108,11 @@ impl serde_json::ser::Formatter for Python {
     }
 }
 
-/// Why a request is not carried out.
+/// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: StatusCode,
-    /// For programs; Ganeti's ECODE where there is one.
+    /// A machine-readable code. It is Ganeti's ECODE where one exists.
     pub(crate) code: &'static str,
     pub(crate) text: String,
 }
@@ -154,7 +154,7 @@ impl Refusal {
         self.status.canonical_reason().unwrap_or_default()
     }
 
-    /// Ganeti's form (row X5), whose text is escaped for HTML.
+    /// The error in Ganeti's RAPI format, whose text is escaped for HTML.
     pub(crate) fn in_version_2(&self) -> Answer {
         let escapes =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&#x27;")];
@@ -169,7 +169,7 @@ impl Refusal {
         bytes(JSON, body).with_status(self.status)
     }
 
-    /// RFC 9457.
+    /// The error as problem details (RFC 9457).
     pub(crate) fn in_version_3(&self) -> Answer {
         let Self { status, code, text } = self;
         let number = status.as_u16();

@@ -11,14 +11,14 @@ use serde_json::Value;
 use crate::answer::{Outcome, Refusal};
 use crate::{GatewayError, lock};
 
-/// At this size the file is renamed. With [`FILES_KEPT`], this keeps about half a million changes;
-/// higher can fill the disk of a node.
+/// The size at which the file is rotated. With [`FILES_KEPT`], this keeps about half a million
+/// changes; a larger size could fill a node's disk.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const FILES_KEPT: u32 = 8;
 
 pub(crate) struct Audit {
     changes: Arc<Mutex<PathBuf>>,
-    /// A file of their own: strangers must not be able to push the changes out.
+    /// A separate file, so that unauthenticated peers cannot rotate the changes out of the log.
     refusals: Arc<Mutex<PathBuf>>,
 }
 
@@ -29,7 +29,8 @@ impl Audit {
         Ok(Self { changes: Arc::new(changes.into()), refusals: Arc::new(refusals.into()) })
     }
 
-    /// Makes a change once `what` is on disk, and records its outcome. Both lines have `entry`.
+    /// Writes `description` durably, runs `change`, and records its outcome. Both lines include the
+    /// fields of `entry`.
     pub(crate) async fn around(
         &self,
         mut entry: Value,
@@ -60,7 +61,8 @@ impl Audit {
     }
 }
 
-/// The master refuses a URL with a password, but only after the request has been recorded.
+/// Removes credentials from URLs. The master rejects a URL with a password, but only after the
+/// request has been logged.
 fn hide_logins(value: &mut Value) {
     match value {
         Value::String(text) => *text = without_secrets(text),

@@ -1,4 +1,4 @@
-//! Answers that take long to make. A cached table is never older than the request for it.
+//! Caches for expensive responses. A cached table is never older than the request for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +12,19 @@ use tokio::time::{Instant, timeout};
 
 use crate::answer::{Outcome, Refusal};
 
-/// Longer than any request waits. Without it, a job that never ends would block all later requests.
+/// Longer than any request waits. Without this timeout, a job that never ends would block all
+/// later requests.
 const MAKE_TIME: Duration = Duration::from_secs(120);
 
 pub(crate) struct Caches {
-    /// `/2/instances?bulk=1`.
+    /// The response to `/2/instances?bulk=1`.
     pub(crate) instances: Cached<Bytes>,
     /// The number of instances with each status.
     pub(crate) counts: Cached<Value>,
     pub(crate) usage: Recent<Arc<Vec<crate::v3::usage::OfNode>>>,
     pub(crate) systems: Recent<Value>,
     pub(crate) configuration: Cached<Arc<crate::compat::Configuration>>,
-    /// Balancing uses all processors, so one search runs at a time.
+    /// Balancing uses all CPUs, so only one search runs at a time.
     pub(crate) balancing: Arc<Semaphore>,
 }
 
@@ -40,7 +41,7 @@ impl Default for Caches {
     }
 }
 
-/// One value, made by one request at a time.
+/// A value that is cached until the cluster changes. One request at a time computes it.
 pub(crate) struct Cached<T>(Mutex<Option<(Instant, Stamp, T)>>);
 
 impl<T> Default for Cached<T> {
@@ -50,7 +51,7 @@ impl<T> Default for Cached<T> {
 }
 
 impl<T: Clone> Cached<T> {
-    /// The value as of now, if it depends only on what a [`Stamp`] covers.
+    /// Returns the current value. The value may depend only on state that a [`Stamp`] covers.
     pub(crate) async fn current(
         &self,
         client: &Client,
@@ -70,7 +71,7 @@ impl<T: Clone> Cached<T> {
     }
 }
 
-/// One value that makes the nodes work, so it is made only once in a while.
+/// A value that is cached for a fixed time, because computing it puts load on the nodes.
 pub(crate) struct Recent<T>(Arc<Mutex<Option<Made<T>>>>);
 
 type Made<T> = (Instant, Outcome<T>);
@@ -82,8 +83,8 @@ impl<T> Default for Recent<T> {
 }
 
 impl<T: Clone + Send + 'static> Recent<T> {
-    /// The outcome as it was at most `age` ago. Neither a failure nor a client that hangs up makes
-    /// `make` run more often.
+    /// Returns a result that is at most `max_age` old. Neither a failure nor a disconnecting client
+    /// causes `compute` to run more often.
     pub(crate) async fn get(
         &self,
         age: Duration,

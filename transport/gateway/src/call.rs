@@ -1,4 +1,4 @@
-//! A request that has passed its checks, as a handler gets it.
+//! The context of an authorized request, as passed to its handler.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,35 +19,36 @@ use crate::{Gateway, tables};
 
 pub(crate) struct Call {
     pub(crate) gateway: Arc<Gateway>,
-    /// With a trace of its own.
+    /// A client with its own trace ID for this request.
     pub(crate) client: Client,
     pub(crate) route: &'static Route,
     pub(crate) caller: Caller,
     pub(crate) from: IpAddr,
     pub(crate) path: String,
     pub(crate) parameters: Vec<(&'static str, String)>,
-    /// Those of the route's arguments that were given, with their types.
+    /// The query arguments that were given, parsed according to the route's definition.
     pub(crate) arguments: serde_json::Map<String, Value>,
     pub(crate) headers: HeaderMap,
-    /// Null if there is none.
+    /// Null if the request has no body.
     pub(crate) body: Value,
-    /// The instance in the path, if the user has rights on that one and not on all.
+    /// The instance in the path, if the user's right to it comes from a scope.
     pub(crate) subject: Option<Subject>,
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
-/// Version 2 ignores unknown arguments, as Ganeti does. Version 3 refuses them.
+/// Parses the query string. API version 2 ignores unknown arguments, as in Ganeti; version 3
+/// rejects them.
 pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<String, Value>> {
     let mut all = serde_json::Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
         let Some(argument) = route.arguments.iter().find(|it| it.name == name) else {
-            // Ganeti ignores it here, and makes the change.
+            // Ganeti would ignore the argument on this route and make the change anyway.
             if ["dry-run", "dry_run"].contains(&&*name) && text != "0" && route.method != "GET" {
                 return Err(Refusal::bad(format!(
                     "this request has no argument {name:?}; nothing was changed"
                 )));
             }
-            // Providers add arguments of their own.
+            // OIDC providers add their own arguments to the callback.
             if route.is_version_3() && route.path != "/3/oidc/callback" {
                 return Err(Refusal::bad(format!("this request has no argument {name:?}")));
             }
@@ -70,7 +71,8 @@ pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<S
     Ok(all)
 }
 
-/// The instance, if the user has `level` for it. One that the user may not see does not exist.
+/// Returns the instance if the user has `level` for it. An instance that the user may not see is
+/// reported as unknown.
 pub(crate) async fn authorize(
     client: &Client,
     caller: &Caller,
@@ -88,11 +90,11 @@ pub(crate) async fn authorize(
         return Err(lacks());
     }
     let subject = match tables::subjects(client, vec![name.to_owned()], None).await {
-        // The complaint about an ambiguous name would list other instances.
+        // The error for an ambiguous name would list other instances.
         Err(refusal) if refusal.status.is_client_error() => None,
         found => found?.pop(),
     };
-    // An abbreviation stops working when a hidden instance begins in the same way.
+    // Reject abbreviations: a user could detect hidden instances with the same prefix.
     let subject = subject.filter(|it| it.name.eq_ignore_ascii_case(name) || it.uuid == name);
     match subject.map(|it| (caller.rights.on(&it), it)) {
         Some((Some(own), subject)) if own >= level => Ok(subject),
@@ -101,18 +103,19 @@ pub(crate) async fn authorize(
     }
 }
 
-/// For the audit log. It has room for the longest name in a path.
+/// Truncates text for the audit log. The limit fits a path with the longest name.
 pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(320).collect()
 }
 
 impl Call {
-    /// The first parameter of the path; empty if it has none.
+    /// The first path parameter, or an empty string if there is none.
     pub(crate) fn name(&self) -> &str {
         self.parameters.first().map_or("", |(_, value)| value)
     }
 
-    /// What to ask the master for. An id cannot come to mean another instance after the check.
+    /// The name or UUID to send to the master. Scoped users get the UUID, because a name could
+    /// refer to another instance after the permission check.
     pub(crate) fn key(&self) -> &str {
         self.subject.as_ref().map_or(self.name(), |subject| &subject.uuid)
     }
@@ -129,7 +132,7 @@ impl Call {
         self.arguments.get(name)?.as_str()
     }
 
-    /// An argument that is a list with commas.
+    /// Splits a comma-separated argument.
     pub(crate) fn words(&self, name: &str) -> Option<Vec<String>> {
         Some(self.text(name)?.split(',').map(|word| word.trim().to_owned()).collect())
     }
@@ -138,14 +141,14 @@ impl Call {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The object in the path, with these fields.
+    /// Queries `fields` of the object that the path names.
     pub(crate) async fn object(&self, resource: Resource, fields: &[&str]) -> Outcome<Value> {
         let names = Vec::from_iter(self.parameters.first().map(|_| self.key().to_owned()));
         let found = tables::objects(self.client.query(resource, fields, &names).await?).next();
         found.ok_or_else(|| Refusal::not_found("Nothing matches the given URI"))
     }
 
-    /// The beginning of a line of the audit log.
+    /// The fields that all audit log entries for this request share.
     pub(crate) fn audit_entry(&self) -> Value {
         json!({
             "user": self.caller.name,
@@ -155,13 +158,14 @@ impl Call {
         })
     }
 
-    /// Makes a change, between its two lines in the audit log. `what` must have no secret.
+    /// Runs `change` and writes an audit log entry before and after it. `details` is logged, so it
+    /// must not contain secrets.
     pub(crate) async fn change(
         &self,
         what: Value,
         change: impl Future<Output = Outcome<Value>>,
     ) -> Outcome<Value> {
-        // Some routes ignore their body, and some changes are no jobs.
+        // Some routes ignore their body and some changes are not jobs, so they cannot do a dry run.
         let is_set = |value: &Value| !value.is_null() && *value != false && *value != 0;
         let wants_dry_run =
             self.flag("dry-run") || is_set(&self.body["dry_run"]) || is_set(&self.body["dry-run"]);

@@ -1,5 +1,5 @@
-//! Takes a request through its checks, in this order: route, origin, login, limits, rights, body,
-//! and the rights again.
+//! Request dispatch. Each request is checked in this order: route, origin, login, limits, rights,
+//! body, and rights again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,14 @@ use crate::routes::{Action, Need, ROUTES, Route, is_version_3};
 use crate::server::Peer;
 use crate::{Gateway, web};
 
-/// Longer than the client repeats a submission, whose outcome would otherwise be unknown.
+/// Longer than the client retries a submission, whose outcome would otherwise be unknown.
 const ANSWER_TIME: Duration = Duration::from_secs(90);
 
-/// Lower cuts off a large body on a slow line; higher lets a client occupy a place by trickling.
+/// A lower value cuts off large bodies on slow links. A higher value lets a client hold a permit
+/// by sending slowly.
 const BODY_TIME: Duration = Duration::from_secs(20);
 
-/// Largest body of a user who may write, which holds some thousand new instances, and of others.
+/// Body size limit for users with write access. Enough for a few thousand new instances.
 const BODY_BYTES_MAX: [usize; 2] = [4 << 20, 64 << 10];
 
 pub(crate) async fn respond(
@@ -50,7 +51,7 @@ pub(crate) async fn respond(
     let answer = outcome.unwrap_or_else(|refusal| {
         let answer = if is_new { refusal.in_version_3() } else { refusal.in_version_2() };
         match refusal.status {
-            // A browser would show its own dialog over the web interface.
+            // With this header, a browser would show its own login dialog over the web interface.
             StatusCode::UNAUTHORIZED if !is_script => {
                 answer.with(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
             }
@@ -83,13 +84,13 @@ fn find(method: &str, path: &str) -> Outcome<(&'static Route, Vec<(&'static str,
     })
 }
 
-/// Browsers attach cookies and remembered passwords to requests that other sites cause.
+/// Detects CSRF: browsers attach cookies and saved passwords to requests that other sites trigger.
 fn is_from_another_site(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match (text("sec-fetch-site"), text("origin")) {
         (Some(site), _) => site != "same-origin" && site != "none",
         (None, Some(origin)) => {
-            // Anyone on the way can serve a page of the same host without TLS.
+            // An attacker on the network can serve a page for the same host without TLS.
             origin.split_once("://").map(|(_, host)| host) != text("host") || !is_secure(origin)
         }
         (None, None) => false,
@@ -121,17 +122,17 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         Ok(turn) => turn,
         Err(refusal) => return Err(recorded(&call, refusal).await),
     };
-    // Other users must not be able to take all connections either.
+    // Users without read access stay under the connection limit for unauthenticated peers.
     if call.caller.rights.has(Level::Read) {
         peer.has_logged_in();
     }
     call.arguments = call::arguments(route, head.uri.query().unwrap_or_default())?;
     call.body = read_body(&call, body).await?;
-    // The client decides how long its turn and its body take, and may have lost its rights by now.
+    // The client can delay getting the permit and sending the body, and lose its rights meanwhile.
     if let Err(refusal) = admit_again(&mut call).await {
         return Err(recorded(&call, refusal).await);
     }
-    // These wait for the cluster, and count as streams.
+    // Long-polling requests count as streams instead.
     let turn = turn.filter(|_| !route.path.ends_with("/wait"));
     crate::submit::use_idempotency_key(&mut call);
     let trace = call.client.trace().0.simple().to_string();
@@ -154,7 +155,7 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         tracing::Span::current().record("status", status.as_u16());
         outcome
     };
-    // A change and its record are finished even if the client hangs up.
+    // A change and its audit log entry are completed even if the client disconnects.
     let outcome = match (route.method, &route.action) {
         ("GET", Action::Handle(_)) => tokio::select! {
             biased;
@@ -166,7 +167,8 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     Ok(outcome?.with(HeaderName::from_static("gantry-trace"), &trace))
 }
 
-/// What is read of an instance is from after the check, when it may belong to another user.
+/// Runs the handler and checks the scope again, because the instance may have been given to
+/// another user between the first check and the read.
 async fn within_scope<F: Future<Output = Outcome>>(
     call: Call,
     handle: impl Fn(Call) -> F,
@@ -181,7 +183,7 @@ async fn within_scope<F: Future<Output = Outcome>>(
     call::authorize(&client, &caller, &uuid, level).await.and(outcome)
 }
 
-/// Finds the user, checks the rights, and waits for a turn.
+/// Authenticates the user, waits for a request permit and checks the rights.
 async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePermit>> {
     let access = &call.gateway.access;
     let need = call.route.need;
@@ -226,7 +228,7 @@ async fn check_rights(call: &mut Call) -> Outcome<()> {
     Ok(())
 }
 
-/// Records wrong credentials, and changes that were not allowed.
+/// Records wrong credentials and forbidden changes in the audit log, and returns the error.
 pub(crate) async fn recorded(call: &Call, refusal: Refusal) -> Refusal {
     let has_tried = call.headers.contains_key(header::AUTHORIZATION) || !call.body.is_null();
     let is_worth_it = match refusal.status {

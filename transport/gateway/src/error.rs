@@ -1,12 +1,12 @@
-//! Why the gateway cannot start, or a file of it cannot be changed.
+//! The gateway's public error type.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Why the gateway cannot start, or a file of it cannot be changed.
+/// An error while starting the gateway or changing one of its files.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
-    /// What was given cannot be right.
+    /// An option or argument is invalid.
     #[error("{0}")]
     Input(String),
     /// A file cannot be read or written.
@@ -14,20 +14,20 @@ pub enum GatewayError {
     File {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// An address is taken, or is not this machine's.
+    /// An address is in use or does not belong to this machine.
     #[error("cannot listen on {address}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The cluster does not answer.
+    /// The cluster does not respond.
     #[error("cannot query the cluster")]
     Cluster(#[from] gantry_client::ClientError),
     /// A service has panicked.

@@ -1,4 +1,4 @@
-//! The gateway's own files: replaced atomically, and read again when they change.
+//! Helpers that replace the gateway's files atomically and reload them when they change.
 
 use std::fs::Permissions;
 use std::io::{self, Write as _};
@@ -10,7 +10,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::{GatewayError, lock};
 
-/// Makes the directory, and prepares the process for secrets and for many connections.
+/// Creates the directory, sets a restrictive umask and raises the open file limit.
 pub(crate) fn prepare(directory: &Path) -> Result<(), GatewayError> {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
@@ -21,7 +21,7 @@ pub(crate) fn prepare(directory: &Path) -> Result<(), GatewayError> {
     make_directory(directory, 0o700)
 }
 
-/// An existing directory keeps its mode.
+/// Creates a directory and its parents. An existing directory keeps its mode.
 pub(crate) fn make_directory(directory: &Path, mode: u32) -> Result<(), GatewayError> {
     if directory.is_dir() {
         return Ok(());
@@ -35,7 +35,8 @@ pub(crate) fn make_directory(directory: &Path, mode: u32) -> Result<(), GatewayE
         .map_err(GatewayError::file(directory))
 }
 
-/// The file gets the owner of its directory, so that root can write what the gateway reads.
+/// Replaces a file atomically. If root writes the file, it gets the owner of its directory, so
+/// that the gateway can read it.
 pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::NamedTempFile::new_in(directory)?;
@@ -50,10 +51,10 @@ pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> 
     Ok(())
 }
 
-/// What changes when a file is written, replaced or given to another owner.
+/// Inode, size and ctime, which change when a file is written, replaced or given a new owner.
 type Version = Option<(u64, u64, i64, i64)>;
 
-/// What was made of a file. Each use checks the file, so a change counts from the next request.
+/// A cached, parsed file. Each access checks the file, so a change applies to the next request.
 pub(crate) struct Watched<T> {
     path: PathBuf,
     known: Mutex<Option<(Version, Arc<T>)>>,
@@ -64,7 +65,7 @@ impl<T> Watched<T> {
         Self { path, known: Mutex::new(None) }
     }
 
-    /// `read` gets the path, the content, and what was made of the last version.
+    /// If the file has changed, calls `read` with the path, the content and the previous value.
     pub(crate) fn get(
         &self,
         read: impl FnOnce(&Path, io::Result<Vec<u8>>, Option<&T>) -> T,

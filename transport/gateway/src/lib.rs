@@ -1,10 +1,10 @@
-//! The gateway: a cluster over HTTP for programs and browsers, and over Ganeti's protocols.
+//! The gateway, which serves a cluster over HTTP and over Ganeti's protocols.
 //!
-//! It is a client of the cluster and needs no privileges. `routes` is the table of all requests,
-//! and `dispatch` takes each through login, permissions, limits and the audit log. `ganeti` has
-//! the services that are not part of the remote API.
+//! The gateway is an unprivileged client of the cluster. `routes` lists all requests, and
+//! `dispatch` takes each through login, permissions, limits and the audit log. `compat` holds the
+//! Ganeti services that are not part of the remote API.
 //!
-//! Deliberately absent: any decision about the cluster. The master checks every job again.
+//! The gateway makes no decisions about the cluster: the master validates every job again.
 
 #![warn(missing_docs)]
 
@@ -48,35 +48,35 @@ pub use self::error::GatewayError;
 pub use self::tls::{check_certificate, new_certificate};
 pub use self::traces::{TARGET as TRACE_TARGET, TraceExport};
 
-/// Proposes the moves that balance the node group of this name.
+/// Proposes instance moves that balance the named node group.
 pub type Balancer = fn(Client, String) -> BoxFuture<'static, Result<Value, Fault>>;
 
-/// What a gateway serves, and where.
+/// The services that a gateway runs and their addresses.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Holds `users`, `rapi.pem`, `hmac.key`, `oidc-secret` and `audit.log`.
     pub directory: PathBuf,
-    /// The remote API and the web interface.
+    /// The address of the remote API and the web interface.
     pub listen: Option<SocketAddr>,
-    /// False if a proxy in front of it does that.
+    /// False if a reverse proxy terminates TLS.
     pub uses_tls: bool,
-    /// Whether a request without a login may read what Ganeti shows to anyone.
+    /// Whether anonymous requests may read what Ganeti shows without a login.
     pub allows_anonymous: bool,
-    /// The provider of logins besides the users file.
+    /// An OIDC provider, used in addition to the passwords in the users file.
     pub oidc: Option<OidcOptions>,
-    /// Ganeti's monitoring agent.
+    /// The address of the Ganeti-compatible monitoring agent.
     pub mond: Option<SocketAddr>,
-    /// Ganeti's configuration daemon.
+    /// The address of the Ganeti-compatible configuration daemon.
     pub confd: Option<SocketAddr>,
-    /// The socket for Ganeti's own commands.
+    /// The path of the LUXI socket for Ganeti's own commands.
     pub luxi: Option<PathBuf>,
-    /// The directory for the files `ssconf_*`.
+    /// The directory for the `ssconf_*` files.
     pub ssconf: Option<PathBuf>,
-    /// The gateway does not know how to place instances.
+    /// Supplied by the caller, because the gateway contains no placement logic.
     pub balancer: Balancer,
 }
 
-/// What all requests share.
+/// State shared by all requests.
 struct Gateway {
     client: Client,
     options: Options,
@@ -88,10 +88,14 @@ struct Gateway {
     outage: outage::Outage,
 }
 
-/// Serves until `stop` ends. It sets the process's umask and raises its limit of open files.
+/// Serves until `stop` completes. Sets the process's umask and raises its open file limit.
 ///
 /// # Errors
-/// When an address is taken, or a file in the directory cannot be used.
+/// - [`GatewayError::Input`] if the options are invalid.
+/// - [`GatewayError::File`] if a file or directory cannot be used.
+/// - [`GatewayError::Listen`] if an address cannot be bound.
+/// - [`GatewayError::Cluster`] if a service needs the cluster to start and cannot reach it.
+/// - [`GatewayError::ServiceEnded`] if a service panics.
 pub async fn run(
     client: Client,
     options: Options,
@@ -108,7 +112,7 @@ pub async fn run(
         client,
         options,
     });
-    // Dropping it ends the services.
+    // Dropping the set aborts the services.
     let mut services = JoinSet::new();
     let options = &gateway.options;
     if let Some(address) = options.listen {
@@ -134,13 +138,13 @@ pub async fn run(
     }
 }
 
-/// The present time.
+/// The current wall-clock time.
 #[must_use]
 pub fn now() -> gantry_model::units::Timestamp {
     gantry_model::units::Timestamp(jiff::Timestamp::now().as_microsecond().unsigned_abs())
 }
 
-/// The data behind a lock stay usable after a panic, because no change takes two steps.
+/// Ignores poisoning: every update is a single step, so the data stays consistent after a panic.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -154,7 +158,7 @@ fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// 244 random bits, as 64 hexadecimal digits.
+/// Generates 244 random bits as 64 hexadecimal digits.
 #[must_use]
 pub fn secret() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())

@@ -1,4 +1,5 @@
-//! All nodes and guests for Prometheus, on one page. The daemons have metrics of their own insides.
+//! Prometheus metrics for all nodes and guests. The daemons export their internal metrics
+//! themselves.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +24,7 @@ use crate::v3::usage::OfNode;
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const MIB: f64 = 1_048_576.0;
 
-/// Name, help, type, and the value.
+/// A metric's name, help text, type and the function that extracts its value.
 type Metric<T> = (&'static str, &'static str, MetricType, fn(&T) -> Option<f64>);
 
 fn flag(is: bool) -> Option<f64> {
@@ -64,14 +65,14 @@ const OF_USAGE: [Metric<Usage>; 6] = [
     ("network_sent_bytes", "Bytes sent", Counter, |it| Some(it.network_bytes[1] as f64)),
 ];
 
-/// Prometheus keeps the label `instance` for the address that it has scraped.
+/// Guests are labeled `name`, because Prometheus reserves `instance` for the scraped address.
 type Labels = Vec<(&'static str, String)>;
 
 #[derive(Debug)]
 struct Page {
     nodes: Arc<Vec<OfNode>>,
     instances: Vec<Value>,
-    /// Numbers of jobs, and of problems.
+    /// Job counts by status, and problem counts by severity.
     counts: [Vec<(Labels, u32)>; 2],
 }
 

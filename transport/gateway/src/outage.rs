@@ -1,5 +1,7 @@
-//! Whether the master can be reached. The client waits half a minute for one, which bridges an
-//! election or a restart; in a longer outage, a browser or a monitor must be told at once.
+//! Detects outages of the master.
+//!
+//! The client waits half a minute for a master, which bridges an election or a restart. During a
+//! longer outage, browsers and monitoring systems need an immediate error instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +14,13 @@ use tokio::time::{Instant, sleep};
 use crate::Gateway;
 use crate::answer::{Outcome, Refusal};
 
-/// Lower refuses requests during an election; higher lets Prometheus give up first.
+/// A lower value rejects requests during an election. With a higher one, Prometheus times out
+/// first.
 const BRIDGED: Duration = Duration::from_secs(5);
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Why the master cannot be reached, if that has lasted too long.
+/// Holds the error message once the master has been unreachable for longer than [`BRIDGED`].
 #[derive(Default)]
 pub(crate) struct Outage(watch::Sender<Option<String>>);
 
@@ -26,7 +29,7 @@ impl Outage {
         self.0.borrow().as_ref().map_or(Ok(()), |why| Err(Refusal::unavailable(why)))
     }
 
-    /// Ends when there is one.
+    /// Waits until there is an outage.
     pub(crate) async fn begun(&self) -> Refusal {
         let mut state = self.0.subscribe();
         let why = state.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
@@ -41,7 +44,7 @@ pub(crate) async fn watch(gateway: Arc<Gateway>) {
         let asking = async {
             Ok(gateway.client.ask(&cluster_path(), &QueryStamp {}, ATTEMPT_TIMEOUT).await??)
         };
-        // A master that is only slow is no outage.
+        // A slow master does not count as an outage.
         let is_absent = |it: &Refusal| matches!(it.code, "not_master" | "not_delivered");
         let absent = asking.await.err().filter(is_absent);
         if absent.is_none() {

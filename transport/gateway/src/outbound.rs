@@ -1,4 +1,4 @@
-//! Requests to other servers: the provider of logins, and the collector of traces.
+//! The HTTP client for requests to the OIDC provider and the trace collector.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,15 +6,16 @@ use std::time::Duration;
 use ureq::Agent;
 use ureq::tls::{PemItem, RootCerts, TlsConfig};
 
-/// Where Debian and Red Hat keep the authorities that they trust.
+/// The CA bundles of Debian and Red Hat.
 const AUTHORITIES: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
-/// Lower fails logins at a slow provider; higher keeps users waiting for one that is down.
+/// A lower value fails logins with a slow provider. A higher value keeps users waiting when the
+/// provider is down.
 const TIME: Duration = Duration::from_secs(10);
 
-/// Trusts the system's authorities, or those in `SSL_CERT_FILE`. It blocks, and follows no
-/// redirects, which could carry a secret elsewhere.
+/// Builds a blocking client that trusts the CAs in `SSL_CERT_FILE`, or else the system's CAs. It
+/// does not follow redirects, which could leak a secret to another server.
 pub(crate) fn agent() -> Agent {
     let own = std::env::var("SSL_CERT_FILE").ok();
     let mut files = own.as_deref().into_iter().chain(AUTHORITIES);

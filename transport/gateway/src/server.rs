@@ -1,4 +1,4 @@
-//! Accepts HTTP connections, within limits, and hands their requests on.
+//! The HTTP server: accepts connections within limits and passes their requests to a handler.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,29 +23,30 @@ use crate::answer::Answer;
 use crate::tls::Tls;
 use crate::{Gateway, GatewayError, lock};
 
-/// All connections. Each takes about 40 KiB; lower refuses event streams.
+/// Total connections, at about 40 KiB each. A lower value rejects event streams.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Connections of one address that have not logged in yet. Lower refuses a busy script, or the
-/// users behind a proxy; higher lets fewer strangers take all places.
+/// Unauthenticated connections per address. A lower value rejects busy scripts or users behind a
+/// proxy; with a higher value, fewer attackers can use up all connections.
 const STRANGERS_MAX: usize = 256;
 
-/// For the TLS handshake, for the head of a request, and between two requests.
+/// Applies to the TLS handshake, the request head, and the idle time between requests.
 const HEAD_TIME: Duration = Duration::from_secs(20);
 
-/// Longest head of a request. A filter in a URL has a few KiB.
+/// Size limit for a request head. A filter in a URL can take a few KiB.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// A client that takes no data for this long is disconnected.
+/// A client that does not read data for this long is disconnected.
 const STALL_MS: u32 = 60_000;
 
-/// Pause after a connection could not be accepted, which is when file descriptors are short.
+/// Delay after a failed `accept`, which happens when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const USE_TLS: &str = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
     This port uses TLS. Begin the address with https://.\n";
 
-/// An IPv6 customer has a whole /64, so limits count that as one address.
+/// Returns the address that limits are counted by. An IPv6 customer has a whole /64, so that
+/// prefix counts as one address.
 pub(crate) fn site_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
@@ -55,10 +56,10 @@ pub(crate) fn site_of(address: IpAddr) -> IpAddr {
 
 type Strangers = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-/// The other end of a connection.
+/// The remote end of a connection.
 pub(crate) struct Peer {
     pub(crate) address: IpAddr,
-    /// Where it is counted until it logs in.
+    /// The table that counts this connection until it authenticates.
     counted: Mutex<Option<Strangers>>,
 }
 
@@ -87,7 +88,7 @@ impl Drop for Peer {
     }
 }
 
-/// `[::]` also listens for IPv4, and stands for `0.0.0.0` on a machine without IPv6.
+/// Binds `address`. `[::]` also listens for IPv4, and falls back to `0.0.0.0` without IPv6.
 pub(crate) async fn bind<T, F: Future<Output = io::Result<T>>>(
     address: SocketAddr,
     bind: impl Fn(SocketAddr) -> F,
@@ -102,7 +103,7 @@ pub(crate) async fn bind<T, F: Future<Output = io::Result<T>>>(
     .map_err(|source| GatewayError::Listen { address, source })
 }
 
-/// Listens for the remote API; the result serves it.
+/// Binds the remote API's listener and returns the future that serves it.
 pub(crate) async fn start(
     gateway: &Arc<Gateway>,
     address: SocketAddr,
@@ -117,7 +118,7 @@ pub(crate) async fn start(
     Ok(serve((listener, CONNECTIONS_MAX), tls, respond))
 }
 
-/// Answers the requests of at most `n_max` connections at a time.
+/// Serves HTTP on at most `connections_max` connections at a time.
 pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
     (listener, n_max): (TcpListener, usize),
     tls: Option<Tls>,
@@ -155,7 +156,8 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A browser tries plain HTTP first, and would show only that the connection was closed.
+/// Performs the TLS handshake, or replies with a hint if the client speaks plain HTTP. Browsers
+/// try plain HTTP first and would otherwise show only a closed connection.
 async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let mut first = [0];
     stream.peek(&mut first).await?;
@@ -164,7 +166,7 @@ async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStr
     }
     stream.write_all(USE_TLS.as_bytes()).await?;
     stream.shutdown().await?;
-    // Closing it with unread data would reset it, and the client would lose the answer.
+    // Closing a socket with unread data resets it, and the client would lose the response.
     tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX as u64), &mut tokio::io::sink()).await?;
     Err(io::Error::other("the client does not use TLS"))
 }
@@ -186,7 +188,7 @@ async fn connection<F: Future<Output = Answer> + Send + 'static>(
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_BYTES_MAX);
-    // Scripts look for `Content-Type:`, as Ganeti writes it.
+    // Scripts search for `Content-Type:` in the capitalization that Ganeti uses.
     builder.title_case_headers(true);
     Ok(builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await?)
 }

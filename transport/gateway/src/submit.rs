@@ -1,4 +1,4 @@
-//! From a request to a job (rows X6 to X8).
+//! Turns requests into jobs and submits them.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::auth::rights::{Level, Scope};
 use crate::call::Call;
 use crate::routes::{Fields, JobForm};
 
-/// What a user who may not write can say in a body or an argument. Parameters of the hypervisor
-/// would give that user the node, and `force` could lose data.
+/// The fields that a user without write access may set. Hypervisor parameters would give that user
+/// control of the node, and `force` could lose data.
 const HARMLESS: [&str; 8] = [
     "timeout",
     "shutdown_timeout",
@@ -30,10 +30,11 @@ const HARMLESS: [&str; 8] = [
     "instance_name",
 ];
 
-/// For such a user. A guest that ignores its shutdown keeps jobs on the whole cluster waiting.
+/// The longest timeout without write access. A guest that ignores its shutdown request blocks
+/// cluster-wide jobs for that long.
 const TIMEOUT_MAX_S: f64 = 300.0;
 
-/// Longest `reason` and `comment`, which the log keeps with the job.
+/// Size limit for `reason` and `comment`, which are stored with the job in the Raft log.
 const REASON_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn rename(fields: &mut Fields, renames: &[(&str, &str)]) -> Outcome<()> {
@@ -56,7 +57,7 @@ pub(crate) fn fields_of(body: &Value) -> Outcome<Fields> {
     }
 }
 
-/// The fields from the body, the path and the arguments. No two of them may set the same one.
+/// Merges the opcode fields from the body, path and arguments. A field may be set only once.
 fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
     let mut fields = if form.ignores_body { Fields::new() } else { fields_of(&call.body)? };
     rename(&mut fields, form.renames)?;
@@ -76,7 +77,7 @@ fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
             return Err(Refusal::bad(format!("Can't overwrite static parameters: {name}")));
         }
     }
-    // Clients spell out the defaults.
+    // Null and false are allowed, because clients send the defaults explicitly.
     let says = |(name, value): &(&String, &Value)| {
         !HARMLESS.contains(&name.as_str()) && !value.is_null() && **value != false
     };
@@ -99,19 +100,19 @@ fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
     Ok(fields)
 }
 
-/// An opcode of Ganeti 3.1 or 3.0.
+/// Parses an opcode in the format of Ganeti 3.1 or 3.0.
 pub(crate) fn read(fields: Fields) -> Outcome<OpRequest> {
     let read = OpRequest::from_ganeti(&fields.into());
     read.map_err(|why| Refusal::bad(format!("Invalid body parameters: {why}")))
 }
 
-/// An opcode with the user's name in its reason trail.
+/// Builds an opcode with the user's name in its reason trail.
 pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<OpRequest> {
     if fields.contains_key("reason") || fields.insert("OP_ID".into(), op_id.into()).is_some() {
         return Err(Refusal::bad("Can't overwrite static parameters: OP_ID, reason"));
     }
     let mut request = read(fields)?;
-    // Row R57: nodes would run what it names.
+    // As in Ganeti, this is forbidden because nodes would run the named programs.
     if matches!(&request.op, OpCode::ClusterSetParams(op) if op.compression_tools.is_some()) {
         return Err(Refusal::forbidden("The parameter compression_tools cannot be set via RAPI"));
     }
@@ -144,14 +145,14 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
     Reason { source: source.to_owned(), text: text.to_owned(), at_ns }
 }
 
-/// What must still hold when the job has its locks.
+/// Returns the conditions that must still hold when the job has acquired its locks.
 fn expected(call: &Call) -> Outcome<Vec<Expected>> {
     let name = || call.name().parse().map_err(Refusal::bad);
     let mut all = Vec::new();
     if let Some(subject) = &call.subject {
         let uuid = subject.uuid.parse().map_err(Refusal::internal)?;
         all.push(Expected::Instance { name: name()?, uuid });
-        // The instance may change hands while the job waits.
+        // The instance may get another owner while the job waits.
         let instance = name()?;
         all.extend(match call.caller.rights.scope_of(subject).cloned() {
             Some(Scope::Tag(tag)) => Some(Expected::Tagged { instance, tag }),
@@ -169,9 +170,10 @@ fn expected(call: &Call) -> Outcome<Vec<Expected>> {
     Ok(all)
 }
 
-/// The master makes one job for each request id, so a repeated request gets the first one's job.
+/// Derives the request ID from `Idempotency-Key`. The master creates one job per request ID, so a
+/// repeated request gets the same job.
 pub(crate) fn use_idempotency_key(call: &mut Call) {
-    // What a GET finds with a job may be cached for all users, so it must not be an old job.
+    // The result of a GET request's job may be cached for all users, so it must not be an old job.
     let key = call.header("idempotency-key").filter(|_| call.route.method != "GET");
     let Some(key) = key else { return };
     let request = json!([call.route.method, call.path, call.arguments, call.body]).to_string();
@@ -185,7 +187,7 @@ pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> Outcome<
     Ok(answers.into_iter().next().expect("the client has counted them")?)
 }
 
-/// Submits a job, or with `?plan` says what it would do.
+/// Submits a job, or with `?plan` returns what the job would do.
 pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
     if let Some(first) = ops.first_mut() {
         first.common.expected.extend(expected(call)?);
@@ -193,7 +195,7 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
         let mut plan = call.client.plan(NewJob { ops }).await?;
-        // They can be all nodes, because each is asked whether it runs the guest.
+        // Hide the nodes: the list can name all of them, since each is asked if it runs the guest.
         if !call.caller.rights.has(Level::List) {
             plan.ops.iter_mut().for_each(|op| op.nodes.clear());
         }
@@ -221,11 +223,11 @@ pub(crate) async fn handle(call: &Call, form: &JobForm) -> Outcome {
     }
 }
 
-/// Runs an opcode that only reads, and takes its job out of the list again.
+/// Runs a read-only opcode, archives its job and returns the result.
 pub(crate) async fn ask(client: &Client, op: impl Into<OpRequest>) -> Outcome<Value> {
     let mut op = op.into();
     op.common.reason.push(reason("gantry:api", ""));
-    // The job must leave the list even if the client hangs up.
+    // The job must be archived even if the client disconnects.
     tokio::spawn(run_and_archive(client.clone(), op)).await.map_err(Refusal::internal)?
 }
 

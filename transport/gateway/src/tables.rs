@@ -1,4 +1,4 @@
-//! Questions to the master that all protocols of the gateway share.
+//! Queries to the master that all of the gateway's protocols share.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::answer::{Outcome, Refusal};
 use crate::auth::rights::Subject;
 
-/// RFC 3339, in UTC.
+/// Formats a timestamp as RFC 3339, in UTC.
 pub(crate) fn time(at: Timestamp) -> Value {
     let at = i64::try_from(at.0).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
     json!(at.map(|at| at.to_string()))
@@ -39,7 +39,7 @@ pub(crate) fn equals(field: &str, text: &str) -> Filter {
     Filter::Compare { field: field.to_owned(), comparison: Comparison::Equal, value }
 }
 
-/// Each row as an object with Ganeti's values; null where there is none.
+/// Converts each row to a JSON object with values in Ganeti's format. Missing values are null.
 pub(crate) fn objects(Table { fields, rows, .. }: Table) -> impl Iterator<Item = Value> {
     rows.into_iter().map(move |row| {
         let pair =
@@ -56,7 +56,7 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// What rights depend on.
+/// The instance fields that scoped rights depend on.
 pub(crate) const SUBJECT_FIELDS: [&str; 4] = ["name", "uuid", "tags", "pnode.group"];
 
 pub(crate) fn subject(instance: &Value) -> Subject {
@@ -68,13 +68,13 @@ pub(crate) fn subject(instance: &Value) -> Subject {
     }
 }
 
-/// The instances that a question selects.
+/// Returns the instances that `query` selects.
 pub(crate) async fn subjects_in(client: &Client, asked: &QueryTable) -> Outcome<Vec<Subject>> {
     let asked = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..asked.clone() };
     Ok(objects(client.table(&asked).await?).map(|it| subject(&it)).collect())
 }
 
-/// These instances, or all.
+/// Returns the named instances, or all instances if `names` is empty.
 pub(crate) async fn subjects(
     client: &Client,
     names: Vec<String>,
@@ -83,7 +83,7 @@ pub(crate) async fn subjects(
     subjects_in(client, &question(Resource::Instance, &SUBJECT_FIELDS, names, filter)).await
 }
 
-/// A filter in which a name that does not exist matches nothing, instead of being an error.
+/// Wraps a filter so that an unknown name matches nothing instead of causing an error.
 pub(crate) fn lenient(filter: Filter) -> Filter {
     Filter::Not(Box::new(Filter::Not(Box::new(filter))))
 }
@@ -92,7 +92,7 @@ pub(crate) fn filter(given: &Value) -> Outcome<Option<Filter>> {
     serde::Deserialize::deserialize(given).map_err(|why| Refusal::bad(format!("filter: {why}")))
 }
 
-/// A table as Ganeti has it: it knows one kind of line in the log of a job.
+/// Queries a table and converts job logs to Ganeti's format, which has only the kind `message`.
 pub(crate) async fn table(client: &Client, asked: &QueryTable) -> Outcome<Table> {
     let mut table = client.table(asked).await?;
     let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
@@ -130,7 +130,7 @@ fn export_fields(names: &[String]) -> Fields {
     Fields { fields: names.iter().map(field).collect(), unknown_fields }
 }
 
-/// Nodes must be asked for their exports (row X57), so this is a job.
+/// Lists exports. This needs a job, because only the nodes know their exports.
 pub(crate) async fn exports(
     client: &Client,
     fields: &[String],
@@ -152,7 +152,7 @@ pub(crate) async fn exports(
     Ok(Table { fields, rows, unknown_fields, ..Table::default() })
 }
 
-/// Ganeti's `Query` (row X46).
+/// Ganeti's `Query`.
 pub(crate) async fn query(
     client: &Client,
     what: &str,
@@ -178,7 +178,7 @@ pub(crate) async fn fields(client: &Client, what: &str, names: Vec<String>) -> O
     }))
 }
 
-/// The values of these fields of a job, followed by its status and its log.
+/// Returns the values of a job's `fields`, followed by its status and its log.
 async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<Value>> {
     let fields = Vec::from_iter(fields.iter().map(String::as_str).chain(["status", "oplog"]));
     let found =
@@ -191,8 +191,8 @@ async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<
     }
 }
 
-/// Ganeti's `WaitForJobChange` (row X45): the values of the fields and the new lines of the log,
-/// or `None` if nothing has changed within `time`.
+/// Ganeti's `WaitForJobChange`. Returns the values of the fields and the new log lines, or `None`
+/// if nothing has changed within `timeout`.
 pub(crate) async fn wait_for_job(
     client: &Client,
     (job, fields): (JobId, &[String]),
@@ -219,7 +219,7 @@ pub(crate) async fn wait_for_job(
     }
 }
 
-/// Returns when a job has another status or a later line in its log, or after `time`.
+/// Waits until the job's status changes, it logs a line after `log_after`, or `timeout` passes.
 pub(crate) async fn await_job(
     client: &Client,
     (job, status, log_after): (JobId, JobStatus, u64),
@@ -229,12 +229,13 @@ pub(crate) async fn await_job(
     let message = WaitJob { job, known: Some(status), log_after, wait };
     let waited = client.ask(&cluster_path(), &message, time + gantry_client::ATTEMPT_TIMEOUT).await;
     if !matches!(waited, Ok(Ok(_))) {
-        // The master may be changing. The next query waits for the new one, or says why not.
+        // The master may be changing. The next query waits for the new one or reports the error.
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
-/// Ganeti's `ReplaceFilter`, from its priority, predicates, action and reason trail.
+/// Builds the change for Ganeti's `ReplaceFilter`. `parts` are the filter's priority, predicates,
+/// action and reason trail.
 pub(crate) fn job_filter(
     uuid: Option<&str>,
     [priority, predicates, action, trail]: [&Value; 4],
@@ -256,7 +257,7 @@ pub(crate) fn job_filter(
         priority: or(priority, "0")
             .parse()
             .map_err(|_| Refusal::bad("priority must be 0 or more"))?,
-        // The master sets it.
+        // The master sets the watermark.
         watermark: JobId(0),
         predicates: or(predicates, "[]").parse().map_err(Refusal::bad)?,
         action: or(action, "CONTINUE").parse().map_err(Refusal::bad)?,

@@ -1,4 +1,4 @@
-//! The certificate of the remote API (row P65): `rapi.pem`, with the key and the whole chain.
+//! The remote API's certificate file `rapi.pem`, which holds the key and the whole chain.
 
 use std::io;
 use std::path::Path;
@@ -17,17 +17,18 @@ use crate::files::{self, Watched};
 
 const FILE: &str = "rapi.pem";
 
-/// As in Ganeti. Clients pin a self-signed certificate, so a shorter life breaks them more often.
+/// As in Ganeti. Clients pin a self-signed certificate, so a shorter validity breaks them more
+/// often.
 const VALID_YEARS: i32 = 5;
 
 pub(crate) struct Tls(Watched<Result<TlsAcceptor, String>>);
 
 impl Tls {
-    /// Creates a self-signed certificate if there is none.
+    /// Loads the certificate, and creates a self-signed one if there is none.
     pub(crate) async fn open(gateway: &crate::Gateway) -> Result<Self, GatewayError> {
         let path = gateway.options.directory.join(FILE);
         if !path.exists() {
-            // A gateway with --endpoint is on no node.
+            // This fails for a gateway that uses --endpoint and so does not run on a node.
             let node = gateway.client.ask(&local_path(), &QueryThisNode {}, ATTEMPT_TIMEOUT).await;
             let node = node.ok().and_then(Result::ok).map(|(_, name)| name.to_string());
             let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
@@ -41,7 +42,7 @@ impl Tls {
         Ok(tls)
     }
 
-    /// A file that has become unusable leaves the last certificate in use.
+    /// Reloads a changed file. If the new file is invalid, the previous certificate stays in use.
     pub(crate) fn acceptor(&self) -> Result<TlsAcceptor, String> {
         let read = |path: &Path, pem: io::Result<Vec<u8>>, last: Option<&Result<_, _>>| {
             pem.map_err(Into::into).and_then(|pem| acceptor(&pem)).or_else(|why| {
@@ -64,20 +65,20 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
     Ok(Arc::new(config).into())
 }
 
-/// Checks that a gateway can use this as its `rapi.pem`.
+/// Checks that a gateway can use `pem` as its `rapi.pem`.
 ///
 /// # Errors
-/// When it lacks the certificate or its key.
+/// [`GatewayError::Input`] if the certificate or its key is missing or unusable.
 pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
     let needs = "it needs a certificate with its unencrypted key, which must be ECDSA, Ed25519, or \
                  RSA with at least 2048 bits";
     acceptor(pem).map(drop).map_err(|why| GatewayError::Input(format!("{needs} ({why})")))
 }
 
-/// A key with a self-signed certificate, for the cluster, for loopback and for these hosts.
+/// Creates a key and a self-signed certificate in PEM for the cluster, loopback and `hosts`.
 ///
 /// # Errors
-/// When a name cannot be part of a certificate.
+/// [`GatewayError::Input`] if a name is not valid in a certificate.
 pub fn new_certificate(cluster: &Cluster, hosts: Vec<String>) -> Result<String, GatewayError> {
     let unable = |why| GatewayError::Input(format!("cannot create a certificate: {why}"));
     self_signed(cluster, hosts).map_err(unable)

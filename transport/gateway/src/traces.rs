@@ -1,8 +1,9 @@
 //! Sends traces to an OpenTelemetry collector, as OTLP in JSON over HTTP.
 //!
-//! A span is exported if it has the field `trace`, or lies inside one that has. Parents in other
-//! processes follow from what each process knows anyway: a request's span id is the beginning of
-//! its trace id, and a job's is its number. The official crates would add a hundred dependencies.
+//! A span is exported if it or one of its ancestors has the field `trace`. The IDs of parents in
+//! other processes are derived from data that each process already has: a request's span ID is
+//! the start of its trace ID, and a job's span ID is its job ID. The official OpenTelemetry crates
+//! are not used because they would add a hundred dependencies.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,13 +19,13 @@ use tracing_subscriber::registry::LookupSpan;
 /// The target of the spans that exist only for export. They have the level `debug`.
 pub const TARGET: &str = "gantry_trace";
 
-/// Spans that wait for the collector; more are dropped. Each has about 1 KiB.
+/// Capacity of the span queue, at about 1 KiB per span. Further spans are dropped.
 const WAITING_MAX: usize = 4_096;
 
-/// How long spans are collected for one request.
+/// How long spans are batched before they are sent.
 const BATCH_TIME: Duration = Duration::from_millis(500);
 
-/// A layer of `tracing` that exports spans from a thread of its own.
+/// A `tracing` layer that exports spans on its own thread.
 pub struct TraceExport(SyncSender<Value>);
 
 #[derive(Default)]
@@ -40,7 +41,7 @@ impl Visit for Fields {
     }
 }
 
-/// A span that has begun. Ids are hexadecimal.
+/// A span that is not closed yet. IDs are hexadecimal.
 struct Open {
     trace: String,
     id: String,
@@ -55,7 +56,8 @@ fn attributes<'a>(pairs: impl IntoIterator<Item = (String, &'a str)>) -> Value {
 }
 
 impl TraceExport {
-    /// `None` unless `OTEL_EXPORTER_OTLP_ENDPOINT` or `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT` is set.
+    /// Returns `None` unless `OTEL_EXPORTER_OTLP_ENDPOINT` or `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`
+    /// is set.
     /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_SERVICE_NAME` have their usual meaning.
     #[must_use]
     pub fn from_environment(service: &str) -> Option<Self> {
@@ -103,7 +105,7 @@ fn send(spans: &Receiver<Value>, (url, headers): (&str, &str), resource: &Value)
     }
 }
 
-/// The ids of the trace, the span and its parent, for a span that names its trace itself.
+/// Returns the trace, span and parent IDs for a span that has its own `trace` field.
 fn place(kind: &str, Fields(fields): &Fields) -> Option<(String, Option<String>, Option<String>)> {
     let trace = fields.get("trace")?.parse::<uuid::Uuid>().ok()?.simple().to_string();
     let request = trace[..16].to_owned();
@@ -156,7 +158,7 @@ fn finished(
     Open { trace, id, parent, began_us, fields: Fields(mut fields) }: Open,
 ) -> Value {
     let name = fields.remove("name").or(fields.remove("call")).unwrap_or_default();
-    // The caller's trace is linked and not continued, because our trace ids also name requests.
+    // Link to the caller's trace instead of continuing it, because our trace IDs identify requests.
     let link = fields.remove("traceparent").and_then(|header| {
         let [_, trace, span, _] = Vec::from_iter(header.split('-'))[..] else { return None };
         let is_id =

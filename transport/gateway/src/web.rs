@@ -1,4 +1,4 @@
-//! The files of the web interface, which is built from `web/src` into `web/dist`.
+//! Serves the web interface, which is built from `cli/web/src` into `cli/web/dist`.
 
 use std::sync::OnceLock;
 
@@ -8,8 +8,8 @@ use hyper::{Method, Request, StatusCode};
 
 use crate::answer::{self, Answer, With as _};
 
-/// Nothing is loaded from elsewhere, and no other site may frame the page. The terminal writes
-/// style elements, and the VNC viewer draws images from data URLs.
+/// Nothing is loaded from other origins, and no other site may frame the page. The terminal needs
+/// inline styles, and the VNC viewer draws images from data URLs.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
@@ -17,7 +17,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'u
 struct File {
     name: &'static str,
     content: &'static [u8],
-    /// Its ETag, and its content in gzip.
+    /// The ETag and the gzipped content.
     prepared: OnceLock<(String, Bytes)>,
 }
 
@@ -43,7 +43,7 @@ fn gzip(content: &[u8]) -> Bytes {
     [&head[..], &miniz_oxide::deflate::compress_to_vec(content, 6), &tail].concat().into()
 }
 
-/// The answer, if the request is for the web interface. Its files are no secret.
+/// Returns the response if the request is for the web interface. These files need no login.
 pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     let path = request.uri().path();
     let headers = request.headers();
@@ -53,7 +53,7 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     if request.method() != Method::GET {
         return None;
     }
-    // Programs get Ganeti's answer for `/`.
+    // Clients other than browsers get Ganeti's response for `/`.
     if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
         return Some(answer::empty(StatusCode::SEE_OTHER).with(header::LOCATION, "/ui/"));
     }

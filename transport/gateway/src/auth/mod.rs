@@ -1,7 +1,7 @@
-//! Who sends a request, and how much each user may ask for.
+//! Authentication, sessions and per-user rate limits.
 //!
-//! A login only says who someone is. The rights come from the users file at each request, so a
-//! change there also applies to sessions and open streams.
+//! A login only establishes identity. Rights are looked up in the users file for each request, so
+//! a change to the file also applies to existing sessions and open streams.
 
 pub(crate) mod oidc;
 pub(crate) mod rights;
@@ -28,29 +28,29 @@ use crate::files::Watched;
 use crate::server::site_of;
 use crate::{GatewayError, Options, lock, sha256};
 
-/// Browsers accept a cookie with this prefix only over HTTPS, and only for this very host.
+/// Browsers accept a cookie with the `__Host-` prefix only over HTTPS and only for this exact host.
 pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
 
-/// A working day. Higher leaves a forgotten browser logged in for longer.
+/// One working day. A higher value leaves a forgotten browser logged in for longer.
 const SESSION_TIME: Duration = Duration::from_secs(12 * 3_600);
 
-/// Of one user; the oldest ends when there are more.
+/// Sessions per user. A further login ends the user's oldest session.
 const SESSIONS_MAX: usize = 64;
 
-/// Passwords and tokens that were verified. When there are more, they are verified again.
+/// Size of the cache of verified passwords and tokens. The cache is cleared when it is full.
 const VERIFIED_MAX: usize = 10_000;
 
-/// Argon2 takes 19 MiB and a processor, and the provider a thread.
+/// Each Argon2 hash takes 19 MiB and a CPU, and each request to the OIDC provider takes a thread.
 const VERIFICATIONS_AT_ONCE: usize = 2;
 
-/// How soon an open stream notices that its user has lost the right to it.
+/// How often an open stream checks that its user still has the required rights.
 pub(crate) const RECHECK: Duration = Duration::from_secs(5);
 
 /// How a user has logged in.
 #[derive(Clone)]
 enum Proof {
     Anonymous,
-    /// Valid while the users file has this password.
+    /// Valid as long as the users file contains this password.
     Password(Password),
     Provider(Arc<Grant>),
 }
@@ -58,7 +58,7 @@ enum Proof {
 /// A user, with the rights at the time of the request.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    /// Users of the provider begin with `oidc:`, which no name in the users file can.
+    /// Names of OIDC users start with `oidc:`, which no name of a local user can.
     pub(crate) name: String,
     pub(crate) rights: Rights,
     proof: Proof,
@@ -78,13 +78,13 @@ impl Caller {
         matches!(self.proof, Proof::Anonymous)
     }
 
-    /// The user as jobs record it, distinct from an account of that name on a node.
+    /// The user name that jobs record. The suffix distinguishes it from a Unix account on a node.
     pub(crate) fn author(&self) -> String {
         format!("{}@api", self.name)
     }
 }
 
-/// What one user can have going on at a time.
+/// Limits one user's concurrent requests and streams.
 struct Places {
     requests: Arc<Semaphore>,
     streams: Arc<Semaphore>,
@@ -94,23 +94,25 @@ pub(crate) struct Access {
     users: Watched<Users>,
     pub(crate) oidc: Option<Oidc>,
     allows_anonymous: bool,
-    /// By the hash of the cookie: the end, and the user.
+    /// The expiry time and user of each session, keyed by the hash of its cookie.
     sessions: Mutex<HashMap<[u8; 32], (Instant, Caller)>>,
-    /// By the hash of the credentials.
+    /// Verified logins, keyed by the hash of the credentials.
     verified: Mutex<HashMap<[u8; 32], Caller>>,
-    /// Of passwords, and of tokens: a provider that hangs must not hold up the others.
     verifying: [Arc<Semaphore>; 2],
-    /// Credentials that wait for their verification, and are counted as a guess already.
+    /// Hashes of credentials that await verification and are already counted as a guess.
     waiting: Mutex<HashSet<[u8; 32]>>,
-    /// Failed logins from one address: for one name, and for all.
+    /// Failed logins per address and user name.
     guesses: Throttle<(IpAddr, [u8; 32])>,
+    /// Failed logins per address.
     all_guesses: Throttle<IpAddr>,
+    /// Audit log entries for denied requests, per address.
     refusals: Throttle<IpAddr>,
-    /// Changes by users who may write, and by others.
+    /// Changes per user with write access.
     changes: [Throttle<String>; 2],
     places: Mutex<HashMap<(String, bool), Places>>,
 }
 
+/// Removes a hash from the set of pending credentials when dropped.
 struct Waiting<'a>(&'a Mutex<HashSet<[u8; 32]>>, [u8; 32]);
 
 impl Drop for Waiting<'_> {
@@ -119,7 +121,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// The name and the password in the header `Authorization`.
+/// Parses the user name and password from a Basic `Authorization` header.
 fn basic(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, rest) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?;
@@ -142,7 +144,7 @@ impl Access {
         let oidc = options.oidc.clone().map(|it| Oidc::new(it, &options.directory));
         let users = Watched::new(options.directory.join(users::FILE));
         if options.listen.is_some() {
-            // Says now what is wrong with it.
+            // Log problems with the users file at startup, not only at the first login.
             users.get(Users::read);
         }
         Ok(Self::with(users, oidc.transpose()?, options.allows_anonymous))
@@ -168,7 +170,7 @@ impl Access {
         }
     }
 
-    /// The sender of a request.
+    /// Authenticates a request by its `Authorization` header or its session cookie.
     pub(crate) async fn identify(&self, headers: &HeaderMap, from: IpAddr) -> Outcome<Caller> {
         let given = headers.get(AUTHORIZATION).map(|it| it.to_str().unwrap_or_default());
         if let Some((scheme, rest)) = given.map(|it| it.split_once(' ').unwrap_or((it, ""))) {
@@ -183,7 +185,7 @@ impl Access {
         self.again(&known.unwrap_or_else(Caller::nobody)).await
     }
 
-    /// The same user with the present rights, if the login still holds.
+    /// Checks that the login is still valid and returns the caller with its current rights.
     pub(crate) async fn again(&self, caller: &Caller) -> Outcome<Caller> {
         let ended = || Refusal::unauthorized("the login has ended; log in again");
         let is_open = |key| lock(&self.sessions).get(key).is_some_and(|it| it.0 > Instant::now());
@@ -216,11 +218,11 @@ impl Access {
         Ok(Caller { rights, ..caller.clone() })
     }
 
-    /// Counts an attempt until it succeeds. The right password is refused as well while there are
-    /// too many; otherwise the answer would still tell it from a wrong one.
+    /// Counts a login attempt as failed until the returned closure is called. Over the limit, even
+    /// the correct password is rejected; otherwise the response would still reveal it.
     fn begin_guess(&self, name: &str, from: IpAddr) -> Outcome<impl FnOnce() + '_> {
         let key = (site_of(from), sha256(&[name.as_bytes()]));
-        // In this order, one address cannot fill the table with names.
+        // The per-address limit comes first, so that one address cannot fill the table with names.
         let is_free = self.all_guesses.take(&key.0);
         if !(is_free && self.guesses.take(&key)) {
             is_free.then(|| self.all_guesses.give_back(&key.0));
@@ -234,7 +236,7 @@ impl Access {
         })
     }
 
-    /// Verifies credentials, unless that was done before and they still hold.
+    /// Verifies credentials with `check`, unless they are cached and still valid.
     async fn verify<F: Future<Output = Outcome<Caller>>>(
         &self,
         ([name, secret], from): ([&str; 2], IpAddr),
@@ -256,8 +258,8 @@ impl Access {
             has_succeeded();
             return Ok(caller);
         }
-        // The guess stays counted if the client hangs up: it has learned that it is not known. A
-        // script that starts many requests at once makes only one guess.
+        // The guess stays counted if the client disconnects, because the delay has told it that the
+        // credentials are not cached. Concurrent requests with the same credentials count once.
         let first = lock(&self.waiting).insert(key).then(|| Waiting(&self.waiting, key));
         let counted = match first {
             Some(_) => Some(has_succeeded),
@@ -319,11 +321,11 @@ impl Access {
         let absent = || Refusal::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(absent)?;
         let check = async |_turn| Ok(Self::of_grant(oidc.accept(token).await?));
-        // `by_password` refuses such a name, so no password is taken for a token.
+        // `by_password` rejects names with a colon, so a password is never mistaken for a token.
         self.verify(([&format!(":{token}"), ""], from), check).await
     }
 
-    /// The user whom the provider has sent back with a code.
+    /// Authenticates a user who returns from the OIDC provider with an authorization code.
     pub(crate) async fn by_code(
         &self,
         grant: impl Future<Output = Outcome<Grant>>,
@@ -339,7 +341,7 @@ impl Access {
         Caller::new(format!("oidc:{}", grant.user), Proof::Provider(Arc::new(grant)))
     }
 
-    /// Returns the header `Set-Cookie`.
+    /// Starts a session and returns the value of the `Set-Cookie` header.
     pub(crate) fn open_session(&self, caller: &Caller) -> String {
         let token = crate::secret();
         let now = Instant::now();
@@ -355,7 +357,7 @@ impl Access {
         format!("{SESSION_COOKIE}={token}; Path=/; Secure; HttpOnly; SameSite=Strict")
     }
 
-    /// Returns the header `Set-Cookie`.
+    /// Ends the request's session and returns the `Set-Cookie` value that deletes the cookie.
     pub(crate) fn close_session(&self, headers: &HeaderMap) -> String {
         if let Some(token) = cookie(headers, SESSION_COOKIE) {
             lock(&self.sessions).remove(&sha256(&[token.as_bytes()]));
@@ -363,18 +365,20 @@ impl Access {
         format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0")
     }
 
-    /// The user whom a failed login has named. Another text may be a password in the wrong field.
+    /// Returns the user name of a failed login if that user exists. Any other text could be a
+    /// password that was typed into the wrong field.
     pub(crate) fn user_tried(&self, headers: &HeaderMap, in_body: Option<&str>) -> Option<String> {
         let name = in_body.map(str::to_owned).or(basic(headers).map(|(name, _)| name));
         name.filter(|name| self.users.get(Users::read).local.contains_key(name))
     }
 
-    /// Whether a refusal is recorded: no address may push those of others out of the log.
+    /// Returns whether a denied request may be logged. One address must not be able to push other
+    /// entries out of the audit log.
     pub(crate) fn count_refusal(&self, from: IpAddr) -> bool {
         self.refusals.take(&site_of(from))
     }
 
-    /// Counts a change, or a job that only reads.
+    /// Counts a change or a read-only job against the user's rate limit.
     pub(crate) fn count_change(&self, caller: &Caller) -> Outcome<()> {
         if self.changes[usize::from(!caller.rights.has(Level::Write))].take(&caller.name) {
             Ok(())
@@ -384,7 +388,7 @@ impl Access {
     }
 
     fn places<T>(&self, caller: &Caller, pick: impl FnOnce(&Places) -> T) -> T {
-        // The master lets one client ask 128 questions at a time, and no user may take them all.
+        // The master allows 128 concurrent queries per client, and no user may use them all.
         let is_trusted = caller.rights.has(Level::Read);
         let (n_requests, n_streams) = if is_trusted { (16, 4_096) } else { (4, 64) };
         let new = || Places {
@@ -394,13 +398,13 @@ impl Access {
         pick(lock(&self.places).entry((caller.name.clone(), is_trusted)).or_insert_with(new))
     }
 
-    /// Waits until one of the user's other requests has ended.
+    /// Waits until the user is below the limit of concurrent requests.
     pub(crate) async fn turn(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
         let turns = self.places(caller, |it| Arc::clone(&it.requests));
         turns.acquire_owned().await.map_err(Refusal::internal)
     }
 
-    /// A place for an event stream, a console, or a request that waits.
+    /// Takes a permit for an event stream, a console or a long-polling request.
     pub(crate) fn stream(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
         let place = self.places(caller, |it| Arc::clone(&it.streams)).try_acquire_owned();
         place.map_err(|_| Refusal::too_many("this user has too many open streams"))

@@ -1,8 +1,8 @@
 //! Login through OpenID Connect: the code flow with PKCE for browsers, and bearer tokens.
 //!
-//! The provider itself is asked whether a token is valid, so a revocation counts within
-//! [`CONFIRMED_FOR`]. No signature is checked: an ID token is only taken from the provider's token
-//! endpoint over TLS, which OpenID Connect Core 3.1.3.7 accepts instead.
+//! The gateway asks the provider whether a token is valid, so a revocation takes effect within
+//! [`CONFIRMED_FOR`]. Signatures are not checked: ID tokens are accepted only from the provider's
+//! token endpoint over TLS, which OpenID Connect Core 3.1.3.7 allows as an alternative.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,36 +16,37 @@ use tokio::time::Instant;
 use crate::GatewayError;
 use crate::answer::{Outcome, Refusal};
 
-/// How long the provider's word counts. Lower asks it more often; higher delays a revocation.
+/// How long a confirmation by the provider is cached. A lower value causes more requests; a higher
+/// value delays revocations.
 const CONFIRMED_FOR: Duration = Duration::from_secs(10);
 
-/// Largest answer of the provider. A user with a thousand groups has 50 KiB.
+/// Size limit for the provider's responses. A user with a thousand groups needs 50 KiB.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
-/// How the gateway is registered at a provider. The client's secret is in the file `oidc-secret`.
+/// The gateway's registration at an OIDC provider. The client secret is in the file `oidc-secret`.
 #[derive(Clone, Debug)]
 pub struct OidcOptions {
-    /// Exactly as the provider's discovery document has it.
+    /// The issuer URL, exactly as it appears in the provider's discovery document.
     pub issuer: String,
-    /// The gateway's id there.
+    /// The gateway's client ID at the provider.
     pub client_id: String,
-    /// Where browsers reach the gateway; `/3/oidc/callback` below it is the redirect URI.
+    /// The gateway's URL for browsers. The redirect URI is this URL plus `/3/oidc/callback`.
     pub public_url: String,
-    /// Separated by blanks.
+    /// The scopes to request, separated by spaces.
     pub scopes: String,
-    /// The claim with the name for the users file. The one for groups is `groups`.
+    /// The claim that holds the name for the users file. Groups come from the `groups` claim.
     pub user_claim: String,
 }
 
 pub(crate) struct Oidc {
     options: OidcOptions,
-    /// The header with which the gateway logs in at the provider.
+    /// The `Authorization` header that authenticates the gateway to the provider.
     authorization: String,
     agent: ureq::Agent,
     discovered: OnceCell<Value>,
 }
 
-/// What the provider has granted to one login.
+/// The identity and tokens that the provider has issued for one login.
 pub(crate) struct Grant {
     pub(super) user: String,
     subject: String,
@@ -56,11 +57,11 @@ struct Tokens {
     access: String,
     refresh: Option<String>,
     confirmed_until: Instant,
-    /// The user and each `@group`; empty once the provider has refused.
+    /// The user name followed by each `@group`. Empty once the provider has rejected the token.
     names: Vec<String>,
 }
 
-/// Without TLS, anyone on the way could answer instead of the provider.
+/// Whether the URL uses HTTPS or is local. Otherwise an attacker could impersonate the server.
 pub(crate) fn is_secure(url: &str) -> bool {
     let Ok(url) = url.parse::<hyper::Uri>() else { return false };
     let is_local = matches!(url.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
@@ -79,7 +80,7 @@ fn is_among(audience: &Value, client: &str) -> bool {
     audience == client || audience.as_array().is_some_and(|all| all.iter().any(|it| it == client))
 }
 
-/// The subject of an ID token, if it was issued for this login.
+/// Returns the subject of an ID token after checking that it was issued for this login.
 fn subject_of(token: &str, options: &OidcOptions, nonce: &str, now_s: u64) -> Outcome<String> {
     let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
     let claims: Value = payload.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
@@ -97,7 +98,7 @@ fn subject_of(token: &str, options: &OidcOptions, nonce: &str, now_s: u64) -> Ou
     claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid("it names no user"))
 }
 
-/// The user, followed by each `@group`.
+/// Returns the user name followed by each `@group`.
 fn names_in(claims: &Value, user_claim: &str) -> Outcome<Vec<String>> {
     if user_claim == "email" && claims["email_verified"] != true {
         return Err(invalid("the provider has not verified the e-mail address"));
@@ -129,7 +130,7 @@ impl Oidc {
         })
     }
 
-    /// `None` if the provider refuses. With a form it is a POST.
+    /// Sends a GET, or a POST if there is a form. Returns `None` if the provider rejects it.
     async fn ask(&self, url: &str, login: &str, form: Option<String>) -> Outcome<Option<Value>> {
         let agent = self.agent.clone();
         let url = url.to_owned();
@@ -178,8 +179,8 @@ impl Oidc {
         format!("{}/3/oidc/callback", self.options.public_url.trim_end_matches('/'))
     }
 
-    /// Where a browser logs in. `state`, `nonce` and the verifier all derive from `secret`, which
-    /// only that browser has, so the gateway keeps nothing for logins that are never finished.
+    /// Returns the provider's login URL. `state`, `nonce` and the PKCE verifier derive from
+    /// `secret`, which only the browser holds, so the gateway stores nothing for unfinished logins.
     pub(crate) async fn login_url(&self, secret: &str) -> Outcome<String> {
         let challenge = ring::digest::digest(&ring::digest::SHA256, secret.as_bytes());
         let query = encoded(&[
@@ -196,7 +197,7 @@ impl Oidc {
         Ok(format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }))
     }
 
-    /// Exchanges the code with which the browser has come back.
+    /// Exchanges the browser's authorization code for tokens.
     pub(crate) async fn redeem(&self, secret: &str, state: &str, code: &str) -> Outcome<Grant> {
         if secret.is_empty() || state != derived(secret, "state") {
             return Err(Refusal::unauthorized("this browser has not started that login"));
@@ -217,7 +218,7 @@ impl Oidc {
         self.grant(subject, text("access_token").unwrap_or_default(), text("refresh_token")).await
     }
 
-    /// Accepts a bearer token that the provider has issued to the gateway's client, or for it.
+    /// Accepts a bearer token whose client or audience is the gateway.
     pub(super) async fn accept(&self, token: &str) -> Outcome<Grant> {
         let about = self.post("introspection_endpoint", &[("token", token)]).await?;
         let about = about.filter(|it| it["active"] == true);
@@ -247,7 +248,7 @@ impl Oidc {
         })
     }
 
-    /// Empty if the provider refuses the token.
+    /// Fetches the user name and groups. Returns an empty list if the provider rejects the token.
     async fn user_of(&self, token: &str, subject: &str) -> Outcome<Vec<String>> {
         let url = self.endpoint("userinfo_endpoint").await?;
         let login = format!("Bearer {token}");
@@ -255,7 +256,7 @@ impl Oidc {
         claims.map_or(Ok(Vec::new()), |claims| names_in(&claims, &self.options.user_claim))
     }
 
-    /// The user and each `@group`, as the provider has confirmed them lately.
+    /// Returns the user name and each `@group`, and asks the provider again if they are stale.
     pub(super) async fn names(&self, grant: &Grant) -> Outcome<Vec<String>> {
         let mut tokens = grant.state.lock().await;
         if Instant::now() >= tokens.confirmed_until && !tokens.names.is_empty() {

@@ -1,16 +1,16 @@
-//! What a user may do, as the options in the users file say (rows X2, X3).
+//! User rights, parsed from the options in the users file.
 
 use std::str::FromStr;
 
-/// Each includes those before it.
+/// An access level. Each level includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// What Ganeti shows to anyone: the lists of version 2.
+    /// The lists of API version 2, which Ganeti shows without a login.
     List,
     Read,
     /// Start, stop and reboot instances, and use their consoles.
     Operate,
-    /// Everything, which amounts to root on all nodes.
+    /// Full access, which is equivalent to root on all nodes.
     Write,
 }
 
@@ -25,10 +25,10 @@ impl Level {
     }
 }
 
-/// Which instances a right is for.
+/// The instances that a right applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// `*` matches any text.
+    /// A name pattern in which `*` matches any text.
     Name(String),
     Tag(String),
     Group(String),
@@ -44,7 +44,7 @@ impl Scope {
     }
 }
 
-/// What scopes look at.
+/// The attributes of an instance that scopes are matched against.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subject {
     pub(crate) name: String,
@@ -55,7 +55,7 @@ pub(crate) struct Subject {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rights {
-    /// For the whole cluster; `None` for a user who only has some instances.
+    /// The cluster-wide level. `None` for a user who has access only to some instances.
     pub(crate) everywhere: Option<Level>,
     scoped: Vec<(Level, Scope)>,
 }
@@ -79,7 +79,7 @@ impl Rights {
         levels.max().max(self.everywhere)
     }
 
-    /// The first scope that gives the highest level for it.
+    /// The first scope that grants the highest level for the instance.
     pub(crate) fn scope_of(&self, instance: &Subject) -> Option<&Scope> {
         let own = self.scoped.iter().rev().filter(|(_, scope)| scope.has(instance));
         own.max_by_key(|(level, _)| level).map(|(_, scope)| scope)
@@ -102,7 +102,7 @@ fn matches(pattern: &str, name: &str) -> bool {
 impl FromStr for Rights {
     type Err = String;
 
-    /// Unlike Ganeti, it refuses unknown options: ignoring a mistyped scope would widen the rights.
+    /// Unlike Ganeti, rejects unknown options: ignoring a mistyped scope would widen the rights.
     fn from_str(options: &str) -> Result<Self, String> {
         if options.is_empty() {
             return Ok(Self::of_anyone());

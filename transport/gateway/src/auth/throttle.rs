@@ -1,4 +1,4 @@
-//! Limits on how often something happens, for each of many keys.
+//! A rate limiter with one token bucket per key.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -9,15 +9,15 @@ use tokio::time::Instant;
 
 use crate::lock;
 
-/// Most keys that owe something. When there are more, new ones are refused, because forgetting
-/// would let an attacker reset a limit.
+/// Limit for keys whose bucket is not full. Further keys are rejected, because evicting a key
+/// would let an attacker reset its limit.
 const KEYS_MAX: usize = 100_000;
 
-/// Allows `burst` at once, and then one in each `interval`.
+/// Allows `burst` events at once, and then one event per `interval`.
 pub(crate) struct Throttle<K> {
     interval: Duration,
     burst: u32,
-    /// When each key has its whole burst again.
+    /// When each key's bucket is full again.
     free_at: Mutex<HashMap<K, Instant>>,
 }
 
@@ -26,7 +26,7 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
         Self { interval, burst, free_at: Mutex::default() }
     }
 
-    /// Whether one more is allowed now.
+    /// Takes a token for `key`. Returns `false` if the limit is reached.
     pub(crate) fn take(&self, key: &K) -> bool {
         let mut all = lock(&self.free_at);
         let now = Instant::now();

@@ -1,4 +1,4 @@
-//! Ganeti's users file (rows X3, X4): lines of `name password [options]`.
+//! Ganeti's RAPI users file, with lines of the form `name password [options]`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,10 +15,10 @@ use crate::{GatewayError, files, sha256};
 
 pub(super) const FILE: &str = "users";
 
-/// Part of `{HA1}` hashes, so it cannot change.
+/// The realm is part of `{HA1}` hashes, so it must not change.
 pub(crate) const REALM: &str = "Ganeti Remote API";
 
-/// Stands for the password of a user or `@group` of the OIDC provider.
+/// Placeholder in the password column for a user or `@group` of the OIDC provider.
 const OIDC: &str = "{oidc}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Password {
         }
     }
 
-    /// Takes tens of milliseconds with Argon2.
+    /// Checks a password. Takes tens of milliseconds with Argon2.
     pub(super) fn is(&self, name: &str, given: &str) -> bool {
         let same = |one: &str, other: &str| {
             bool::from(sha256(&[one.as_bytes()]).ct_eq(&sha256(&[other.as_bytes()])))
@@ -64,7 +64,7 @@ pub(super) struct Users {
     pub(super) of_provider: BTreeMap<String, Rights>,
 }
 
-/// Name, password and options; `None` for a comment.
+/// Splits a line into name, password and options. Returns `None` for comments and blank lines.
 fn words(line: &str) -> Option<[&str; 3]> {
     fn word(text: &str) -> (&str, &str) {
         let text = text.trim();
@@ -76,7 +76,7 @@ fn words(line: &str) -> Option<[&str; 3]> {
 }
 
 impl Users {
-    /// A wrong line is left out, not the whole file: a user who was removed must stay removed.
+    /// Skips invalid lines instead of rejecting the file, so that a removed user stays removed.
     fn parse(text: &str) -> (Self, Vec<String>) {
         let mut users = Self::default();
         let mut problems = Vec::new();
@@ -87,7 +87,7 @@ impl Users {
         (users, problems)
     }
 
-    /// As in Ganeti, the last line of a name counts.
+    /// As in Ganeti, the last line for a name wins.
     fn add(&mut self, [name, password, options]: [&str; 3]) -> Result<(), String> {
         if password.eq_ignore_ascii_case(OIDC) {
             self.of_provider.remove(name);
@@ -122,23 +122,23 @@ impl Users {
     }
 }
 
-/// What becomes of a user.
+/// A change to one entry of the users file.
 #[derive(Clone)]
 pub enum UserChange {
-    /// Adds or replaces it.
+    /// Adds or replaces the user.
     Set {
         /// `None` for a user or `@group` of the OIDC provider.
         password: Option<String>,
-        /// Such as `read,operate:tag=web`.
+        /// The user's rights, such as `read,operate:tag=web`.
         rights: String,
     },
-    /// Removes it.
+    /// Removes the user.
     Remove,
 }
 
 fn text_of(directory: &Path) -> Result<String, GatewayError> {
     let path = directory.join(FILE);
-    // Root must not copy a file for the gateway's account, which can put a link here.
+    // The gateway's account could plant a symlink here to make root copy another file for it.
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
     match std::fs::File::options()
         .read(true)
@@ -160,21 +160,22 @@ fn check_name(name: &str) -> Result<(), GatewayError> {
     Ok(())
 }
 
-/// Checks all of a user but its password. `is_oidc` is for a user or `@group` of the provider.
+/// Validates a user's name and rights. `is_oidc` is set for a user or `@group` of the provider.
 ///
 /// # Errors
-/// When the name or the rights are invalid.
+/// [`GatewayError::Input`] if the name or the rights are invalid.
 pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), GatewayError> {
     check_name(name)?;
     let password = if is_oidc { OIDC } else { "any" };
     Users::default().add([name, password, rights]).map_err(GatewayError::Input)
 }
 
-/// Changes the users file of a gateway's directory, and returns whether it had the name. All other
-/// lines stay as they are.
+/// Changes one user in the users file in `directory` and leaves all other lines as they are.
+/// Returns whether the user existed.
 ///
 /// # Errors
-/// When the name or the rights are invalid, or the file cannot be written.
+/// [`GatewayError::Input`] if the name or the rights are invalid, [`GatewayError::File`] if the
+/// file cannot be read or written.
 pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<bool, GatewayError> {
     let new = match change {
         UserChange::Set { password, rights } => {
@@ -195,7 +196,7 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
             String::new()
         }
     };
-    // Two commands at once would each drop the other's line.
+    // Without the lock, concurrent commands could overwrite each other's change.
     let turn = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
     let _turn = turn.map_err(GatewayError::file(directory))?;
     let old = text_of(directory)?;
@@ -210,20 +211,20 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
 /// A line of the users file, without its password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedUser {
-    /// For the OIDC provider, also `@group`.
+    /// The user name, or `@group` for a group of the OIDC provider.
     pub name: String,
-    /// `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
+    /// The login method: `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
     pub login: &'static str,
-    /// Such as `read,operate:tag=web`.
+    /// The user's rights, such as `read,operate:tag=web`.
     pub rights: String,
-    /// Why the line is ignored.
+    /// The reason why the line is ignored, if it is.
     pub problem: Option<String>,
 }
 
-/// The users of a gateway's directory, in the order of their lines.
+/// Lists the users file in `directory`, in file order.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// [`GatewayError::File`] if the file cannot be read.
 pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
     let text = text_of(directory)?;
     let lines = Vec::from_iter(text.lines().filter_map(words));

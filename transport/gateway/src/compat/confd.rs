@@ -1,6 +1,6 @@
-//! Ganeti's configuration daemon: signed questions and answers over UDP (rows X170 to X178).
+//! Ganeti's configuration daemon (confd), which serves signed queries over UDP.
 //!
-//! Unlike Ganeti's, it answers on every node, and always with what the master knows now.
+//! Unlike in Ganeti, it can run on every node and always replies with the master's current state.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,13 +26,13 @@ use crate::{Gateway, GatewayError};
 const MAGIC: &[u8] = b"plj0";
 pub(super) const DATAGRAM_BYTES_MAX: usize = 61_440;
 
-/// How far the time in a question may be from ours.
+/// The largest accepted difference between a query's timestamp and the local clock.
 const SKEW_MAX_S: u64 = 300;
 
-/// Questions at work; others are dropped, and their clients ask again.
+/// Limit for concurrent queries. Further queries are dropped, and their clients retry.
 const AT_ONCE: usize = 16;
 
-/// The answers of a failure.
+// Error codes, sent as the `answer` of a failed query.
 const UNKNOWN_ENTRY: u8 = 0;
 const BAD_ARGUMENT: u8 = 2;
 
@@ -62,21 +62,21 @@ pub(super) fn seal(key: &hmac::Key, salt: &str, message: &Value) -> Vec<u8> {
     [MAGIC, signed.to_string().as_bytes()].concat()
 }
 
-/// The salt and the message, if it is signed with the key.
+/// Returns the salt and the message if the datagram is signed with `key`.
 pub(super) fn unseal(key: &hmac::Key, datagram: &[u8]) -> Option<(String, String)> {
     let Signed { msg, salt, hmac } = serde_json::from_slice(datagram.strip_prefix(MAGIC)?).ok()?;
     let is_signed = signature(key, &salt, &msg).as_bytes().ct_eq(hmac.to_lowercase().as_bytes());
     bool::from(is_signed).then_some((salt, msg))
 }
 
-/// `None` unless it is signed with the key, and recent.
+/// Parses a query. Returns `None` unless it is recent and signed with `key`.
 fn open(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<Question> {
     let (salt, message) = unseal(key, datagram)?;
     let is_recent = salt.parse::<u64>().is_ok_and(|at| at.abs_diff(now_s) <= SKEW_MAX_S);
     is_recent.then(|| serde_json::from_str(&message).ok())?
 }
 
-/// An answer, or the answer of a failure.
+/// The `answer` field of a successful or failed query.
 type Found = Result<Value, Value>;
 
 const INSTANCE_FIELDS: &str = "name uuid pnode os hypervisor custom_hvparams custom_beparams \
@@ -84,7 +84,8 @@ const INSTANCE_FIELDS: &str = "name uuid pnode os hypervisor custom_hvparams cus
     serial_no ctime mtime tags disk.uuids nic.uuids nic.macs nic.ips nic.names nic.networks \
     custom_nicparams";
 
-/// Drops `custom_` from the keys: the configuration has only an object's own values.
+/// Converts a query row to an object of Ganeti's configuration, which holds only overridden
+/// values and so has no `custom_` prefix. Renaming a key to `""` drops it.
 fn own(object: &Value, renames: &[(&str, &str)]) -> Value {
     let pairs = object.as_object().into_iter().flatten().map(|(key, value)| {
         let key = renames.iter().find(|it| it.0 == key).map_or(key.as_str(), |it| it.1);
@@ -138,7 +139,7 @@ impl Configuration {
         .ok_or(json!(BAD_ARGUMENT))
     }
 
-    /// The part of Ganeti's configuration that a path begins with.
+    /// Returns the top-level section `name` of Ganeti's configuration.
     async fn part(&self, gateway: &Gateway, name: &str) -> Outcome<Value> {
         let client = &gateway.client;
         let by_id = |all: Vec<Value>| all.into_iter().map(|it| (text(&it["uuid"]), it)).collect();
@@ -168,7 +169,7 @@ impl Configuration {
         })
     }
 
-    /// Pairs of an instance's address on this link and the address of its node.
+    /// Returns the IP address of each instance NIC on `link`, paired with its node's address.
     async fn on_link(&self, gateway: &Gateway, link: &Value) -> Outcome<Vec<(Value, Value)>> {
         let link =
             if link.is_null() { &self.cluster["nicparams"]["default"]["link"] } else { link };
@@ -197,7 +198,7 @@ impl Configuration {
         })
     }
 
-    /// The instances that run on a node, and those that have a replica there.
+    /// Returns the node's primary instances and its secondary instances.
     async fn instances_of(&self, gateway: &Gateway, node: &str) -> Outcome<Value> {
         let filter = tables::filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
         let all = rows(&gateway.client, Resource::Instance, INSTANCE_FIELDS, filter).await?;
@@ -290,7 +291,7 @@ async fn reply(gateway: &Gateway, key: &hmac::Key, question: &Question) -> Vec<u
     }
 }
 
-/// An empty key would let anyone sign.
+/// Rejects keys shorter than 16 bytes: an empty key would let anyone sign.
 fn read_key(
     path: &Path,
     content: std::io::Result<Vec<u8>>,
@@ -304,7 +305,7 @@ fn read_key(
     Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &content?))
 }
 
-/// Listens; the result answers.
+/// Binds the socket and returns the future that serves it.
 pub(crate) async fn start(
     gateway: &Arc<Gateway>,
     address: SocketAddr,

@@ -1,4 +1,4 @@
-//! Asks a confd, ours or Ganeti's (rows X170 to X172).
+//! A client for Gantry's or Ganeti's confd.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,15 +11,15 @@ use tokio::time::timeout;
 
 use super::confd::{DATAGRAM_BYTES_MAX, seal, unseal};
 
-/// A datagram may get lost, so a question is repeated. Together as long as Ganeti waits.
+/// Datagrams can get lost, so a query is repeated. The total time equals Ganeti's timeout.
 const TRIES: u32 = 5;
 const TRY_TIME: Duration = Duration::from_secs(2);
 
-/// Sends a question of this type (row X173) to `HOST:PORT`. The inner error is the answer of a
-/// confd that refuses it.
+/// Sends a confd query of type `kind` to `address` (`HOST:PORT`). If confd rejects the query, the
+/// inner error is its answer.
 ///
 /// # Errors
-/// When no answer comes that is signed with the key.
+/// `TimedOut` if no reply signed with `key` arrives, or the error of the name lookup or socket.
 pub async fn ask_confd(
     address: &str,
     key: &[u8],
@@ -29,7 +29,7 @@ pub async fn ask_confd(
     let address = found.ok_or(io::ErrorKind::AddrNotAvailable)?;
     let any: IpAddr =
         if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-    // Not connected: a node with several addresses may answer from another one.
+    // The socket is not connected, because a node may reply from another of its addresses.
     let socket = UdpSocket::bind((any, 0)).await?;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key);
     let id = crate::secret();

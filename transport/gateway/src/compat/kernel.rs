@@ -1,14 +1,14 @@
-//! Reads files of `/proc` into the data of Ganeti's collectors (row X184). No I/O.
+//! Parsers that turn `/proc` files into the data of Ganeti's collectors. They do no I/O.
 
 use serde_json::{Value, json};
 
-/// Codes of a status (row X183).
+/// Ganeti's collector status codes.
 pub(super) const GOOD: u8 = 0;
 const BEING_FIXED: u8 = 1;
 pub(super) const UNKNOWN: u8 = 2;
 pub(super) const BAD: u8 = 4;
 
-/// The worst code, and all messages.
+/// Combines statuses into the worst code and all messages.
 pub(super) fn status(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
     let (codes, texts): (Vec<u8>, Vec<String>) =
         parts.into_iter().filter(|it| it.0 != GOOD).unzip();
@@ -19,12 +19,12 @@ pub(super) fn number_or_text(word: &str) -> Value {
     word.parse::<i64>().map_or_else(|_| json!(word), Value::from)
 }
 
-/// The ticks for which each processor has been busy, from `/proc/stat`.
+/// Returns each CPU's busy ticks from `/proc/stat`.
 pub(super) fn busy_ticks(stat: &str) -> Vec<u64> {
     let lines = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu "));
     let busy = |line: &str| {
         let words = line.split_whitespace().enumerate();
-        // Not the name, idle and iowait; the time of guests is part of the user's.
+        // Skip the name, idle and iowait. Guest time is already included in user time.
         let counted = words.filter(|(place, _)| [1, 2, 3, 6, 7, 8].contains(place));
         counted.filter_map(|(_, word)| word.parse::<u64>().ok()).fold(0, u64::saturating_add)
     };
@@ -56,7 +56,7 @@ const INDICATORS: [(&str, &str); 13] = [
     ("oos", "outOfSync"),
 ];
 
-/// The word after `key`, which may be joined to it.
+/// Returns the word after `key`, with or without a space in between.
 fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_once(key)?.1.split_whitespace().next()
 }
@@ -77,7 +77,7 @@ fn sync_status(text: &str) -> Option<Value> {
     Some(status)
 }
 
-/// The lines of one device.
+/// Parses the lines of one device in `/proc/drbd`.
 fn device(minor: u32, text: &str, instance: Value) -> Value {
     let mut all = json!({ "minor": minor, "connectionState": after(text, "cs:") });
     let pair = |key| after(text, key).and_then(|it| it.split_once('/'));
@@ -112,7 +112,7 @@ fn trouble(device: &Value) -> (u8, String) {
     }
 }
 
-/// From `/proc/drbd`, which is empty without the module.
+/// Parses `/proc/drbd`. `text` is empty if the kernel module is not loaded.
 pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
     let mut blocks: Vec<(u32, String)> = Vec::new();
     for line in text.lines() {

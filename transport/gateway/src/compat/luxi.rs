@@ -1,6 +1,6 @@
-//! LUXI, the protocol of Ganeti's own commands, on a Unix socket (rows X40 to X47).
+//! A server for LUXI, the Unix socket protocol of Ganeti's own commands.
 //!
-//! Access to the socket gives all rights, as in Ganeti. Changes are in the audit log.
+//! As in Ganeti, access to the socket grants all rights. Changes are recorded in the audit log.
 
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -24,19 +24,19 @@ use crate::answer::{Outcome, Refusal};
 use crate::tables::{self, items, text};
 use crate::{Gateway, GatewayError, files};
 
-/// Ends each message.
+/// The byte that terminates each message (ETX).
 const END: u8 = 3;
 
-/// Holds some thousand jobs.
+/// Enough for a few thousand jobs.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 
-/// Each is one command. More wait until one ends.
+/// Each running command uses one connection. Further connections wait for a free permit.
 const CONNECTIONS_MAX: usize = 256;
 
-/// A command may wait this long for its user between two messages.
+/// A command may wait this long for user input between two messages.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Its members may do everything anyway, so a socket of this group is opened to them.
+/// The socket is made accessible to this group, whose members have full access anyway.
 const ADMIN_GROUP: &str = "gantry-admin";
 
 struct Request<'a> {
@@ -69,7 +69,7 @@ impl Request<'_> {
         items(&self.args[place]).iter().map(text).collect()
     }
 
-    /// Ganeti's commands send the number as text, too.
+    /// Ganeti's commands may send the job ID as a number or as a string.
     fn job(&self) -> Outcome<JobId> {
         text(&self.args[0]).parse().map_err(|_| Refusal::bad("that is not the number of a job"))
     }
@@ -90,7 +90,7 @@ impl Request<'_> {
         Ok(rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
     }
 
-    /// Row X44.
+    /// Handles `QueryConfigValues`.
     async fn settings(&self) -> Outcome<Value> {
         let info = self.client.cluster().await?;
         let mut all = compat::cluster(&info.cluster, &info.master);
@@ -238,7 +238,7 @@ impl Request<'_> {
     }
 }
 
-/// As an exception of Ganeti's.
+/// Encodes an error as a Ganeti exception.
 fn exception(Refusal { status, code, text }: Refusal) -> Value {
     match code {
         "queue_drained" => json!(["JobQueueDrainError", [text]]),
@@ -272,7 +272,7 @@ async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
     }
 }
 
-/// Listens; the result answers.
+/// Binds the socket and returns the future that serves it.
 pub(crate) fn start(
     gateway: &Arc<Gateway>,
     path: &Path,

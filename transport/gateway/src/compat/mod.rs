@@ -1,4 +1,4 @@
-//! Ganeti's services beside the remote API, for the programs that were written for them.
+//! Ganeti's services other than the remote API, for compatibility with existing programs.
 
 pub(crate) mod confd;
 pub(crate) mod confd_client;
@@ -21,10 +21,10 @@ use crate::Gateway;
 use crate::answer::Outcome;
 use crate::tables::{self, text};
 
-/// The cluster and its nodes. Instances are asked for when they are needed.
+/// A snapshot of the cluster and its nodes. Instances are queried on demand.
 pub(crate) struct Configuration {
     info: ClusterInfo,
-    /// As `/2/info` has it, with `master_ip`.
+    /// The response of `/2/info`, plus `master_ip`.
     cluster: Value,
     nodes: Vec<Value>,
 }
@@ -43,7 +43,7 @@ async fn rows(
     Ok(tables::objects(table).collect())
 }
 
-/// A node may be known by a host name, where Ganeti always has an address.
+/// Resolves a node's host name, because Ganeti's clients always expect an IP address.
 async fn resolve(host: String) -> String {
     if host.parse::<IpAddr>().is_ok() {
         return host;
@@ -81,7 +81,7 @@ impl Configuration {
     }
 }
 
-/// The DRBD devices of a node (row X178): node, minor, instance, disk, role, and the other node.
+/// Lists a node's DRBD devices, each as `[node, minor, instance, disk, role, peer]`.
 async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
     let filter = json!([
         "&",

@@ -1,4 +1,4 @@
-//! Ganeti's monitoring agent (rows S188 to S196, X180 to X187). As there, it asks for no login.
+//! Ganeti's monitoring agent (mond). As in Ganeti, it requires no authentication.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -22,13 +22,13 @@ use crate::cache::Recent;
 use crate::tables::{equals, items, text};
 use crate::{Gateway, GatewayError, lock};
 
-/// The load is the average over this time, as in Ganeti.
+/// The CPU load is averaged over this period, as in Ganeti.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// How often the settings of the collectors are read, as in Ganeti.
+/// How often the collector settings are reloaded, as in Ganeti.
 const SETTINGS_EVERY: Duration = Duration::from_secs(15);
 
-/// How long a collector waits for the master. Without one, the agent still reports on the machine.
+/// How long a collector waits for the master. Without a master, the agent still reports local data.
 const MASTER_TIME: Duration = Duration::from_secs(3);
 
 const CONNECTIONS_MAX: usize = 512;
@@ -38,11 +38,11 @@ struct Agent {
     /// The cluster's settings, and whether it uses Xen.
     settings: Mutex<(ClusterSettings, bool)>,
     ticks: Mutex<VecDeque<(Instant, Vec<u64>)>>,
-    /// For each collector. Anyone may ask, so none runs more often than its interval.
+    /// One cache per collector. Anyone can send requests, so each runs at most once per interval.
     reports: [Recent<Value>; COLLECTORS.len()],
 }
 
-/// The category of a collector, and its kind: 0 for performance, 1 for a status.
+/// Returns a collector's category and kind: 0 for performance data, 1 for a status.
 fn class(name: &str) -> (Option<&'static str>, u8) {
     match name {
         "diskstats" | "lv" => (Some("storage"), 0),
@@ -109,7 +109,7 @@ impl Agent {
         Ok((uuid, name.to_string()))
     }
 
-    /// For the guests of all hypervisors, in spite of the collector's name.
+    /// Despite the collector's name, this covers the guests of all hypervisors.
     async fn guest_loads(&self) -> Outcome<Value> {
         let guests = self.client.usage(self.node().await?.0).await?.guests.into_iter();
         Ok(guests.filter_map(|(_, name, it)| Some((name.to_string(), it.cpus_average?))).collect())
@@ -132,7 +132,7 @@ impl Agent {
         let instances =
             timeout(MASTER_TIME, instances).await.ok().and_then(Result::ok).unwrap_or_default();
         let volume = |fields: BTreeMap<String, String>| {
-            // The name of a disk's volume begins with the disk's id.
+            // A volume's name starts with the UUID of its disk.
             let id = fields.get("lv_name").and_then(|it| it.split('.').next()).unwrap_or_default();
             let owner = instances.iter().find(|it| items(&it["disk.uuids"]).contains(&json!(id)));
             let pair = |(key, value): (&String, &String)| {
@@ -185,7 +185,7 @@ impl Agent {
         Ok(json!({ "instances": instances, "status": kernel::status(all.iter().map(verdict)) }))
     }
 
-    /// Row X182.
+    /// Runs a collector and wraps its data in Ganeti's report format.
     async fn collect(&self, name: &str) -> Outcome<Value> {
         let data = match name {
             "cpu-avg-load" => self.load(),
@@ -202,7 +202,7 @@ impl Agent {
         }))
     }
 
-    /// Null if the collector has failed.
+    /// Returns the cached report, or null if the collector has failed.
     async fn report(self: &Arc<Self>, name: &str) -> Value {
         let place = COLLECTORS.iter().position(|it| *it == name).unwrap_or_default();
         let agent = Arc::clone(self);
@@ -224,7 +224,7 @@ impl Agent {
             ["1", "list", "collectors"] => Some(
                 active.iter().map(|name| json!([name, category(name), class(name).1])).collect(),
             ),
-            // One that fails must not hide the others.
+            // A failing collector must not hide the other reports.
             ["1", "report", "all"] => {
                 let all =
                     futures_util::future::join_all(active.iter().map(|it| self.report(it))).await;
@@ -257,7 +257,7 @@ impl Agent {
     }
 }
 
-/// Listens; the result answers.
+/// Binds the listener and returns the future that serves it.
 pub(crate) async fn start(
     gateway: &Arc<Gateway>,
     address: SocketAddr,
@@ -282,10 +282,10 @@ pub(crate) async fn start(
     })
 }
 
-/// The report of one of the [`COLLECTORS`] on this node. The load is that of one second.
+/// Runs one of the [`COLLECTORS`] on this node. The CPU load is measured over one second.
 ///
 /// # Errors
-/// When the daemon does not answer, or the collector fails.
+/// [`GatewayError::Input`] if the node daemon does not respond or the collector fails.
 pub async fn collect_once(client: Client, name: &str) -> Result<Value, GatewayError> {
     let agent = Agent::new(client);
     if name == "cpu-avg-load" {

@@ -1,4 +1,4 @@
-//! The files `ssconf_*`, from which scripts on a node read the configuration (row X190).
+//! Writes Ganeti's `ssconf_*` files, from which scripts on a node read the configuration.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,15 +14,16 @@ use crate::answer::{Outcome, Refusal};
 use crate::tables::{items, text};
 use crate::{Gateway, GatewayError, files};
 
-/// Each look is a small question to the master, from every node. Higher makes the files late.
+/// Each poll is a small query from every node to the master. A higher value delays updates.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// While jobs run, the configuration is read this much less often than reading it takes.
+/// The delay between polls is this multiple of the last poll's duration, which limits the load
+/// while jobs keep changing the configuration.
 const PAUSE_FACTOR: u32 = 100;
 
 type Files = BTreeMap<String, Vec<String>>;
 
-/// As Python writes it.
+/// Formats a value as Python does, except that null becomes an empty string.
 fn word(value: &Value) -> String {
     match value {
         Value::Bool(is) => (if *is { "True" } else { "False" }).to_owned(),
@@ -93,7 +94,7 @@ async fn read(gateway: &Gateway) -> Outcome<Files> {
     Ok(files(&configuration, &instances, &networks))
 }
 
-/// Replaces those that differ, whether the cluster or the file has changed (row S169).
+/// Rewrites each file whose content differs, whether the cluster or the file has changed.
 async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
     let writing = move || {
         files.iter().try_for_each(|(name, lines)| {
@@ -110,7 +111,7 @@ async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
     tokio::task::spawn_blocking(writing).await?
 }
 
-/// Writes the files; the result keeps them up to date.
+/// Writes the files and returns the future that keeps them up to date.
 pub(crate) async fn start(
     gateway: &Arc<Gateway>,
     directory: &Path,

@@ -1,7 +1,7 @@
-//! The table of all requests: what each needs, what it takes, what it does, and its documentation.
+//! The route table: each request's permission, arguments, handler and documentation.
 //!
-//! A request that submits one opcode is a row and nothing else: the parameters of its path have
-//! the names of the opcode's fields, and its body has the other fields.
+//! A request that submits a single opcode needs only a table entry: its path parameters are named
+//! after the opcode's fields, and its body supplies the remaining fields.
 
 mod v2;
 mod v3;
@@ -19,22 +19,22 @@ use crate::v3::shapes::Shape;
 pub(crate) static ROUTES: LazyLock<Vec<Route>> =
     LazyLock::new(|| [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|rows| rows()).collect());
 
-/// Who may send a request.
+/// The permission that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Anyone: it is how one logs in.
+    /// No authentication. Used by the login routes.
     Nothing,
-    /// Any user. The answer has only what that user may see.
+    /// Any user. The response contains only what that user may see.
     Login,
     /// This level for the whole cluster.
     Cluster(Level),
     /// This level for the instance in the path.
     Instance(Level),
-    /// This level for any instance. The answer has only those for which the user has it.
+    /// This level for at least one instance. The response contains only such instances.
     SomeInstances(Level),
 }
 
-/// What a query argument is.
+/// The type of a query argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// 0 or 1; in version 3 also `false` or `true`.
@@ -49,7 +49,7 @@ pub(crate) enum Kind {
 pub(crate) struct Argument {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The field of the opcode that it sets, if any.
+    /// The opcode field that this argument sets, if any.
     pub(crate) field: Option<&'static str>,
     pub(crate) doc: &'static str,
 }
@@ -68,19 +68,19 @@ const REASON: Argument = argument("reason", Kind::Text, "Why; it is recorded wit
 
 pub(crate) type Fields = Map<String, Value>;
 
-/// How a request becomes an opcode.
+/// Describes how a request is turned into an opcode.
 #[derive(Default)]
 pub(crate) struct JobForm {
     pub(crate) op_id: &'static str,
-    /// Other names that the body and the path may use for fields.
+    /// Pairs of an alias that the body or path may use and the opcode field that it means.
     pub(crate) renames: &'static [(&'static str, &'static str)],
-    /// Fields with a fixed text.
+    /// Fields with a fixed string value.
     pub(crate) constants: &'static [(&'static str, &'static str)],
-    /// Fields with a text that the request may replace.
+    /// Fields with a default string value that the request may override.
     pub(crate) defaults: &'static [(&'static str, &'static str)],
-    /// Ganeti ignores the body of some requests, and clients send odd things there.
+    /// Ganeti ignores the body of some requests, and clients send arbitrary content there.
     pub(crate) ignores_body: bool,
-    /// The last word on the fields.
+    /// A final transformation of the fields.
     pub(crate) adjust: Option<fn(&Call, &mut Fields) -> Outcome<()>>,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Route {
     pub(crate) action: Action,
 }
 
-/// `"GET /path"`, handled by a function.
+/// Defines a route, such as `"GET /path"`, that a function handles.
 fn row<F: Future<Output = Outcome> + Send + 'static>(
     request: &'static str,
     need: Need,
@@ -110,7 +110,7 @@ fn row<F: Future<Output = Outcome> + Send + 'static>(
     Route::new(request, need, summary, Action::Handle(Box::new(move |it| Box::pin(handle(it)))))
 }
 
-/// `"PUT /path"`, which submits an opcode and needs the right to write.
+/// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
 fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
     let action = Action::Job(JobForm { op_id, ..JobForm::default() });
     let route = Route::new(request, Need::Cluster(Level::Write), summary, action);
@@ -177,12 +177,12 @@ impl Route {
         self.form(|form| form.adjust = Some(adjust))
     }
 
-    /// The names of the parameters in its path.
+    /// The names of the path parameters.
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(parameter)
     }
 
-    /// The parameters, if this is its path.
+    /// Returns the decoded path parameters if `path` matches this route.
     pub(crate) fn read(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
         let mut given = path.split('/');
         let mut found = Vec::new();
@@ -238,7 +238,7 @@ mod tests {
         }
     }
 
-    /// A new row that changes something with fewer rights must be added here, on purpose.
+    /// A new route that changes something without write access must be added here deliberately.
     // covers: X2
     #[test]
     fn only_these_requests_are_no_get_and_need_less_than_write() {

@@ -1,4 +1,4 @@
-//! Ganeti's remote API (rows R1 to R61).
+//! The routes of API version 2, which is Ganeti's remote API.
 
 use gantry_model::query::Resource;
 

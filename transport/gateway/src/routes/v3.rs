@@ -1,4 +1,4 @@
-//! Version 3 of the remote API.
+//! The routes of API version 3.
 
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
@@ -35,7 +35,7 @@ const LIST: &[Argument] = &[
     ),
 ];
 
-/// The opcodes on tags call every object's name `name`.
+/// The tag opcodes use the field `name` for every kind of object.
 pub(super) const OWNERS_OF_TAGS: &[(&str, &str)] = &[
     ("node_name", "name"),
     ("instance_name", "name"),

@@ -1,4 +1,4 @@
-//! Requests whose form differs from their opcode's by more than names.
+//! Adapters for requests that differ from their opcode by more than field names.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::tables::text;
 
 pub(crate) const OF_CREATION: &[(&str, &str)] = &[("os", "os_type"), ("name", "instance_name")];
 
-/// Row R8: the body is a text.
+/// Sets the node flags for the role that the body names as a JSON string.
 pub(crate) fn role(call: &Call, fields: &mut Fields) -> Outcome<()> {
     let (flags, value): (&[&str], bool) = match call.body.as_str() {
         Some("regular") => (&["master_candidate", "offline", "drained"], false),
@@ -23,7 +23,7 @@ pub(crate) fn role(call: &Call, fields: &mut Fields) -> Outcome<()> {
     Ok(())
 }
 
-/// The name in the path becomes the only one of a list.
+/// Replaces the field `name` with a one-element list in the field `list`.
 fn into_list(fields: &mut Fields, name: &str, list: &str) {
     let name = fields.remove(name);
     fields.insert(list.to_owned(), json!([name]));
@@ -47,7 +47,7 @@ pub(crate) fn details(_: &Call, fields: &mut Fields) -> Outcome<()> {
     Ok(())
 }
 
-/// Row X27.
+/// Converts the spaces in `usb_devices` to commas, as in Ganeti.
 pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> Outcome<()> {
     let devices = fields.get_mut("hvparams").and_then(|all| all.get_mut("usb_devices"));
     if let Some(Value::String(devices)) = devices {
@@ -69,7 +69,7 @@ pub(crate) fn creations(_: &Call, fields: &mut Fields) -> Outcome<()> {
     all.iter_mut().filter_map(Value::as_object_mut).try_for_each(|it| rename(it, OF_CREATION))
 }
 
-/// Row R21: old clients send `0,1`.
+/// Accepts the disk list as a string such as `0,1`, which old clients send.
 pub(crate) fn disk_list(_: &Call, fields: &mut Fields) -> Outcome<()> {
     if let Some(Value::String(list)) = fields.get("disks") {
         let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -81,7 +81,7 @@ pub(crate) fn disk_list(_: &Call, fields: &mut Fields) -> Outcome<()> {
     Ok(())
 }
 
-/// Row R20: one job that stops, installs and starts.
+/// Submits one job that stops, reinstalls and starts the instance, as in Ganeti.
 pub(crate) async fn reinstall(call: Call) -> Outcome {
     let mut fields = fields_of(&call.body)?;
     if fields.is_empty() {
@@ -106,7 +106,7 @@ pub(crate) async fn reinstall(call: Call) -> Outcome {
     submit(&call, ops).await
 }
 
-/// Row R27. A local export needs no preparation, so its job is one that does nothing.
+/// A local export needs no preparation, so the submitted job does nothing.
 pub(crate) async fn prepare_export(call: Call) -> Outcome {
     if call.text("mode") != Some("local") {
         let text = "mode must be local; move an instance to another cluster with `gnt-backup move`";

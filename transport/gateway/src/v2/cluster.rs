@@ -1,4 +1,4 @@
-//! The cluster as a whole, and queries of any table.
+//! Version 2 handlers for cluster-wide information and generic queries.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::answer::{Outcome, Refusal, python};
 use crate::call::Call;
 use crate::tables::{self, items, text};
 
-/// The list is a job that asks all nodes, and anyone may ask for it. Higher is late to show a
-/// definition that was just installed.
+/// Listing OS definitions runs a job on all nodes, and anyone may request it. A higher value
+/// delays showing a newly installed definition.
 const SYSTEMS_AGE: Duration = Duration::from_secs(2);
 
 const OS_FIELDS: [&str; 8] =
@@ -25,7 +25,7 @@ pub(crate) async fn version(_: Call) -> Outcome {
     Ok(python(&json!(2)))
 }
 
-/// Row X31.
+/// Lists the supported request formats, with Ganeti's names.
 pub(crate) async fn features(_: Call) -> Outcome {
     let all = [
         "instance-create-reqv1",
@@ -36,7 +36,7 @@ pub(crate) async fn features(_: Call) -> Outcome {
     Ok(python(&json!(all)))
 }
 
-/// Rows R53, X25.
+/// Returns the cluster settings, including the two aliases that Ganeti adds.
 pub(crate) async fn info(call: Call) -> Outcome {
     let info = call.client.cluster().await?;
     let mut all = compat::cluster(&info.cluster, &info.master);
@@ -45,7 +45,7 @@ pub(crate) async fn info(call: Call) -> Outcome {
     Ok(python(&all))
 }
 
-/// All OS definitions, as objects.
+/// Returns all OS definitions as JSON objects.
 async fn definitions(call: &Call) -> Outcome<Value> {
     let client = call.client.clone();
     let asking = async move {
@@ -63,7 +63,7 @@ async fn definitions(call: &Call) -> Outcome<Value> {
     call.gateway.caches.systems.get(SYSTEMS_AGE, asking).await
 }
 
-/// What a new instance can have, with each variant.
+/// Returns the OS names that a new instance can use, one per variant.
 pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
     let all = definitions(call).await?;
     let mut names = Vec::new();
@@ -78,7 +78,6 @@ pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
     Ok(names)
 }
 
-/// Row R54.
 pub(crate) async fn systems(call: Call) -> Outcome {
     Ok(python(&if call.flag("bulk") {
         definitions(&call).await?
@@ -87,7 +86,7 @@ pub(crate) async fn systems(call: Call) -> Outcome {
     }))
 }
 
-/// Rows R58, X13.
+/// Runs a query. The fields come from the body or the arguments, and the filter from the body.
 pub(crate) async fn query(call: Call) -> Outcome {
     let body = Value::Object(crate::submit::fields_of(&call.body)?);
     let given: Option<Vec<String>> = serde::Deserialize::deserialize(&body["fields"])
@@ -101,7 +100,6 @@ pub(crate) async fn query(call: Call) -> Outcome {
     Ok(python(&tables::query(&call.client, call.name(), fields, filter).await?))
 }
 
-/// Row R59.
 pub(crate) async fn fields(call: Call) -> Outcome {
     let names = call.words("fields").unwrap_or_default();
     Ok(python(&tables::fields(&call.client, call.name(), names).await?))

@@ -1,4 +1,4 @@
-//! Jobs and job filters (rows R48 to R50, R60, R61).
+//! Version 2 handlers for jobs and job filters.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(crate) async fn one(call: Call) -> Outcome {
     let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
     let asked = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
     let mut out = Vec::new();
-    // Results and logs are those of requests that `list` does not allow.
+    // Results and logs contain data that the `list` right does not give access to.
     let sees_all = call.caller.rights.has(Level::Read) || visible(&call, Level::Read).await.is_ok();
     for mut object in tables::objects(tables::table(&call.client, &asked).await?) {
         for (key, nothing) in [("opresult", Value::Null), ("oplog", json!([]))] {
@@ -36,7 +36,7 @@ pub(crate) async fn one(call: Call) -> Outcome {
     Ok(answer::bytes(JSON, out))
 }
 
-/// Whether it was canceled, and Ganeti's words.
+/// Cancels the job. Returns `[success, message]`, as in Ganeti.
 pub(crate) async fn canceled(call: &Call) -> Outcome<Value> {
     let job = call.job_id()?;
     let canceling = async {
@@ -53,7 +53,8 @@ pub(crate) async fn cancel(call: Call) -> Outcome {
     }))
 }
 
-/// Ganeti allows this only with `write`, because each call occupies a process there.
+/// Waits for a job change. Ganeti requires `write` for this, because each call occupies a process
+/// there.
 pub(crate) async fn wait(mut call: Call) -> Outcome {
     #[derive(serde::Deserialize)]
     struct Asked {

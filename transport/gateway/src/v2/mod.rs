@@ -1,4 +1,4 @@
-//! The handlers of version 2, which is Ganeti's remote API. `docs/api.md` lists the differences.
+//! The handlers of API version 2, Ganeti's remote API. `docs/api.md` lists the differences.
 
 pub(crate) mod adjust;
 pub(crate) mod cluster;

@@ -1,4 +1,4 @@
-//! Lists and single objects, with Ganeti's keys in Ganeti's order (rows X12, X20 to X25).
+//! Version 2 handlers for lists and single objects, with Ganeti's keys in Ganeti's order.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(super) fn keys(resource: Resource) -> Vec<&'static str> {
     all.split(' ').collect()
 }
 
-/// The keys, and what [`complete`] needs.
+/// The fields to query: the response keys plus the inputs of [`complete`].
 fn fields(resource: Resource) -> Vec<&'static str> {
     keys(resource)
         .into_iter()
@@ -49,23 +49,25 @@ fn fields(resource: Resource) -> Vec<&'static str> {
         .collect()
 }
 
-/// With a null where a node does not answer, `hbal` refuses the cluster and the Prometheus exporter
-/// fails. Such a node gets its last totals and nothing free, so that no tool puts anything there.
+/// Adjusts an object so that Ganeti's tools accept it.
+///
+/// If an unreachable node has null values, `hbal` rejects the cluster and the Prometheus exporter
+/// fails. Such a node gets its last known totals and no free resources, so nothing is placed there.
 fn complete(resource: Resource, object: &mut Value) {
     if resource == Resource::Instance {
         object["beparams"]["memory"] = object["beparams"]["maxmem"].clone();
-        // htools refuse a template that Ganeti does not have.
+        // htools reject disk templates that Ganeti does not have.
         if let Some(template) = object["disk_template"].as_str().and_then(DiskTemplate::from_word) {
             object["disk_template"] = json!(template.in_ganeti());
         }
-        // Only the lists of the command line show where an image has come from.
+        // An instance made from an image has no OS. Only the CLI's lists show the image instead.
         if object["os"].is_null() {
             object["os"] = json!("");
         }
     }
     if resource == Resource::Node && object["offline"] == false {
-        // Nothing is known of a node that has been down since before the master's election. With
-        // totals of 0, the tools would divide by zero.
+        // There are no totals for a node that has been down since before the master's election.
+        // They must not be 0, or the tools would divide by zero.
         for (key, least) in [
             ("mtotal", 1),
             ("dtotal", 1),
@@ -90,7 +92,8 @@ pub(super) fn write_object(out: &mut Vec<u8>, keys: &[&str], object: &Value) {
     out.push(b'}');
 }
 
-/// All objects, or those with these ids. Only one part of a long table is in memory at a time.
+/// Renders all objects, or those whose UUID is in `only`. Only one part of a long table is in
+/// memory at a time.
 async fn bulk(
     client: &Client,
     resource: Resource,
@@ -158,7 +161,7 @@ pub(crate) async fn instances(call: Call) -> Outcome {
             return links(resource, own().await?.map(|it| it.name.into()).collect());
         }
         let mut only = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
-        // One that changes hands meanwhile must not be shown. The set shrinks with each round.
+        // An instance that changes owner meanwhile must not be shown. The set shrinks each round.
         loop {
             let shown = bulk(client, resource, Some(only.clone())).await?;
             let now = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
@@ -193,7 +196,6 @@ pub(crate) async fn tags(call: Call, resource: Resource) -> Outcome {
     Ok(python(&call.object(resource, &["tags"]).await?["tags"]))
 }
 
-/// Row R8.
 pub(crate) async fn role(call: Call) -> Outcome {
     Ok(python(&json!(match call.object(Resource::Node, &["role"]).await?["role"].as_str() {
         Some("M") => "master",
@@ -204,7 +206,6 @@ pub(crate) async fn role(call: Call) -> Outcome {
     })))
 }
 
-/// Row R34.
 pub(crate) async fn console(call: Call) -> Outcome {
     match &call.object(Resource::Instance, &["console"]).await?["console"] {
         Value::Null => Err(Refusal::unavailable("Instance console unavailable")),

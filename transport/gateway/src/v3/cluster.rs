@@ -1,4 +1,4 @@
-//! The cluster as a whole: its settings, its health and its balance.
+//! Version 3 handlers for cluster settings, health and balancing.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ pub(crate) async fn balance(call: Call) -> Outcome {
     let group = text(&call.object(Resource::Group, &["name"]).await?["name"]);
     let turn = call.gateway.caches.balancing.clone().acquire_owned().await;
     let searching = (call.gateway.options.balancer)(call.client.clone(), group);
-    // The search cannot be abandoned, so it keeps its turn if the client hangs up.
+    // The search cannot be canceled, so it keeps its permit even if the client disconnects.
     let searching = tokio::spawn(async move { (searching.await, turn) });
     Ok(super::json(&call, &searching.await.map_err(Refusal::internal)?.0?))
 }

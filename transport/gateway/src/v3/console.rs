@@ -1,5 +1,7 @@
-//! Consoles over WebSocket. Binary frames carry the bytes. The first frame is text: an object with
-//! `error`, or for a display with `one_time_password` one with `password`.
+//! Serial and VNC consoles over WebSocket.
+//!
+//! Binary frames carry the data. The first frame is a JSON object as text. It contains `error` on
+//! failure, or `password` for a display with `one_time_password`.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,14 +26,15 @@ use crate::auth::RECHECK;
 use crate::auth::rights::Level;
 use crate::call::{Call, authorize};
 
-/// From RFC 6455.
+/// The GUID for the `Sec-WebSocket-Accept` header, from RFC 6455.
 const HANDSHAKE: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// After this long without output, a ping keeps proxies from closing the connection.
 const WAIT_MS: u64 = 20_000;
 
-/// Largest frame from a client, which is a paste, and the most that a node takes at once.
+/// Size limit for a frame from the client. Large frames come from pasted text.
 const FRAME_BYTES_MAX: usize = 256 * 1024;
+/// The most input that a node accepts in one message.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
 
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
@@ -118,7 +121,7 @@ async fn check_right(call: &Call, line: &Line) -> Outcome<()> {
     Ok(())
 }
 
-/// Ends when the guest or the client does, or when the user loses the right to it.
+/// Relays data until the guest or the client closes the console, or the user loses access.
 async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Socket) -> Outcome<()> {
     check_right(call, line).await?;
     let mut hello = json!({});
@@ -163,7 +166,7 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
             ended = &mut input => return ended,
             ended = &mut output => return ended,
         }
-        // Nothing is carried meanwhile: without a master or the provider, this takes long.
+        // Relaying pauses during the check, which is slow if the master or OIDC provider is down.
         check_right(call, line).await?;
     }
 }

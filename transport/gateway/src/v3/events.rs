@@ -1,7 +1,8 @@
-//! The stream of what happens in the cluster.
+//! The cluster's event stream, as server-sent events.
 //!
-//! One task asks the master, and all streams share its batches. The id after a batch is the
-//! master's cursor, so a client can resume at any gateway, also after a restart of either.
+//! One task polls the master, and all streams share its batches. The ID after each batch encodes
+//! the master's cursor, so a client can resume at any gateway, even after a gateway or the master
+//! has restarted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -24,33 +25,34 @@ use crate::call::Call;
 use crate::tables::{self, equals, lenient, text, time};
 use crate::{Gateway, lock};
 
-/// Between two questions. Lower wakes every stream more often while the cluster is busy.
+/// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Events that are kept for streams which are behind. Those that are further behind ask the master.
+/// Events buffered for lagging streams. Streams that lag further query the master themselves.
 const KEPT_MAX: usize = 10_000;
 
-/// Most jobs in a cursor, and most ranges of them in an id. Beyond that, an id has one range, and
-/// the ends of some jobs come twice.
+/// Limit for unfinished jobs in a cursor that is parsed from an event ID.
 const UNFINISHED_MAX: usize = 20_000;
+/// Limit for job ranges in an event ID. More ranges are merged into one, and the final events of
+/// some jobs are then sent twice.
 const RANGES_MAX: usize = 64;
 
 const TYPES: [&str; 6] = ["job", "instance", "node", "group", "network", "cluster"];
 
-/// A comment, which keeps proxies from closing a quiet stream.
+/// An SSE comment, which keeps proxies from closing an idle stream.
 pub(super) const KEEP_ALIVE: &[u8] = b":\n\n";
 
 pub(super) fn frame(kind: &str, data: &Value) -> String {
     format!("event: {kind}\ndata: {data}\n\n")
 }
 
-/// Who sees an event besides those who may read everything.
+/// Who may see an event, in addition to users with cluster-wide read access.
 enum Audience {
     Nobody,
     Author(String),
-    /// Those with rights on this instance.
+    /// Users with rights on this instance.
     Instance(Subject),
-    /// The same, for a change that may have given the instance to someone.
+    /// Like `Instance`, for a change that may have given the instance a new owner.
     Handover(Box<Handover>),
     Everybody,
 }
@@ -58,7 +60,7 @@ enum Audience {
 struct Handover {
     before: Subject,
     after: Subject,
-    /// The event without its old values, for those who had no rights before it.
+    /// The event without its old values, for users who had no rights before the change.
     for_new_owner: String,
 }
 
@@ -68,7 +70,7 @@ struct Item {
     frame: String,
 }
 
-/// What has happened between two cursors.
+/// The events between two cursors.
 struct Batch {
     items: Vec<Item>,
     cursor: EventCursor,
@@ -76,20 +78,20 @@ struct Batch {
 
 #[derive(Default)]
 struct Kept {
-    /// The number of the first one.
+    /// The sequence number of the first buffered batch.
     first: u64,
     batches: VecDeque<Arc<Batch>>,
     n_items: usize,
-    /// Whether each node answers.
+    /// `connected` or `disconnected`, by node name.
     nodes: BTreeMap<String, &'static str>,
 }
 
 pub(crate) struct Hub {
     kept: Mutex<Kept>,
-    /// Tells streams that there is another batch.
+    /// Notifies streams of a new batch.
     news: watch::Sender<()>,
     started: OnceCell<()>,
-    /// Streams that catch up take turns, because each makes the master read its history.
+    /// Only one stream catches up at a time, because each makes the master read its history.
     catching_up: Semaphore,
 }
 
@@ -127,7 +129,7 @@ fn cursor_in(id: &str) -> Option<EventCursor> {
     Some(EventCursor { position, last_job, unfinished })
 }
 
-/// The type and the data of each event that a happening becomes.
+/// Converts a master event into the type and data of one or more API events.
 fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
     let time = time(at);
     match what {
@@ -177,8 +179,8 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
     }
 }
 
-/// Keeps only what was certainly true of an instance before this event too, so that its new owner
-/// cannot replay the time of the last one.
+/// Rewinds `subject` to the attributes that certainly held before `event`, so that a new owner
+/// cannot replay events from the previous owner's time.
 fn go_back(subject: &mut Subject, event: &Value) {
     let changes = tables::items(&event["changes"]);
     changes.iter().for_each(|change| undo(subject, change));
@@ -187,7 +189,7 @@ fn go_back(subject: &mut Subject, event: &Value) {
     }
 }
 
-/// The group of the old primary node is not known.
+/// Reverts one change. The old primary node's group is unknown, so the group is cleared.
 fn undo(subject: &mut Subject, change: &Value) {
     let before = &change["before"];
     match change["field"].as_str() {
@@ -198,7 +200,7 @@ fn undo(subject: &mut Subject, change: &Value) {
     }
 }
 
-/// Who sees this event of an instance; `after` is what the event has made of it.
+/// Returns who may see an instance event. `after` is the instance after the event.
 fn audience_of(after: Subject, event: &Value) -> Audience {
     let mut before = after.clone();
     for change in tables::items(&event["changes"]) {
@@ -221,7 +223,7 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
     let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, it)| text(&it["name"]))));
     let mut subjects = BTreeMap::new();
     for part in names.chunks(FILTER_NODES_MAX / 2) {
-        // By name, the master does not look at the other instances; but each must still exist.
+        // A query by name is cheaper for the master, but fails if any instance no longer exists.
         let found = match tables::subjects(client, part.to_vec(), None).await {
             Err(refusal) if refusal.status.is_client_error() => {
                 let any = Filter::Any(part.iter().map(|name| equals("name", name)).collect());
@@ -231,7 +233,7 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
         };
         subjects.extend(found.into_iter().map(|it| (it.name.clone(), it)));
     }
-    // The instances were read after the events, and may have changed hands in between.
+    // The instances were read after the events and may have changed owner in between.
     let later = if subjects.is_empty() {
         News::default()
     } else {
@@ -246,7 +248,8 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
     Ok(Batch { items, cursor })
 }
 
-/// Says who may see each event. `subjects` are the instances at any time up to the end of `later`.
+/// Assigns an audience to each event. `subjects` holds the instances as they were at some point
+/// before the end of `later`.
 fn addressed(
     all: Vec<(&'static str, Value)>,
     later: Vec<(&'static str, Value)>,
@@ -257,14 +260,14 @@ fn addressed(
         let name = text(&data["name"]);
         let audience = match kind {
             "job" => Audience::Author(text(&data["user"])),
-            // Of one that was removed, only the name is known.
+            // For a removed instance, only the name is known.
             "instance" => {
                 let known = subjects.get(&name).cloned();
                 subjects.entry(name.clone()).and_modify(|subject| go_back(subject, &data));
                 audience_of(known.unwrap_or(Subject { name, ..Subject::default() }), &data)
             }
             _ => {
-                // Before this, an instance may have been in another group.
+                // Before this event, any instance may have been in another group.
                 let regroups = |it: &Value| it["field"] == "group" || it["field"] == "name";
                 if tables::items(&data["changes"]).iter().any(regroups) {
                     subjects.values_mut().for_each(|subject| subject.group.clear());
@@ -289,7 +292,7 @@ impl Hub {
         lock(&self.kept).batches.back().map(|batch| batch.cursor.clone())
     }
 
-    /// Asks the master once, unless nothing has changed since `known`.
+    /// Polls the master once, and adds a batch if the cluster has changed since `known`.
     async fn ask(&self, client: &Client, known: Option<Stamp>) -> Outcome<Stamp> {
         let stamp = client.stamp().await?;
         if Some(stamp) == known {
@@ -318,7 +321,8 @@ impl Hub {
         Ok(stamp)
     }
 
-    /// Starts with the first stream, and then keeps up, so that a new stream needs no catching up.
+    /// Starts polling when the first stream opens. Polling then continues, so that later streams
+    /// do not need to catch up.
     async fn start(gateway: &Arc<Gateway>) -> Outcome<()> {
         let start = || async {
             let mut known = gateway.events.ask(&gateway.client, None).await?;
@@ -344,7 +348,7 @@ struct Reader {
     caller: Caller,
     types: Option<Vec<String>>,
     cursor: EventCursor,
-    /// The number of the next batch, once it has caught up with the hub.
+    /// The sequence number of the next batch, once the stream has caught up with the hub.
     next: Option<u64>,
     news: watch::Receiver<()>,
     _place: OwnedSemaphorePermit,
@@ -373,7 +377,7 @@ impl Reader {
         format!("{frames}id: {}\n\n", id_of(&self.cursor)).into()
     }
 
-    /// The next batch of the hub; `Err` if this stream is not at one of its cursors.
+    /// Takes the hub's next batch. Returns `Err` if the stream's cursor is not in the hub's buffer.
     fn take(&mut self) -> Result<Option<Arc<Batch>>, ()> {
         let kept = lock(&self.gateway.events.kept);
         let found = || kept.batches.iter().position(|it| it.cursor == self.cursor).map(|it| it + 1);
@@ -393,7 +397,7 @@ impl Reader {
         batch(client, news).await.ok().map(Arc::new)
     }
 
-    /// `None` ends the stream; the client then reconnects, and learns why.
+    /// Returns the next chunk. `None` ends the stream; the client sees the error on reconnecting.
     async fn piece(&mut self) -> Option<Bytes> {
         let batch = loop {
             self.news.mark_unchanged();
@@ -424,7 +428,7 @@ pub(crate) async fn follow(call: Call) -> Outcome {
     let place = call.gateway.access.stream(&call.caller)?;
     Hub::start(&call.gateway).await?;
     let hub = &call.gateway.events;
-    // Connections are not in the master's history, so a client that was away gets them all.
+    // The master's history omits node connections, so a resuming client gets every node's state.
     let (cursor, next, nodes) = {
         let kept = lock(&hub.kept);
         let latest = kept.batches.back().map(|it| it.cursor.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Jobs. A user without rights for the whole cluster sees only the jobs that it has submitted.
+//! Version 3 handlers for jobs. A user without cluster-wide rights sees only their own jobs.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -23,10 +23,10 @@ use crate::call::Call;
 use crate::tables::{self, items, question, text, time};
 use crate::{Gateway, lock, submit};
 
-/// The master does not announce steps, so a job that is followed is read this often.
+/// The master sends no notifications for steps, so a followed job is polled this often.
 const STEPS_EVERY: Duration = Duration::from_millis(500);
 
-/// Jobs that are followed at the same time. Each is a question that waits at the master.
+/// Limit for concurrently followed jobs. Each holds a long-polling query at the master.
 const FOLLOWED_MAX: usize = 256;
 
 fn user_of(job: &JobRecord) -> Option<&str> {
@@ -34,7 +34,7 @@ fn user_of(job: &JobRecord) -> Option<&str> {
     trail.iter().find(|it| it.source == USER_SOURCE).map(|it| it.text.as_str())
 }
 
-/// The job in the path, if the user has `level` or has submitted it.
+/// Returns the job in the path if the user has `level` or has submitted it.
 pub(crate) async fn visible(call: &Call, level: Level) -> Outcome<JobRecord> {
     let id = call.job_id()?;
     let found = match call.client.jobs(vec![id]).await.map_err(Refusal::from) {
@@ -102,7 +102,7 @@ pub(crate) async fn one(call: Call) -> Outcome {
     Ok(super::json(&call, &document(&visible(&call, Level::Read).await?)))
 }
 
-/// A job's row as an item of a page.
+/// Converts a row of the job table to a page item.
 fn item(row: &Value) -> Value {
     let moment = |key: &str| {
         let seconds = row[key][0].as_u64()?;
@@ -171,7 +171,7 @@ pub(crate) async fn cancel(call: Call) -> Outcome {
     Ok(super::json(&call, &json!({ "is_canceled": pair[0], "text": pair[1] })))
 }
 
-/// The jobs that are followed, each with its latest event. All its streams share one reader.
+/// The followed jobs, each with its latest event. All streams of a job share one polling task.
 #[derive(Default)]
 pub(crate) struct Followed(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
 
@@ -219,15 +219,15 @@ async fn read_while_followed(
                 return;
             }
         }
-        // A job with many short steps would otherwise be read after each.
+        // Otherwise a job with many short steps would be read after every step.
         tokio::time::sleep(STEPS_EVERY / 10).await;
     }
 }
 
-/// Each event is the whole job, so a client that reconnects has missed nothing.
+/// Streams a job. Each event contains the whole job, so a reconnecting client misses nothing.
 pub(crate) async fn follow(call: Call) -> Outcome {
     let job = visible(&call, Level::Read).await?;
-    // This tells a browser to stop reconnecting.
+    // Status 204 tells a browser to stop reconnecting.
     if call.header("last-event-id") == Some("end") {
         return Ok(answer::empty(hyper::StatusCode::NO_CONTENT));
     }

@@ -1,4 +1,4 @@
-//! Pages of instances, nodes, groups and networks, and single ones.
+//! Version 3 handlers that list and show instances, nodes, groups and networks.
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::QueryTable;
@@ -13,13 +13,13 @@ use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::tables::{self, equals, lenient, question, text};
 
-/// Higher makes pages of several megabytes.
+/// A higher limit would allow pages of several megabytes.
 const LIMIT_MAX: u64 = 1_000;
 
-/// Of a search. Each is a pattern that the master compiles.
+/// Limit for words in a search. The master compiles a pattern for each word.
 const WORDS_MAX: usize = 8;
 
-/// The fields of an answer without `fields`.
+/// The fields that are returned if the request has no `fields` argument.
 pub(super) fn usual(resource: Resource) -> Vec<String> {
     let own = match resource {
         Resource::Instance => {
@@ -72,7 +72,8 @@ fn search(resource: Resource, word: &str) -> Outcome<Filter> {
     Ok(Filter::Any(any))
 }
 
-/// The master applies a filter to all rows. One that fails on a row would tell of that row.
+/// Whether a filter is safe for scoped users. The master applies it to all rows, so an error on a
+/// hidden row would leak information about that row.
 fn cannot_fail(filter: &Value) -> bool {
     match tables::items(filter) {
         [word, Value::String(field), Value::String(_)] if word == "==" => {
@@ -85,7 +86,7 @@ fn cannot_fail(filter: &Value) -> bool {
     }
 }
 
-/// The arguments `filter` and `search`.
+/// Combines the arguments `filter` and `search` into one filter.
 pub(super) fn filter(call: &Call, resource: Resource) -> Outcome<Option<Filter>> {
     let given = call.text("filter").map(serde_json::from_str).transpose();
     let given = given.map_err(|why| Refusal::bad(format!("filter: {why}")))?;
@@ -102,7 +103,7 @@ pub(super) fn filter(call: &Call, resource: Resource) -> Outcome<Option<Filter>>
     let all = words.map(|word| search(resource, word)).chain(given.map(Ok));
     let all = all.collect::<Outcome<Vec<_>>>()?;
     let filter = Some(all).filter(|all| !all.is_empty()).map(|all| lenient(Filter::All(all)));
-    // Only reading a filter checks its limits.
+    // A filter's limits are checked only during deserialization, so round-trip it through JSON.
     tables::filter(&json!(filter))
 }
 
@@ -113,7 +114,7 @@ pub(super) fn limit(call: &Call) -> Outcome<usize> {
     }
 }
 
-/// The names that match and that the user may see, in order.
+/// Returns the matching names that the user may see, in order.
 async fn names(call: &Call, asked: &QueryTable) -> Outcome<Vec<String>> {
     let rights = &call.caller.rights;
     if rights.has(Level::Read) {
@@ -136,7 +137,7 @@ pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
         let from = Some(TablePlace::After(after.to_owned()));
         all = match all.iter().position(|name| name == after) {
             Some(place) => all.split_off(place + 1),
-            // It has gone since the last page.
+            // The object was removed since the previous page.
             None => names(&call, &QueryTable { from, ..asked }).await?,
         };
     }
@@ -146,7 +147,7 @@ pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
     Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
 }
 
-/// Those that still exist. The rights are checked again, on the very rows that are shown.
+/// Fetches the named objects that still exist. Rights are checked again on the returned rows.
 async fn rows(
     call: &Call,
     resource: Resource,
@@ -191,7 +192,7 @@ pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
     Ok(super::tagged(&call, &version, &object))
 }
 
-/// The id and the serial number in the ETag of an object.
+/// Parses the UUID and serial number from an object's ETag.
 pub(crate) fn version_in(tag: &str) -> Option<(InstanceUuid, u64)> {
     let mut parts = tag.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))

@@ -1,5 +1,6 @@
-//! The handlers of version 3. Times are RFC 3339, sizes MiB unless a name says bytes, and a value
-//! that is not known is null.
+//! The handlers of API version 3.
+//!
+//! Times are in RFC 3339, sizes are in MiB unless a name says bytes, and unknown values are null.
 
 pub(crate) mod cluster;
 pub(crate) mod console;
@@ -22,7 +23,7 @@ pub(crate) fn json(call: &Call, value: &Value) -> Answer {
     tagged(call, "", value)
 }
 
-/// The ETag is `prefix` and a hash of the body.
+/// Builds a JSON response. For GET requests, the ETag is `prefix` followed by a hash of the body.
 fn tagged(call: &Call, prefix: &str, value: &Value) -> Answer {
     let body = format!("{value}\n");
     if call.route.method != "GET" {

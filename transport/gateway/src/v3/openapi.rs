@@ -1,4 +1,5 @@
-//! OpenAPI 3.1, from the route table, the declarations of the opcodes, and the master's columns.
+//! Generates the OpenAPI 3.1 document from the route table, the opcode declarations and the
+//! master's query fields.
 
 use gantry_model::opcodes::{FieldDescription, OpCode};
 use gantry_model::query::{FieldDef, FieldKind, Resource};
@@ -15,7 +16,7 @@ fn of_sample(sample: &Value) -> Value {
         Value::Number(number) => of_type(if number.is_f64() { "number" } else { "integer" }),
         Value::String(_) => of_type("string"),
         Value::Object(_) => of_type("object"),
-        // The parts of a tuple differ, and a disk to recreate is a number or a pair.
+        // Tuple elements differ in type, and a disk to recreate is a number or a pair.
         Value::Array(items) => match &items[..] {
             [item] if !item.is_number() => json!({ "type": "array", "items": of_sample(item) }),
             _ => json!({ "type": "array", "items": {} }),
@@ -24,7 +25,7 @@ fn of_sample(sample: &Value) -> Value {
     }
 }
 
-/// The fields of the opcode that the path does not set.
+/// Returns the schema of the opcode fields that the route does not set itself.
 fn of_opcode(route: &Route, form: &JobForm) -> Value {
     let renamed = |name| form.renames.iter().find(|it| it.0 == name).map_or(name, |it| it.1);
     let constants = form.constants.iter().map(|it| it.0);

@@ -1,4 +1,4 @@
-//! Logging a browser in and out.
+//! Browser login and logout.
 
 use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
@@ -10,7 +10,8 @@ use crate::auth::rights::Level;
 use crate::auth::{Caller, cookie};
 use crate::call::Call;
 
-/// Holds the secret of a login at the provider. It must come back with the provider's redirect.
+/// Holds the secret of a pending OIDC login. It is `SameSite=Lax`, because the browser must send
+/// it with the provider's redirect.
 const LOGIN_COOKIE: &str = "__Host-gantry-login";
 const LOGIN_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 
@@ -37,13 +38,13 @@ pub(crate) async fn show(call: Call) -> Outcome {
     Ok(described(&call, caller.as_ref()))
 }
 
-/// Returns the header `Set-Cookie`.
+/// Records the login, starts a new session and returns the value of the `Set-Cookie` header.
 async fn log_in(call: &mut Call, caller: Outcome<Caller>) -> Outcome<String> {
     call.caller = match caller {
         Ok(caller) => caller,
         Err(refusal) => return Err(crate::dispatch::recorded(call, refusal).await),
     };
-    // Logins must not push the changes out of the log either.
+    // Logins are rate-limited too, so that they cannot push changes out of the audit log.
     call.gateway.access.count_change(&call.caller)?;
     call.gateway.audit.note(call.audit_entry()).await;
     call.gateway.access.close_session(&call.headers);
@@ -80,7 +81,8 @@ pub(crate) async fn start(call: Call) -> Outcome {
     Ok(redirect(&provider(&call)?.login_url(&secret).await?).with(SET_COOKIE, &cookie))
 }
 
-/// The page is told only the kind of a failure, so that a link cannot put text into it.
+/// Completes an OIDC login. On failure, the page gets only an error code, so that a crafted link
+/// cannot inject text into it.
 pub(crate) async fn callback(mut call: Call) -> Outcome {
     let secret = cookie(&call.headers, LOGIN_COOKIE).unwrap_or_default();
     let [state, code] = ["state", "code"].map(|name| call.text(name).unwrap_or_default());

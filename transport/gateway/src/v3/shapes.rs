@@ -1,4 +1,5 @@
-//! The bodies of version 3, as JSON Schema. `tests/gateway` checks real answers against them.
+//! JSON schemas for the bodies of API version 3. The gateway's tests check real responses against
+//! them.
 
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
@@ -28,8 +29,8 @@ pub(crate) enum Shape {
     Canceled,
 }
 
-/// An object from `name:type` words. A type is one of JSON's, `time`, `any`, or `@Schema`; `[]`
-/// before it makes a list, and `?` after it allows null.
+/// Builds an object schema from `name:type` words. A type is a JSON type, `time`, `any` or
+/// `@Schema`. The prefix `[]` makes it a list, and the suffix `?` allows null.
 fn object(fields: &str) -> Value {
     let pairs = || fields.split_whitespace().filter_map(|field| field.split_once(':'));
     let properties = Value::from_iter(pairs().map(|(name, kind)| (name, of_type(kind))));
@@ -89,7 +90,7 @@ const NAMED: [(&str, &str); 14] = [
     ("Change", "object:string field:string before:any after:any"),
 ];
 
-/// The schemas that others refer to, except those of tables.
+/// The schemas that other schemas refer to, except for the query tables.
 pub(super) fn named() -> impl Iterator<Item = (String, Value)> {
     let status = of_type("queued|waiting|canceling|running|canceled|success|error");
     let all = NAMED.into_iter().map(|(name, fields)| (name, object(fields)));
@@ -102,7 +103,7 @@ pub(super) fn name_of(resource: Resource) -> String {
 }
 
 impl Shape {
-    /// `None` if it is not JSON.
+    /// Returns `None` if the body is not JSON.
     pub(super) fn schema(self) -> Option<Value> {
         let page = |item: &str| object(&format!("items:[]@{item} total:integer next:string?"));
         Some(match self {

@@ -1,4 +1,4 @@
-//! What nodes and guests use. The nodes measure and remember it; see `QueryUsage`.
+//! Resource usage of nodes and guests. The nodes measure and store it; see `QueryUsage`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use crate::answer::{Outcome, Refusal};
 use crate::call::Call;
 use crate::tables::{self, items, text, time};
 
-/// Nodes measure every 30 s, so asking them more often gains little.
+/// Nodes measure every 30 s, so querying them more often gains little.
 const AGE_MAX: Duration = Duration::from_secs(5);
 
-/// Lower makes a large cluster wait for the nodes that hang; higher fills the link to the daemon.
+/// With a lower value, hanging nodes delay a large cluster's response. A higher value saturates the
+/// connection to the daemon.
 const NODES_AT_ONCE: usize = 64;
 
-/// A node's row, and what it has measured if it answers.
+/// A node's query row, and its measurements if it responds.
 pub(crate) type OfNode = (Value, Option<NodeUsage>);
 
 pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
@@ -46,7 +47,7 @@ pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
     call.gateway.caches.usage.get(AGE_MAX, asking).await
 }
 
-/// With three decimals, instead of the noise of a short float.
+/// Rounds to three decimals, which hides the noise from widening an `f32`.
 fn rounded(value: f32) -> f64 {
     (f64::from(value) * 1e3).round() / 1e3
 }
@@ -87,7 +88,7 @@ pub(crate) async fn of_node(call: Call) -> Outcome {
     shown(&call, call.client.usage_history(node, &wanted).await?)
 }
 
-/// Asks the nodes on which it has run lately. One that is down leaves a gap.
+/// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
 pub(crate) async fn of_instance(call: Call) -> Outcome {
     let instance = call.object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
     let uuid = text(&instance["uuid"]).parse().map_err(Refusal::internal)?;
