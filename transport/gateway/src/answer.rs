@@ -158,7 +158,9 @@ impl Refusal {
     pub(crate) fn in_version_2(&self) -> Answer {
         let escapes =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&#x27;")];
-        let explain = escapes.iter().fold(self.text.clone(), |text, (a, b)| text.replace(a, b));
+        let explain = escapes
+            .iter()
+            .fold(self.text.clone(), |text, (character, entity)| text.replace(character, entity));
         let code = self.status.as_u16();
         let message = self.title();
         let mut text = Vec::new();

@@ -24,9 +24,10 @@ pub(crate) struct Audit {
 
 impl Audit {
     pub(crate) fn open(directory: &Path) -> Result<Self, GatewayError> {
-        let [changes, refusals] = ["audit.log", "refused.log"].map(|name| directory.join(name));
+        let changes = directory.join("audit.log");
+        let rejections = directory.join("refused.log");
         append(&changes, b"", false).map_err(GatewayError::file(&changes))?;
-        Ok(Self { changes: Arc::new(changes.into()), refusals: Arc::new(refusals.into()) })
+        Ok(Self { changes: Arc::new(changes.into()), refusals: Arc::new(rejections.into()) })
     }
 
     /// Writes `description` durably, runs `change`, and records its outcome. Both lines include the
@@ -34,17 +35,17 @@ impl Audit {
     pub(crate) async fn around(
         &self,
         mut entry: Value,
-        what: Value,
+        description: Value,
         change: impl Future<Output = Outcome<Value>>,
     ) -> Outcome<Value> {
         let mut intent = entry.clone();
-        intent["change"] = what;
-        let failed = "the audit log cannot be written, so nothing is changed";
-        write(&self.changes, intent, true).await.map_err(|_| Refusal::unavailable(failed))?;
+        intent["change"] = description;
+        let message = "the audit log cannot be written, so nothing is changed";
+        write(&self.changes, intent, true).await.map_err(|_| Refusal::unavailable(message))?;
         let outcome = change.await;
         match &outcome {
             Ok(result) => entry["result"] = result.clone(),
-            Err(refusal) => entry["error"] = refusal.text.as_str().into(),
+            Err(error) => entry["error"] = error.text.as_str().into(),
         }
         self.note(entry).await;
         outcome
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_is_renamed_and_only_the_oldest_is_lost() {
+    fn a_full_file_is_rotated_and_only_the_oldest_is_lost() {
         let dir = tempfile::tempdir().expect("made");
         let path = dir.path().join("audit.log");
         for _ in 0..FILES_KEPT + 3 {

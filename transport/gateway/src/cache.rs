@@ -55,19 +55,20 @@ impl<T: Clone> Cached<T> {
     pub(crate) async fn current(
         &self,
         client: &Client,
-        make: impl Future<Output = Outcome<T>>,
+        compute: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
         let arrived = Instant::now();
         let stamp = client.stamp().await?;
-        let mut known = self.0.lock().await;
-        let is_good =
-            |(began, known, _): &&(Instant, Stamp, T)| *known == stamp || *began > arrived;
-        if let Some((.., value)) = known.as_ref().filter(is_good) {
+        let mut entry = self.0.lock().await;
+        let is_current = |(started, cached_stamp, _): &&(Instant, Stamp, T)| {
+            *cached_stamp == stamp || *started > arrived
+        };
+        if let Some((.., value)) = entry.as_ref().filter(is_current) {
             return Ok(value.clone());
         }
-        *known = None;
-        let began = Instant::now();
-        Ok(known.insert((began, stamp, make.await?)).2.clone())
+        *entry = None;
+        let started = Instant::now();
+        Ok(entry.insert((started, stamp, compute.await?)).2.clone())
     }
 }
 
@@ -87,22 +88,23 @@ impl<T: Clone + Send + 'static> Recent<T> {
     /// causes `compute` to run more often.
     pub(crate) async fn get(
         &self,
-        age: Duration,
-        make: impl Future<Output = Outcome<T>> + Send + 'static,
+        max_age: Duration,
+        compute: impl Future<Output = Outcome<T>> + Send + 'static,
     ) -> Outcome<T> {
         let arrived = Instant::now();
-        let mut known = Arc::clone(&self.0).lock_owned().await;
-        if let Some((_, outcome)) = known.as_ref().filter(|(began, _)| *began + age > arrived) {
-            return outcome.clone();
+        let mut entry = Arc::clone(&self.0).lock_owned().await;
+        if let Some((_, result)) =
+            entry.as_ref().filter(|(started, _)| *started + max_age > arrived)
+        {
+            return result.clone();
         }
-        let making = async move {
-            let began = Instant::now();
-            let outcome = timeout(MAKE_TIME, make).await;
-            let outcome =
-                outcome.unwrap_or_else(|_| Err(Refusal::unavailable("no answer in time")));
-            known.insert((began, outcome)).1.clone()
+        let task = async move {
+            let started = Instant::now();
+            let result = timeout(MAKE_TIME, compute).await;
+            let result = result.unwrap_or_else(|_| Err(Refusal::unavailable("no answer in time")));
+            entry.insert((started, result)).1.clone()
         };
-        tokio::spawn(making).await.map_err(Refusal::internal)?
+        tokio::spawn(task).await.map_err(Refusal::internal)?
     }
 }
 
@@ -115,7 +117,7 @@ mod tests {
     const AGE: Duration = Duration::from_secs(2);
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_client_has_begun_is_kept_although_it_hangs_up() {
+    async fn computation_continues_after_client_disconnects() {
         let recent = Recent::default();
         let slow = tokio::time::sleep(AGE / 2).map(|()| Ok("first"));
         assert_eq!(recent.get(AGE, slow).now_or_never(), None);
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failure_is_kept_as_long_as_a_value() {
+    async fn failure_is_cached_as_long_as_a_value() {
         let recent = Recent::default();
         let failed = recent.get(AGE, async { Err(Refusal::internal("no")) }).await;
         assert_eq!(recent.get(AGE, async { Ok(()) }).await, failed);

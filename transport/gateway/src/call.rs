@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::answer::{Outcome, Refusal};
 use crate::auth::Caller;
 use crate::auth::rights::{Level, Subject};
-use crate::routes::{Kind, Route};
+use crate::routes::{ArgumentKind, Route};
 use crate::{Gateway, tables};
 
 pub(crate) struct Call {
@@ -39,9 +39,9 @@ pub(crate) struct Call {
 /// Parses the query string. API version 2 ignores unknown arguments, as in Ganeti; version 3
 /// rejects them.
 pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<String, Value>> {
-    let mut all = serde_json::Map::new();
+    let mut parsed = serde_json::Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
-        let Some(argument) = route.arguments.iter().find(|it| it.name == name) else {
+        let Some(argument) = route.arguments.iter().find(|argument| argument.name == name) else {
             // Ganeti would ignore the argument on this route and make the change anyway.
             if ["dry-run", "dry_run"].contains(&&*name) && text != "0" && route.method != "GET" {
                 return Err(Refusal::bad(format!(
@@ -54,21 +54,23 @@ pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<S
             }
             continue;
         };
-        let form = if matches!(argument.kind, Kind::Flag) { "0 or 1" } else { "a number" };
-        let wrong =
-            || Refusal::bad(format!("Invalid value for the '{name}' parameter: it must be {form}"));
-        let value = match (argument.kind, &*text) {
-            (Kind::Flag, "true" | "false") if route.is_version_3() => json!(text == "true"),
-            (Kind::Flag, _) => json!(text.parse::<i64>().map_err(|_| wrong())? != 0),
-            (Kind::Number, _) => json!(text.parse::<u64>().map_err(|_| wrong())?),
-            (Kind::Text, _) => json!(text),
-            (Kind::Texts, _) => json!([]),
+        let expected =
+            if matches!(argument.kind, ArgumentKind::Flag) { "0 or 1" } else { "a number" };
+        let invalid = || {
+            Refusal::bad(format!("Invalid value for the '{name}' parameter: it must be {expected}"))
         };
-        if let Value::Array(texts) = all.entry(argument.name).or_insert(value) {
+        let value = match (argument.kind, &*text) {
+            (ArgumentKind::Flag, "true" | "false") if route.is_version_3() => json!(text == "true"),
+            (ArgumentKind::Flag, _) => json!(text.parse::<i64>().map_err(|_| invalid())? != 0),
+            (ArgumentKind::Number, _) => json!(text.parse::<u64>().map_err(|_| invalid())?),
+            (ArgumentKind::Text, _) => json!(text),
+            (ArgumentKind::Texts, _) => json!([]),
+        };
+        if let Value::Array(texts) = parsed.entry(argument.name).or_insert(value) {
             texts.push(json!(text));
         }
     }
-    Ok(all)
+    Ok(parsed)
 }
 
 /// Returns the instance if the user has `level` for it. An instance that the user may not see is
@@ -80,25 +82,26 @@ pub(crate) async fn authorize(
     level: Level,
 ) -> Outcome<Subject> {
     let unknown = || Refusal::not_found(format!("Instance '{name}' not known"));
-    let lacks = || {
+    let forbidden = || {
         Refusal::forbidden(format!(
             "this request needs the right {} for this instance",
             level.as_str()
         ))
     };
     if caller.rights.highest() < Some(level) {
-        return Err(lacks());
+        return Err(forbidden());
     }
     let subject = match tables::subjects(client, vec![name.to_owned()], None).await {
         // The error for an ambiguous name would list other instances.
-        Err(refusal) if refusal.status.is_client_error() => None,
-        found => found?.pop(),
+        Err(error) if error.status.is_client_error() => None,
+        result => result?.pop(),
     };
     // Reject abbreviations: a user could detect hidden instances with the same prefix.
-    let subject = subject.filter(|it| it.name.eq_ignore_ascii_case(name) || it.uuid == name);
-    match subject.map(|it| (caller.rights.on(&it), it)) {
-        Some((Some(own), subject)) if own >= level => Ok(subject),
-        Some((Some(_), _)) => Err(lacks()),
+    let subject =
+        subject.filter(|subject| subject.name.eq_ignore_ascii_case(name) || subject.uuid == name);
+    match subject.map(|subject| (caller.rights.on(&subject), subject)) {
+        Some((Some(granted), subject)) if granted >= level => Ok(subject),
+        Some((Some(_), _)) => Err(forbidden()),
         _ => Err(unknown()),
     }
 }
@@ -162,7 +165,7 @@ impl Call {
     /// must not contain secrets.
     pub(crate) async fn change(
         &self,
-        what: Value,
+        details: Value,
         change: impl Future<Output = Outcome<Value>>,
     ) -> Outcome<Value> {
         // Some routes ignore their body and some changes are not jobs, so they cannot do a dry run.
@@ -170,13 +173,13 @@ impl Call {
         let wants_dry_run =
             self.flag("dry-run") || is_set(&self.body["dry_run"]) || is_set(&self.body["dry-run"]);
         let is_dry_run =
-            what.as_array().is_some_and(|ops| ops.iter().all(|op| op["dry_run"] == true));
+            details.as_array().is_some_and(|ops| ops.iter().all(|op| op["dry_run"] == true));
         if wants_dry_run && !is_dry_run {
             return Err(Refusal::bad(
                 "dry_run: this request has no such field; nothing was changed",
             ));
         }
         self.gateway.access.count_change(&self.caller)?;
-        self.gateway.audit.around(self.audit_entry(), what, change).await
+        self.gateway.audit.around(self.audit_entry(), details, change).await
     }
 }

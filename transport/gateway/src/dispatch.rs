@@ -31,53 +31,58 @@ const ANSWER_TIME: Duration = Duration::from_secs(90);
 const BODY_TIME: Duration = Duration::from_secs(20);
 
 /// Body size limit for users with write access. Enough for a few thousand new instances.
-const BODY_BYTES_MAX: [usize; 2] = [4 << 20, 64 << 10];
+const WRITER_BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Body size limit for all other users.
+const BODY_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) async fn respond(
     gateway: Arc<Gateway>,
     request: Request<Incoming>,
     peer: Arc<Peer>,
 ) -> Answer {
-    let is_new = is_version_3(request.uri().path());
-    let is_script = request.headers().get("sec-fetch-mode").is_some_and(|it| it != "navigate");
-    let late =
+    let is_v3 = is_version_3(request.uri().path());
+    let is_script = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
+    let timed_out =
         || Refusal::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
-    let outcome = match web::file(&request) {
+    let result = match web::file(&request) {
         Some(file) => Ok(file),
         None => timeout(ANSWER_TIME, routed(gateway, request, &peer))
             .await
-            .unwrap_or_else(|_| Err(late())),
+            .unwrap_or_else(|_| Err(timed_out())),
     };
-    let answer = outcome.unwrap_or_else(|refusal| {
-        let answer = if is_new { refusal.in_version_3() } else { refusal.in_version_2() };
-        match refusal.status {
+    let response = result.unwrap_or_else(|error| {
+        let response = if is_v3 { error.in_version_3() } else { error.in_version_2() };
+        match error.status {
             // With this header, a browser would show its own login dialog over the web interface.
             StatusCode::UNAUTHORIZED if !is_script => {
-                answer.with(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
+                response.with(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
             }
-            StatusCode::TOO_MANY_REQUESTS => answer.with(header::RETRY_AFTER, "6"),
-            _ => answer,
+            StatusCode::TOO_MANY_REQUESTS => response.with(header::RETRY_AFTER, "6"),
+            _ => response,
         }
     });
-    let is_cacheable = answer.headers().contains_key(header::ETAG);
-    answer
+    let is_cacheable = response.headers().contains_key(header::ETAG);
+    response
         .with(header::SERVER, concat!("Gantry ", env!("CARGO_PKG_VERSION")))
         .with(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .with(header::CACHE_CONTROL, if is_cacheable { "private, no-cache" } else { "no-store" })
 }
 
 fn find(method: &str, path: &str) -> Outcome<(&'static Route, Vec<(&'static str, String)>)> {
-    let mut others = Vec::new();
+    let mut allowed_methods = Vec::new();
     for route in ROUTES.iter() {
         match route.read(path) {
             Some(parameters) if route.method == method => return Ok((route, parameters)),
-            Some(_) => others.push(route.method),
+            Some(_) => allowed_methods.push(route.method),
             None => {}
         }
     }
-    let text =
-        format!("Method {method} is unsupported for path {path}; use {}", others.join(" or "));
-    Err(match (others.is_empty(), is_version_3(path)) {
+    let text = format!(
+        "Method {method} is unsupported for path {path}; use {}",
+        allowed_methods.join(" or ")
+    );
+    Err(match (allowed_methods.is_empty(), is_version_3(path)) {
         (true, _) => Refusal::not_found("Nothing matches the given URI"),
         (false, true) => Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_input", text),
         (false, false) => Refusal::new(StatusCode::NOT_IMPLEMENTED, "wrong_input", text),
@@ -118,9 +123,9 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         subject: None,
         upgrade,
     };
-    let turn = match admit(&mut call).await {
-        Ok(turn) => turn,
-        Err(refusal) => return Err(recorded(&call, refusal).await),
+    let permit = match admit(&mut call).await {
+        Ok(permit) => permit,
+        Err(error) => return Err(recorded(&call, error).await),
     };
     // Users without read access stay under the connection limit for unauthenticated peers.
     if call.caller.rights.has(Level::Read) {
@@ -129,11 +134,11 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     call.arguments = call::arguments(route, head.uri.query().unwrap_or_default())?;
     call.body = read_body(&call, body).await?;
     // The client can delay getting the permit and sending the body, and lose its rights meanwhile.
-    if let Err(refusal) = admit_again(&mut call).await {
-        return Err(recorded(&call, refusal).await);
+    if let Err(error) = admit_again(&mut call).await {
+        return Err(recorded(&call, error).await);
     }
     // Long-polling requests count as streams instead.
-    let turn = turn.filter(|_| !route.path.ends_with("/wait"));
+    let permit = permit.filter(|_| !route.path.ends_with("/wait"));
     crate::submit::use_idempotency_key(&mut call);
     let trace = call.client.trace().0.simple().to_string();
     let span = tracing::debug_span!(
@@ -145,26 +150,26 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         traceparent = call.header("traceparent"),
         status = tracing::field::Empty
     );
-    let handling = async move {
-        let _turn = turn;
-        let outcome = match &route.action {
-            Action::Job(form) => crate::submit::handle(&call, form).await,
+    let handler = async move {
+        let _permit = permit;
+        let result = match &route.action {
+            Action::Job(template) => crate::submit::handle(&call, template).await,
             Action::Handle(handle) => within_scope(call, handle).await,
         };
-        let status = outcome.as_ref().map_or_else(|refusal| refusal.status, Answer::status);
+        let status = result.as_ref().map_or_else(|error| error.status, Answer::status);
         tracing::Span::current().record("status", status.as_u16());
-        outcome
+        result
     };
     // A change and its audit log entry are completed even if the client disconnects.
-    let outcome = match (route.method, &route.action) {
+    let result = match (route.method, &route.action) {
         ("GET", Action::Handle(_)) => tokio::select! {
             biased;
-            outcome = handling.instrument(span) => outcome,
-            refusal = gateway.outage.begun(), if route.need != Need::Nothing => Err(refusal),
+            result = handler.instrument(span) => result,
+            error = gateway.outage.begun(), if route.permission != Need::Nothing => Err(error),
         },
-        _ => tokio::spawn(handling.instrument(span)).await.map_err(Refusal::internal)?,
+        _ => tokio::spawn(handler.instrument(span)).await.map_err(Refusal::internal)?,
     };
-    Ok(outcome?.with(HeaderName::from_static("gantry-trace"), &trace))
+    Ok(result?.with(HeaderName::from_static("gantry-trace"), &trace))
 }
 
 /// Runs the handler and checks the scope again, because the instance may have been given to
@@ -173,32 +178,32 @@ async fn within_scope<F: Future<Output = Outcome>>(
     call: Call,
     handle: impl Fn(Call) -> F,
 ) -> Outcome {
-    let (Some(subject), Need::Instance(level)) = (&call.subject, call.route.need) else {
+    let (Some(subject), Need::Instance(level)) = (&call.subject, call.route.permission) else {
         return handle(call).await;
     };
     let client = call.client.clone();
     let caller = call.caller.clone();
     let uuid = subject.uuid.clone();
-    let outcome = handle(call).await;
-    call::authorize(&client, &caller, &uuid, level).await.and(outcome)
+    let result = handle(call).await;
+    call::authorize(&client, &caller, &uuid, level).await.and(result)
 }
 
 /// Authenticates the user, waits for a request permit and checks the rights.
 async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePermit>> {
     let access = &call.gateway.access;
-    let need = call.route.need;
-    if need == Need::Nothing {
+    let permission = call.route.permission;
+    if permission == Need::Nothing {
         return Ok(None);
     }
     call.caller = access.identify(&call.headers, call.from).await?;
     call.gateway.outage.check()?;
-    let turn = access.turn(&call.caller).await?;
+    let permit = access.turn(&call.caller).await?;
     check_rights(call).await?;
-    Ok(Some(turn))
+    Ok(Some(permit))
 }
 
 async fn admit_again(call: &mut Call) -> Outcome<()> {
-    if call.route.need != Need::Nothing {
+    if call.route.permission != Need::Nothing {
         call.caller = call.gateway.access.again(&call.caller).await?;
     }
     check_rights(call).await
@@ -206,7 +211,7 @@ async fn admit_again(call: &mut Call) -> Outcome<()> {
 
 async fn check_rights(call: &mut Call) -> Outcome<()> {
     call.subject = None;
-    match call.route.need {
+    match call.route.permission {
         Need::Nothing | Need::Login => {}
         Need::Cluster(level) | Need::Instance(level) if call.caller.rights.has(level) => {}
         Need::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
@@ -229,42 +234,43 @@ async fn check_rights(call: &mut Call) -> Outcome<()> {
 }
 
 /// Records wrong credentials and forbidden changes in the audit log, and returns the error.
-pub(crate) async fn recorded(call: &Call, refusal: Refusal) -> Refusal {
-    let has_tried = call.headers.contains_key(header::AUTHORIZATION) || !call.body.is_null();
-    let is_worth_it = match refusal.status {
-        StatusCode::UNAUTHORIZED => has_tried,
+pub(crate) async fn recorded(call: &Call, error: Refusal) -> Refusal {
+    let has_credentials = call.headers.contains_key(header::AUTHORIZATION) || !call.body.is_null();
+    let should_log = match error.status {
+        StatusCode::UNAUTHORIZED => has_credentials,
         StatusCode::FORBIDDEN => call.route.method != "GET",
         _ => false,
     };
     let access = &call.gateway.access;
-    if is_worth_it && access.count_refusal(call.from) {
+    if should_log && access.count_refusal(call.from) {
         let mut entry = call.audit_entry();
-        entry["error"] = json!(call::shortened(&refusal.text));
-        if refusal.status == StatusCode::UNAUTHORIZED {
+        entry["error"] = json!(call::shortened(&error.text));
+        if error.status == StatusCode::UNAUTHORIZED {
             entry["user"] = json!(access.user_tried(&call.headers, call.body["user"].as_str()));
         }
         call.gateway.audit.refused(entry).await;
     }
-    refusal
+    error
 }
 
 async fn read_body(call: &Call, body: Incoming) -> Outcome<Value> {
-    let bytes_max = BODY_BYTES_MAX[usize::from(!call.caller.rights.has(Level::Write))];
-    let refuse = |status, text: &str| Refusal::new(status, "wrong_input", text);
+    let bytes_max =
+        if call.caller.rights.has(Level::Write) { WRITER_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+    let reject = |status, text: &str| Refusal::new(status, "wrong_input", text);
     let read = timeout(BODY_TIME, Limited::new(body, bytes_max).collect()).await;
-    let read = read.map_err(|_| refuse(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;
+    let read = read.map_err(|_| reject(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;
     let text = format!("the body is incomplete, or has more than {bytes_max} bytes");
-    let bytes = read.map_err(|_| refuse(StatusCode::PAYLOAD_TOO_LARGE, &text))?.to_bytes();
+    let bytes = read.map_err(|_| reject(StatusCode::PAYLOAD_TOO_LARGE, &text))?.to_bytes();
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    let media_type = call.header(header::CONTENT_TYPE).and_then(|it| it.split(';').next());
-    if !media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(JSON)) {
+    let media_type = call.header(header::CONTENT_TYPE).and_then(|value| value.split(';').next());
+    if !media_type.is_some_and(|value| value.trim().eq_ignore_ascii_case(JSON)) {
         let text = "the body needs the header Content-Type: application/json";
-        return Err(refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
+        return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     serde_json::from_slice(&bytes)
-        .map_err(|why| Refusal::bad(format!("Unable to parse JSON data: {why}")))
+        .map_err(|error| Refusal::bad(format!("Unable to parse JSON data: {error}")))
 }
 
 #[cfg(test)]
@@ -272,26 +278,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_programs_and_our_own_pages_may_send_requests() {
-        let is_refused = |pairs: &[(&'static str, &'static str)]| {
+    fn cross_site_requests_are_rejected() {
+        let is_rejected = |pairs: &[(&'static str, &'static str)]| {
             let pairs = [("host", "a.example:5080")].iter().chain(pairs);
             let pair =
                 |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
             is_from_another_site(&pairs.map(pair).collect())
         };
-        assert!(!is_refused(&[]) && !is_refused(&[("origin", "https://a.example:5080")]));
-        assert!(!is_refused(&[("sec-fetch-site", "same-origin"), ("origin", "https://proxy")]));
+        assert!(!is_rejected(&[]) && !is_rejected(&[("origin", "https://a.example:5080")]));
+        assert!(!is_rejected(&[("sec-fetch-site", "same-origin"), ("origin", "https://proxy")]));
         assert!(
-            is_refused(&[("origin", "https://a.example")]) && is_refused(&[("origin", "null")])
+            is_rejected(&[("origin", "https://a.example")]) && is_rejected(&[("origin", "null")])
         );
-        assert!(is_refused(&[("sec-fetch-site", "same-site")]));
-        assert!(is_refused(&[("origin", "http://a.example:5080")]));
+        assert!(is_rejected(&[("sec-fetch-site", "same-site")]));
+        assert!(is_rejected(&[("origin", "http://a.example:5080")]));
     }
 
     // covers: X5
     #[test]
-    fn a_wrong_method_is_501_in_version_2_and_405_in_version_3() {
-        let status = |method, path| find(method, path).err().map(|it| it.status.as_u16());
+    fn wrong_method_is_501_in_v2_and_405_in_v3() {
+        let status = |method, path| find(method, path).err().map(|error| error.status.as_u16());
         assert_eq!(status("HEAD", "/2/info"), Some(501));
         assert_eq!(status("PUT", "/3/nodes"), Some(405));
         assert_eq!(status("GET", "/2/info/"), Some(404));

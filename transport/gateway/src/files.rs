@@ -14,7 +14,7 @@ use crate::{GatewayError, lock};
 pub(crate) fn prepare(directory: &Path) -> Result<(), GatewayError> {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
-        .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
+        .and_then(|(_, hard_limit)| setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit));
     if let Err(error) = raised {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
@@ -26,12 +26,12 @@ pub(crate) fn make_directory(directory: &Path, mode: u32) -> Result<(), GatewayE
     if directory.is_dir() {
         return Ok(());
     }
-    directory
-        .parent()
-        .filter(|it| !it.as_os_str().is_empty())
-        .map_or(Ok(()), |parent| make_directory(parent, 0o755))?;
-    let made = std::fs::DirBuilder::new().mode(mode).create(directory);
-    made.and_then(|()| std::fs::set_permissions(directory, Permissions::from_mode(mode)))
+    if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        make_directory(parent, 0o755)?;
+    }
+    let created = std::fs::DirBuilder::new().mode(mode).create(directory);
+    created
+        .and_then(|()| std::fs::set_permissions(directory, Permissions::from_mode(mode)))
         .map_err(GatewayError::file(directory))
 }
 
@@ -70,15 +70,19 @@ impl<T> Watched<T> {
         &self,
         read: impl FnOnce(&Path, io::Result<Vec<u8>>, Option<&T>) -> T,
     ) -> Arc<T> {
-        let about = self.path.metadata().ok();
-        let version = about.map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
-        let mut known = lock(&self.known);
-        if let Some((_, made)) = known.as_ref().filter(|(known, _)| *known == version) {
-            return Arc::clone(made);
+        let metadata = self.path.metadata().ok();
+        let version = metadata.map(|metadata| {
+            (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
+        });
+        let mut cached = lock(&self.known);
+        if let Some((_, value)) =
+            cached.as_ref().filter(|(cached_version, _)| *cached_version == version)
+        {
+            return Arc::clone(value);
         }
-        let last = known.as_ref().map(|(_, made)| &**made);
-        let made = Arc::new(read(&self.path, std::fs::read(&self.path), last));
-        *known = Some((version, Arc::clone(&made)));
-        made
+        let previous = cached.as_ref().map(|(_, value)| &**value);
+        let value = Arc::new(read(&self.path, std::fs::read(&self.path), previous));
+        *cached = Some((version, Arc::clone(&value)));
+        value
     }
 }

@@ -27,8 +27,8 @@ const MIB: f64 = 1_048_576.0;
 /// A metric's name, help text, type and the function that extracts its value.
 type Metric<T> = (&'static str, &'static str, MetricType, fn(&T) -> Option<f64>);
 
-fn flag(is: bool) -> Option<f64> {
-    Some(f64::from(u8::from(is)))
+fn flag(is_set: bool) -> Option<f64> {
+    Some(f64::from(u8::from(is_set)))
 }
 
 fn bytes(mib: &Value) -> Option<f64> {
@@ -36,33 +36,35 @@ fn bytes(mib: &Value) -> Option<f64> {
 }
 
 const OF_NODES: [Metric<Value>; 8] = [
-    ("up", "Whether it is connected to the master", Gauge, |it| flag(!it["mtotal"].is_null())),
-    ("offline", "Whether it is marked offline", Gauge, |it| flag(it["offline"] == true)),
-    ("drained", "Whether it takes no new instances", Gauge, |it| flag(it["drained"] == true)),
-    ("cpus", "Its processors", Gauge, |it| it["ctotal"].as_f64()),
-    ("memory_size_bytes", "All its memory", Gauge, |it| bytes(&it["mtotal"])),
-    ("memory_free_bytes", "Memory for more instances", Gauge, |it| bytes(&it["mfree"])),
-    ("storage_size_bytes", "All its space for disks", Gauge, |it| bytes(&it["dtotal"])),
-    ("storage_free_bytes", "Space for more disks", Gauge, |it| bytes(&it["dfree"])),
+    ("up", "Whether it is connected to the master", Gauge, |node| flag(!node["mtotal"].is_null())),
+    ("offline", "Whether it is marked offline", Gauge, |node| flag(node["offline"] == true)),
+    ("drained", "Whether it takes no new instances", Gauge, |node| flag(node["drained"] == true)),
+    ("cpus", "Its processors", Gauge, |node| node["ctotal"].as_f64()),
+    ("memory_size_bytes", "All its memory", Gauge, |node| bytes(&node["mtotal"])),
+    ("memory_free_bytes", "Memory for more instances", Gauge, |node| bytes(&node["mfree"])),
+    ("storage_size_bytes", "All its space for disks", Gauge, |node| bytes(&node["dtotal"])),
+    ("storage_free_bytes", "Space for more disks", Gauge, |node| bytes(&node["dfree"])),
 ];
 
 const OF_GUESTS: [Metric<Value>; 5] = [
-    ("running", "Whether it runs, if its node answers", Gauge, |it| {
-        flag(it["oper_state"].as_bool()?)
+    ("running", "Whether it runs, if its node answers", Gauge, |guest| {
+        flag(guest["oper_state"].as_bool()?)
     }),
-    ("wanted", "Whether it should run", Gauge, |it| flag(it["admin_state"] == "up")),
-    ("vcpus", "Its virtual processors", Gauge, |it| it["be/vcpus"].as_f64()),
-    ("memory_size_bytes", "The most memory it may have", Gauge, |it| bytes(&it["be/maxmem"])),
-    ("storage_size_bytes", "The space of its disks", Gauge, |it| bytes(&it["disk_usage"])),
+    ("wanted", "Whether it should run", Gauge, |guest| flag(guest["admin_state"] == "up")),
+    ("vcpus", "Its virtual processors", Gauge, |guest| guest["be/vcpus"].as_f64()),
+    ("memory_size_bytes", "The most memory it may have", Gauge, |guest| bytes(&guest["be/maxmem"])),
+    ("storage_size_bytes", "The space of its disks", Gauge, |guest| bytes(&guest["disk_usage"])),
 ];
 
 const OF_USAGE: [Metric<Usage>; 6] = [
-    ("cpu_seconds", "CPU time", Counter, |it| Some(it.cpu_us as f64 / 1e6)),
-    ("memory_used_bytes", "Memory in use", Gauge, |it| Some(it.memory_bytes as f64)),
-    ("disk_read_bytes", "Bytes read", Counter, |it| Some(it.disk_bytes[0] as f64)),
-    ("disk_written_bytes", "Bytes written", Counter, |it| Some(it.disk_bytes[1] as f64)),
-    ("network_received_bytes", "Bytes received", Counter, |it| Some(it.network_bytes[0] as f64)),
-    ("network_sent_bytes", "Bytes sent", Counter, |it| Some(it.network_bytes[1] as f64)),
+    ("cpu_seconds", "CPU time", Counter, |usage| Some(usage.cpu_us as f64 / 1e6)),
+    ("memory_used_bytes", "Memory in use", Gauge, |usage| Some(usage.memory_bytes as f64)),
+    ("disk_read_bytes", "Bytes read", Counter, |usage| Some(usage.disk_bytes[0] as f64)),
+    ("disk_written_bytes", "Bytes written", Counter, |usage| Some(usage.disk_bytes[1] as f64)),
+    ("network_received_bytes", "Bytes received", Counter, |usage| {
+        Some(usage.network_bytes[0] as f64)
+    }),
+    ("network_sent_bytes", "Bytes sent", Counter, |usage| Some(usage.network_bytes[1] as f64)),
 ];
 
 /// Guests are labeled `name`, because Prometheus reserves `instance` for the scraped address.
@@ -78,18 +80,20 @@ struct Page {
 
 fn write<T>(
     out: &mut DescriptorEncoder<'_>,
-    of: &str,
+    prefix: &str,
     metrics: &[Metric<T>],
-    all: &[(Labels, T)],
+    objects: &[(Labels, T)],
 ) -> fmt::Result {
     for (name, help, kind, value) in metrics {
-        let name = format!("gantry_{of}_{name}");
+        let name = format!("gantry_{prefix}_{name}");
         let mut family = out.encode_descriptor(&name, help, None, *kind)?;
-        for (labels, value) in all.iter().filter_map(|(labels, it)| Some((labels, value(it)?))) {
-            let one = family.encode_family(labels)?;
+        for (labels, value) in
+            objects.iter().filter_map(|(labels, object)| Some((labels, value(object)?)))
+        {
+            let encoder = family.encode_family(labels)?;
             match kind {
-                Counter => ConstCounter::new(value).encode(one)?,
-                _ => ConstGauge::new(value).encode(one)?,
+                Counter => ConstCounter::new(value).encode(encoder)?,
+                _ => ConstGauge::new(value).encode(encoder)?,
             }
         }
     }
@@ -98,39 +102,55 @@ fn write<T>(
 
 impl Collector for Page {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        let of_node = |it: &Value| vec![("node", text(&it["name"])), ("group", text(&it["group"]))];
-        let of_guest = |it: &Value| vec![("name", text(&it["name"])), ("node", text(&it["pnode"]))];
+        let node_labels =
+            |node: &Value| vec![("node", text(&node["name"])), ("group", text(&node["group"]))];
+        let guest_labels =
+            |guest: &Value| vec![("name", text(&guest["name"])), ("node", text(&guest["pnode"]))];
         let mut nodes = Vec::new();
         let mut machines = Vec::new();
         let mut guests = Vec::new();
         for (node, usage) in self.nodes.iter() {
-            nodes.push((of_node(node), node.clone()));
-            machines.extend(usage.iter().filter_map(|it| Some((of_node(node), it.machine?))));
-            // A node can report anything, but names have been checked when they were read.
-            let own = usage.iter().flat_map(|it| &it.guests).map(|(_, name, usage)| (name, *usage));
+            nodes.push((node_labels(node), node.clone()));
+            machines
+                .extend(usage.iter().filter_map(|usage| Some((node_labels(node), usage.machine?))));
+            // A node could report anything, but the names were validated during deserialization.
+            let reported =
+                usage.iter().flat_map(|usage| &usage.guests).map(|(_, name, usage)| (name, *usage));
             let labels = |name| vec![("name", format!("{name}")), ("node", text(&node["name"]))];
-            guests
-                .extend(BTreeMap::from_iter(own).into_iter().map(|(name, it)| (labels(name), it)));
+            guests.extend(
+                BTreeMap::from_iter(reported)
+                    .into_iter()
+                    .map(|(name, usage)| (labels(name), usage)),
+            );
         }
-        let instances = Vec::from_iter(self.instances.iter().map(|it| (of_guest(it), it.clone())));
+        let instances =
+            Vec::from_iter(self.instances.iter().map(|guest| (guest_labels(guest), guest.clone())));
         write(&mut out, "node", &OF_NODES, &nodes)?;
         write(&mut out, "node", &OF_USAGE, &machines)?;
         write(&mut out, "guest", &OF_GUESTS, &instances)?;
         write(&mut out, "guest", &OF_USAGE, &guests)?;
         let names = [("jobs", "Jobs that are not archived"), ("problems", "What `verify` finds")];
-        names.into_iter().zip(&self.counts).try_for_each(|((name, help), counts)| {
-            write(&mut out, "cluster", &[(name, help, Gauge, |n| Some(f64::from(*n)))], counts)
-        })
+        for ((name, help), counts) in names.into_iter().zip(&self.counts) {
+            write(
+                &mut out,
+                "cluster",
+                &[(name, help, Gauge, |count| Some(f64::from(*count)))],
+                counts,
+            )?;
+        }
+        Ok(())
     }
 }
 
 fn counted(
     label: &'static str,
     known: &[&str],
-    all: impl Iterator<Item = String>,
+    values: impl Iterator<Item = String>,
 ) -> Vec<(Labels, u32)> {
-    let mut counts = BTreeMap::from_iter(known.iter().map(|it| ((*it).to_owned(), 0)));
-    all.for_each(|it| *counts.entry(it).or_default() += 1);
+    let mut counts = BTreeMap::from_iter(known.iter().map(|value| ((*value).to_owned(), 0)));
+    for value in values {
+        *counts.entry(value).or_default() += 1;
+    }
     counts.into_iter().map(|(value, count)| (vec![(label, value)], count)).collect()
 }
 
@@ -141,19 +161,21 @@ pub(crate) async fn show(call: Call) -> Outcome {
         ["name", "pnode", "oper_state", "admin_state", "be/vcpus", "be/maxmem", "disk_usage"];
     let instances = client.query(Resource::Instance, &fields, &[]).await?;
     let jobs = tables::objects(client.query(Resource::Job, &["status"], &[]).await?);
-    let statuses = gantry_model::opcodes::JobStatus::ALL.map(|it| it.as_str());
-    let jobs = counted("status", &statuses, jobs.map(|it| text(&it["status"])));
+    let statuses = gantry_model::opcodes::JobStatus::ALL.map(|status| status.as_str());
+    let jobs = counted("status", &statuses, jobs.map(|job| text(&job["status"])));
     let findings = client.health(None).await?.parts.into_iter().flat_map(|part| part.findings);
     let severities = ["warning", "error"];
-    let problems = findings.map(|it| severities[usize::from(it.problem.is_error)].to_owned());
+    let problems = findings.map(|finding| {
+        if finding.problem.is_error { "error".to_owned() } else { "warning".to_owned() }
+    });
     let counts = [jobs, counted("severity", &severities, problems)];
-    let writing = move || {
+    let render = move || {
         let mut registry = Registry::default();
         let mut page = String::new();
         let instances = tables::objects(instances).collect();
         registry.register_collector(Box::new(Page { nodes, instances, counts }));
         encode(&mut page, &registry).map(|()| page)
     };
-    let page = tokio::task::spawn_blocking(writing).await.map_err(Refusal::internal)?;
+    let page = tokio::task::spawn_blocking(render).await.map_err(Refusal::internal)?;
     Ok(answer::bytes(TEXT, page.map_err(Refusal::internal)?))
 }

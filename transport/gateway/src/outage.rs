@@ -26,33 +26,38 @@ pub(crate) struct Outage(watch::Sender<Option<String>>);
 
 impl Outage {
     pub(crate) fn check(&self) -> Outcome<()> {
-        self.0.borrow().as_ref().map_or(Ok(()), |why| Err(Refusal::unavailable(why)))
+        match self.0.borrow().as_ref() {
+            Some(reason) => Err(Refusal::unavailable(reason)),
+            None => Ok(()),
+        }
     }
 
     /// Waits until there is an outage.
     pub(crate) async fn begun(&self) -> Refusal {
         let mut state = self.0.subscribe();
-        let why = state.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        Refusal::unavailable(why.unwrap_or_default())
+        let reason = state.wait_for(Option::is_some).await.ok().and_then(|current| current.clone());
+        Refusal::unavailable(reason.unwrap_or_default())
     }
 }
 
 pub(crate) async fn watch(gateway: Arc<Gateway>) {
-    let mut reached = Instant::now();
+    let mut last_reached = Instant::now();
     loop {
         sleep(ASK_EVERY).await;
-        let asking = async {
+        let probe = async {
             Ok(gateway.client.ask(&cluster_path(), &QueryStamp {}, ATTEMPT_TIMEOUT).await??)
         };
         // A slow master does not count as an outage.
-        let is_absent = |it: &Refusal| matches!(it.code, "not_master" | "not_delivered");
-        let absent = asking.await.err().filter(is_absent);
-        if absent.is_none() {
-            reached = Instant::now();
+        let is_unreachable = |error: &Refusal| matches!(error.code, "not_master" | "not_delivered");
+        let failure = probe.await.err().filter(is_unreachable);
+        if failure.is_none() {
+            last_reached = Instant::now();
         }
-        gateway.outage.0.send_replace(absent.filter(|_| reached.elapsed() >= BRIDGED).map(|it| {
-            let advice = "run `gantry doctor` on its node, or use the gateway of another node";
-            format!("the gateway cannot reach the master: {}; {advice}", it.text)
-        }));
+        gateway.outage.0.send_replace(failure.filter(|_| last_reached.elapsed() >= BRIDGED).map(
+            |error| {
+                let advice = "run `gantry doctor` on its node, or use the gateway of another node";
+                format!("the gateway cannot reach the master: {}; {advice}", error.text)
+            },
+        ));
     }
 }

@@ -17,8 +17,8 @@ const TIME: Duration = Duration::from_secs(10);
 /// Builds a blocking client that trusts the CAs in `SSL_CERT_FILE`, or else the system's CAs. It
 /// does not follow redirects, which could leak a secret to another server.
 pub(crate) fn agent() -> Agent {
-    let own = std::env::var("SSL_CERT_FILE").ok();
-    let mut files = own.as_deref().into_iter().chain(AUTHORITIES);
+    let custom_bundle = std::env::var("SSL_CERT_FILE").ok();
+    let mut files = custom_bundle.as_deref().into_iter().chain(AUTHORITIES);
     let pem = files.find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
     let roots = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
         Ok(PemItem::Certificate(certificate)) => Some(certificate),

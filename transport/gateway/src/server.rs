@@ -64,20 +64,23 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn admit(address: IpAddr, strangers: &Strangers) -> Option<Self> {
-        let mut all = lock(strangers);
-        let count = all.entry(site_of(address)).or_default();
+    fn admit(address: IpAddr, unauthenticated: &Strangers) -> Option<Self> {
+        let mut counts = lock(unauthenticated);
+        let count = counts.entry(site_of(address)).or_default();
         *count = Some(*count + 1).filter(|count| *count <= STRANGERS_MAX)?;
-        Some(Self { address: address.to_canonical(), counted: Mutex::new(Some(strangers.clone())) })
+        Some(Self {
+            address: address.to_canonical(),
+            counted: Mutex::new(Some(unauthenticated.clone())),
+        })
     }
 
     pub(crate) fn has_logged_in(&self) {
-        let Some(strangers) = lock(&self.counted).take() else { return };
-        let mut all = lock(&strangers);
+        let Some(unauthenticated) = lock(&self.counted).take() else { return };
+        let mut counts = lock(&unauthenticated);
         let site = site_of(self.address);
-        match all.get_mut(&site) {
+        match counts.get_mut(&site) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(all.remove(&site)),
+            _ => drop(counts.remove(&site)),
         }
     }
 }
@@ -115,17 +118,18 @@ pub(crate) async fn start(
     tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
     let gateway = Arc::clone(gateway);
     let respond = move |request, peer| crate::dispatch::respond(gateway.clone(), request, peer);
-    Ok(serve((listener, CONNECTIONS_MAX), tls, respond))
+    Ok(serve(listener, CONNECTIONS_MAX, tls, respond))
 }
 
 /// Serves HTTP on at most `connections_max` connections at a time.
 pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
-    (listener, n_max): (TcpListener, usize),
+    listener: TcpListener,
+    connections_max: usize,
     tls: Option<Tls>,
     respond: impl Fn(Request<Incoming>, Arc<Peer>) -> F + Clone + Send + Sync + 'static,
 ) {
-    let seats = Arc::new(Semaphore::new(n_max));
-    let strangers = Strangers::default();
+    let permits = Arc::new(Semaphore::new(connections_max));
+    let unauthenticated = Strangers::default();
     loop {
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -135,17 +139,17 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
                 continue;
             }
         };
-        let admitted = Peer::admit(address.ip(), &strangers);
-        let (Some(peer), Ok(seat)) = (admitted, seats.clone().try_acquire_owned()) else {
+        let admitted = Peer::admit(address.ip(), &unauthenticated);
+        let (Some(peer), Ok(permit)) = (admitted, permits.clone().try_acquire_owned()) else {
             continue;
         };
         let acceptor = tls.as_ref().map(Tls::acceptor);
         let peer = Arc::new(peer);
         let respond = respond.clone();
         tokio::spawn(async move {
-            let _seat = seat;
+            let _permit = permit;
             if let Err(error) =
-                connection(stream, acceptor, move |it| respond(it, peer.clone())).await
+                connection(stream, acceptor, move |request| respond(request, peer.clone())).await
             {
                 tracing::debug!(%address, %error, "a connection has ended");
             }
@@ -183,8 +187,8 @@ async fn connection<F: Future<Output = Answer> + Send + 'static>(
         None => Box::new(stream),
     };
     let service = hyper::service::service_fn(move |request| {
-        let answering = Box::pin(respond(request));
-        async { Ok::<_, Infallible>(answering.await) }
+        let response = Box::pin(respond(request));
+        async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_BYTES_MAX);
@@ -198,15 +202,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_network_cannot_take_all_places_without_logging_in() {
-        let strangers = Strangers::default();
-        let admit = |address: String| Peer::admit(address.parse().expect("valid"), &strangers);
-        let crowd = Vec::from_iter((0..1_000).filter_map(|n| admit(format!("2001:db8::{n}"))));
-        assert_eq!(crowd.len(), STRANGERS_MAX);
+    fn unauthenticated_connections_are_limited_per_network() {
+        let unauthenticated = Strangers::default();
+        let admit =
+            |address: String| Peer::admit(address.parse().expect("valid"), &unauthenticated);
+        let peers = Vec::from_iter((0..1_000).filter_map(|n| admit(format!("2001:db8::{n}"))));
+        assert_eq!(peers.len(), STRANGERS_MAX);
         assert!(admit("2001:db8:1::1".into()).is_some());
-        crowd[0].has_logged_in();
+        peers[0].has_logged_in();
         assert!(admit("2001:db8::1".into()).is_some());
-        drop(crowd);
-        assert!(lock(&strangers).is_empty());
+        drop(peers);
+        assert!(lock(&unauthenticated).is_empty());
     }
 }

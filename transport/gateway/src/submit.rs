@@ -58,16 +58,16 @@ pub(crate) fn fields_of(body: &Value) -> Outcome<Fields> {
 }
 
 /// Merges the opcode fields from the body, path and arguments. A field may be set only once.
-fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
-    let mut fields = if form.ignores_body { Fields::new() } else { fields_of(&call.body)? };
-    rename(&mut fields, form.renames)?;
-    let of_path = call.parameters.iter().map(|(name, text)| {
+fn fields(call: &Call, template: &JobForm) -> Outcome<Fields> {
+    let mut fields = if template.ignores_body { Fields::new() } else { fields_of(&call.body)? };
+    rename(&mut fields, template.renames)?;
+    let path_fields = call.parameters.iter().map(|(name, text)| {
         let value = text.parse::<u32>().ok().filter(|_| *name == "disk");
         ((*name).to_owned(), value.map_or_else(|| json!(text), Value::from))
     });
-    let mut fixed = Fields::from_iter(of_path);
-    rename(&mut fixed, form.renames)?;
-    fixed.extend(form.constants.iter().map(|(name, text)| ((*name).to_owned(), json!(text))));
+    let mut fixed = Fields::from_iter(path_fields);
+    rename(&mut fixed, template.renames)?;
+    fixed.extend(template.constants.iter().map(|(name, text)| ((*name).to_owned(), json!(text))));
     for argument in &call.route.arguments {
         let pair = argument.field.zip(call.arguments.get(argument.name));
         fixed.extend(pair.map(|(field, value)| (field.to_owned(), value.clone())));
@@ -78,11 +78,11 @@ fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
         }
     }
     // Null and false are allowed, because clients send the defaults explicitly.
-    let says = |(name, value): &(&String, &Value)| {
+    let is_privileged = |(name, value): &(&String, &Value)| {
         !HARMLESS.contains(&name.as_str()) && !value.is_null() && **value != false
     };
     if let Some((name, _)) =
-        fields.iter().find(says).filter(|_| !call.caller.rights.has(Level::Write))
+        fields.iter().find(is_privileged).filter(|_| !call.caller.rights.has(Level::Write))
     {
         return Err(Refusal::forbidden(format!("{name:?} needs the right write")));
     }
@@ -93,17 +93,19 @@ fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
         let text = format!("{name:?} above {TIMEOUT_MAX_S} needs the right write");
         return Err(Refusal::forbidden(text));
     }
-    for (name, text) in form.defaults {
+    for (name, text) in template.defaults {
         fields.entry(*name).or_insert(json!(text));
     }
-    form.adjust.map_or(Ok(()), |adjust| adjust(call, &mut fields))?;
+    if let Some(adjust) = template.adjust {
+        adjust(call, &mut fields)?;
+    }
     Ok(fields)
 }
 
 /// Parses an opcode in the format of Ganeti 3.1 or 3.0.
 pub(crate) fn read(fields: Fields) -> Outcome<OpRequest> {
-    let read = OpRequest::from_ganeti(&fields.into());
-    read.map_err(|why| Refusal::bad(format!("Invalid body parameters: {why}")))
+    let parsed = OpRequest::from_ganeti(&fields.into());
+    parsed.map_err(|error| Refusal::bad(format!("Invalid body parameters: {error}")))
 }
 
 /// Builds an opcode with the user's name in its reason trail.
@@ -116,23 +118,30 @@ pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<Op
     if matches!(&request.op, OpCode::ClusterSetParams(op) if op.compression_tools.is_some()) {
         return Err(Refusal::forbidden("The parameter compression_tools cannot be set via RAPI"));
     }
-    let why = call.text("reason").filter(|text| !text.is_empty());
-    if why
+    let user_reason = call.text("reason").filter(|text| !text.is_empty());
+    if user_reason
         .into_iter()
         .chain(request.common.comment.as_deref())
-        .any(|it| it.len() > REASON_BYTES_MAX)
+        .any(|text| text.len() > REASON_BYTES_MAX)
     {
         return Err(Refusal::bad(format!(
             "reason and comment must not have more than {REASON_BYTES_MAX} bytes"
         )));
     }
-    let parts =
-        call.route.path.split('/').skip(2).map(|it| if it.starts_with('{') { "name" } else { it });
+    let parts = call
+        .route
+        .path
+        .split('/')
+        .skip(2)
+        .map(|segment| if segment.starts_with('{') { "name" } else { segment });
     let library = if call.route.is_version_3() { "gantry:api" } else { "gnt:library:rlib2" };
     let source = format!("{library}:{}", Vec::from_iter(parts).join("_").replace('-', "_"));
-    let trail =
-        [("gnt:user", why), (&source, Some("")), (USER_SOURCE, Some(&call.caller.author()))]
-            .map(|(source, text)| Some(reason(source, text?)));
+    let trail = [
+        ("gnt:user", user_reason),
+        (&source, Some("")),
+        (USER_SOURCE, Some(&call.caller.author())),
+    ]
+    .map(|(source, text)| Some(reason(source, text?)));
     request.common.reason = trail.into_iter().flatten().collect();
     if !call.caller.rights.has(Level::Write) {
         request.common.reason.push(reason(TENANT_SOURCE, ""));
@@ -148,26 +157,27 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
 /// Returns the conditions that must still hold when the job has acquired its locks.
 fn expected(call: &Call) -> Outcome<Vec<Expected>> {
     let name = || call.name().parse().map_err(Refusal::bad);
-    let mut all = Vec::new();
+    let mut conditions = Vec::new();
     if let Some(subject) = &call.subject {
         let uuid = subject.uuid.parse().map_err(Refusal::internal)?;
-        all.push(Expected::Instance { name: name()?, uuid });
+        conditions.push(Expected::Instance { name: name()?, uuid });
         // The instance may get another owner while the job waits.
         let instance = name()?;
-        all.extend(match call.caller.rights.scope_of(subject).cloned() {
+        conditions.extend(match call.caller.rights.scope_of(subject).cloned() {
             Some(Scope::Tag(tag)) => Some(Expected::Tagged { instance, tag }),
             Some(Scope::Group(group)) => Some(Expected::InGroup { instance, group }),
             Some(Scope::Name(_)) | None => None,
         });
     }
     if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
-        let is_instance = call.parameters.first().is_some_and(|it| it.0 == "instance_name");
+        let is_instance =
+            call.parameters.first().is_some_and(|parameter| parameter.0 == "instance_name");
         let version = crate::v3::lists::version_in(tag).filter(|_| is_instance);
-        let refused = || Refusal::bad("If-Match must be one ETag of the instance in the path");
-        let (uuid, serial) = version.ok_or_else(refused)?;
-        all.push(Expected::Serial { instance: name()?, uuid, serial });
+        let invalid = || Refusal::bad("If-Match must be one ETag of the instance in the path");
+        let (uuid, serial) = version.ok_or_else(invalid)?;
+        conditions.push(Expected::Serial { instance: name()?, uuid, serial });
     }
-    Ok(all)
+    Ok(conditions)
 }
 
 /// Derives the request ID from `Idempotency-Key`. The master creates one job per request ID, so a
@@ -183,8 +193,8 @@ pub(crate) fn use_idempotency_key(call: &mut Call) {
 }
 
 pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> Outcome<JobId> {
-    let answers = client.submit(vec![NewJob { ops }]).await?;
-    Ok(answers.into_iter().next().expect("the client has counted them")?)
+    let results = client.submit(vec![NewJob { ops }]).await?;
+    Ok(results.into_iter().next().expect("the client has counted them")?)
 }
 
 /// Submits a job, or with `?plan` returns what the job would do.
@@ -197,29 +207,33 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
         let mut plan = call.client.plan(NewJob { ops }).await?;
         // Hide the nodes: the list can name all of them, since each is asked if it runs the guest.
         if !call.caller.rights.has(Level::List) {
-            plan.ops.iter_mut().for_each(|op| op.nodes.clear());
+            for op in &mut plan.ops {
+                op.nodes.clear();
+            }
         }
         return Ok(crate::v3::json(call, &crate::v3::jobs::plan(plan)));
     }
-    let what = ops.iter().map(OpRequest::input_fields).collect();
-    let submitting = async { Ok(json!(submit_one(&call.client, ops).await?)) };
-    let job = call.change(what, submitting).await?;
+    let details = ops.iter().map(OpRequest::input_fields).collect();
+    let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
+    let job = call.change(details, submission).await?;
     if !call.route.is_version_3() {
         return Ok(answer::python(&job));
     }
-    let answer = answer::bytes(answer::JSON, format!("{}\n", json!({ "job": job })));
-    Ok(answer.with_status(StatusCode::ACCEPTED).with(LOCATION, &format!("/3/jobs/{job}")))
+    let response = answer::bytes(answer::JSON, format!("{}\n", json!({ "job": job })));
+    Ok(response.with_status(StatusCode::ACCEPTED).with(LOCATION, &format!("/3/jobs/{job}")))
 }
 
-pub(crate) async fn handle(call: &Call, form: &JobForm) -> Outcome {
-    // Ganeti answers with a job that fails.
-    let named = call.parameters.first().filter(|_| call.route.is_version_3());
-    if let Some(resource) = named.and_then(|it| Resource::from_word(it.0.strip_suffix("_name")?)) {
+pub(crate) async fn handle(call: &Call, template: &JobForm) -> Outcome {
+    // For an unknown object, version 3 returns 404. Version 2 returns a failing job, as in Ganeti.
+    let target = call.parameters.first().filter(|_| call.route.is_version_3());
+    if let Some(resource) =
+        target.and_then(|parameter| Resource::from_word(parameter.0.strip_suffix("_name")?))
+    {
         call.object(resource, &["uuid"]).await?;
     }
-    match fields(call, form).and_then(|fields| opcode(call, form.op_id, fields)) {
+    match fields(call, template).and_then(|fields| opcode(call, template.op_id, fields)) {
         Ok(op) => submit(call, vec![op]).await,
-        Err(refusal) => Err(crate::dispatch::recorded(call, refusal).await),
+        Err(error) => Err(crate::dispatch::recorded(call, error).await),
     }
 }
 
@@ -238,7 +252,7 @@ async fn run_and_archive(client: Client, op: OpRequest) -> Outcome<Value> {
     while let Some(change) = watch.next(gantry_model::messages::WAIT_MAX).await? {
         last = Some(change);
     }
-    let _stays_listed = client.archive(vec![job]).await;
+    let _best_effort = client.archive(vec![job]).await;
     let last = last.expect("a watch ends with a change");
     let result = last.fault.map_or(Ok(last.results.into_iter().next()), Err)?;
     result.ok_or_else(|| Refusal::unavailable(format!("job {job} was canceled")))

@@ -20,7 +20,8 @@ use crate::auth::rights::Subject;
 
 /// Formats a timestamp as RFC 3339, in UTC.
 pub(crate) fn time(at: Timestamp) -> Value {
-    let at = i64::try_from(at.0).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
+    let at =
+        i64::try_from(at.0).ok().and_then(|micros| jiff::Timestamp::from_microsecond(micros).ok());
     json!(at.map(|at| at.to_string()))
 }
 
@@ -40,7 +41,8 @@ pub(crate) fn equals(field: &str, text: &str) -> Filter {
 }
 
 /// Converts each row to a JSON object with values in Ganeti's format. Missing values are null.
-pub(crate) fn objects(Table { fields, rows, .. }: Table) -> impl Iterator<Item = Value> {
+pub(crate) fn objects(table: Table) -> impl Iterator<Item = Value> {
+    let Table { fields, rows, .. } = table;
     rows.into_iter().map(move |row| {
         let pair =
             |(cell, field): (_, &FieldDef)| (field.name.clone(), compat::value(cell, field.kind));
@@ -69,9 +71,9 @@ pub(crate) fn subject(instance: &Value) -> Subject {
 }
 
 /// Returns the instances that `query` selects.
-pub(crate) async fn subjects_in(client: &Client, asked: &QueryTable) -> Outcome<Vec<Subject>> {
-    let asked = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..asked.clone() };
-    Ok(objects(client.table(&asked).await?).map(|it| subject(&it)).collect())
+pub(crate) async fn subjects_in(client: &Client, query: &QueryTable) -> Outcome<Vec<Subject>> {
+    let query = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..query.clone() };
+    Ok(objects(client.table(&query).await?).map(|row| subject(&row)).collect())
 }
 
 /// Returns the named instances, or all instances if `names` is empty.
@@ -88,17 +90,17 @@ pub(crate) fn lenient(filter: Filter) -> Filter {
     Filter::Not(Box::new(Filter::Not(Box::new(filter))))
 }
 
-pub(crate) fn filter(given: &Value) -> Outcome<Option<Filter>> {
-    serde::Deserialize::deserialize(given).map_err(|why| Refusal::bad(format!("filter: {why}")))
+pub(crate) fn filter(value: &Value) -> Outcome<Option<Filter>> {
+    serde::Deserialize::deserialize(value).map_err(|error| Refusal::bad(format!("filter: {error}")))
 }
 
 /// Queries a table and converts job logs to Ganeti's format, which has only the kind `message`.
-pub(crate) async fn table(client: &Client, asked: &QueryTable) -> Outcome<Table> {
-    let mut table = client.table(asked).await?;
+pub(crate) async fn table(client: &Client, query: &QueryTable) -> Outcome<Table> {
+    let mut table = client.table(query).await?;
     let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
-    for place in Vec::from_iter(logs.map(|(place, _)| place)) {
+    for column in Vec::from_iter(logs.map(|(column, _)| column)) {
         for row in &mut table.rows {
-            let Cell::Value(Value::Array(logs)) = &mut row[place] else { continue };
+            let Cell::Value(Value::Array(logs)) = &mut row[column] else { continue };
             for line in logs.iter_mut().filter_map(Value::as_array_mut).flatten() {
                 if let Some(kind @ ("info" | "warning")) = line[2].as_str() {
                     line[3] = json!(format!(" - {}: {}", kind.to_uppercase(), text(&line[3])));
@@ -116,8 +118,8 @@ fn resource(word: &str) -> Outcome<Resource> {
 }
 
 fn export_fields(names: &[String]) -> Fields {
-    let all = ["export".to_owned(), "node".to_owned()];
-    let names = if names.is_empty() { &all } else { names };
+    let known = ["export".to_owned(), "node".to_owned()];
+    let names = if names.is_empty() { &known } else { names };
     let field = |name: &String| {
         let (title, doc) = match name.as_str() {
             "node" => ("Node", "Node name"),
@@ -126,7 +128,7 @@ fn export_fields(names: &[String]) -> Fields {
         };
         FieldDef { name: name.clone(), title: title.into(), kind: FieldKind::Text, doc: doc.into() }
     };
-    let unknown_fields = names.iter().filter(|name| !all.contains(name)).cloned().collect();
+    let unknown_fields = names.iter().filter(|name| !known.contains(name)).cloned().collect();
     Fields { fields: names.iter().map(field).collect(), unknown_fields }
 }
 
@@ -137,7 +139,7 @@ pub(crate) async fn exports(
     nodes: Vec<String>,
 ) -> Outcome<Table> {
     let nodes = nodes.iter().map(|name| name.parse()).collect::<Result<_, _>>();
-    let found =
+    let pairs =
         crate::submit::ask(client, BackupQuery { nodes: nodes.map_err(Refusal::bad)? }).await?;
     let Fields { fields, unknown_fields } = export_fields(fields);
     let row = |pair: &Value| {
@@ -148,20 +150,20 @@ pub(crate) async fn exports(
         };
         fields.iter().map(cell).collect()
     };
-    let rows = items(&found).iter().map(row).collect();
+    let rows = items(&pairs).iter().map(row).collect();
     Ok(Table { fields, rows, unknown_fields, ..Table::default() })
 }
 
 /// Ganeti's `Query`.
 pub(crate) async fn query(
     client: &Client,
-    what: &str,
+    kind: &str,
     fields: Vec<String>,
     filter: Option<Filter>,
 ) -> Outcome<Value> {
-    if what != "export" {
-        let asked = question(resource(what)?, &fields, Vec::new(), filter);
-        return Ok(compat::table(table(client, &asked).await?));
+    if kind != "export" {
+        let request = question(resource(kind)?, &fields, Vec::new(), filter);
+        return Ok(compat::table(table(client, &request).await?));
     }
     let nodes = filter.as_ref().map(|filter| filter.asks_only_for("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
@@ -171,19 +173,19 @@ pub(crate) async fn query(
 }
 
 /// Ganeti's `QueryFields`.
-pub(crate) async fn fields(client: &Client, what: &str, names: Vec<String>) -> Outcome<Value> {
-    Ok(compat::fields(&match what {
+pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> Outcome<Value> {
+    Ok(compat::fields(&match kind {
         "export" => export_fields(&names),
-        _ => client.fields(resource(what)?, &names).await?,
+        _ => client.fields(resource(kind)?, &names).await?,
     }))
 }
 
 /// Returns the values of a job's `fields`, followed by its status and its log.
 async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<Value>> {
     let fields = Vec::from_iter(fields.iter().map(String::as_str).chain(["status", "oplog"]));
-    let found =
+    let result =
         table(client, &question(Resource::Job, &fields, vec![job.to_string()], None)).await?;
-    let cells = found.rows.into_iter().flatten().zip(found.fields);
+    let cells = result.rows.into_iter().flatten().zip(result.fields);
     let row = Vec::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)));
     match row.last() {
         Some(Value::Array(_)) => Ok(row),
@@ -195,11 +197,13 @@ async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<
 /// if nothing has changed within `timeout`.
 pub(crate) async fn wait_for_job(
     client: &Client,
-    (job, fields): (JobId, &[String]),
-    (known, log_after): (&Value, u64),
-    time: Duration,
+    job: JobId,
+    fields: &[String],
+    known: &Value,
+    log_after: u64,
+    timeout: Duration,
 ) -> Outcome<Option<[Value; 2]>> {
-    let until = Instant::now() + time;
+    let deadline = Instant::now() + timeout;
     loop {
         let mut values = job_row(client, job, fields).await?;
         let logs = values.pop().unwrap_or_default();
@@ -211,24 +215,27 @@ pub(crate) async fn wait_for_job(
         if status.is_final() || !lines.is_empty() || known.as_array() != Some(&values) {
             return Ok(Some([values.into(), lines.into()]));
         }
-        let left = until.saturating_duration_since(Instant::now());
-        if left < Duration::from_millis(10) {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if remaining < Duration::from_millis(10) {
             return Ok(None);
         }
-        await_job(client, (job, status, log_after), left).await;
+        await_job(client, job, status, log_after, remaining).await;
     }
 }
 
 /// Waits until the job's status changes, it logs a line after `log_after`, or `timeout` passes.
 pub(crate) async fn await_job(
     client: &Client,
-    (job, status, log_after): (JobId, JobStatus, u64),
-    time: Duration,
+    job: JobId,
+    status: JobStatus,
+    log_after: u64,
+    timeout: Duration,
 ) {
-    let wait = Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let wait = Millis(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
     let message = WaitJob { job, known: Some(status), log_after, wait };
-    let waited = client.ask(&cluster_path(), &message, time + gantry_client::ATTEMPT_TIMEOUT).await;
-    if !matches!(waited, Ok(Ok(_))) {
+    let result =
+        client.ask(&cluster_path(), &message, timeout + gantry_client::ATTEMPT_TIMEOUT).await;
+    if !matches!(result, Ok(Ok(_))) {
         // The master may be changing. The next query waits for the new one or reports the error.
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -238,12 +245,13 @@ pub(crate) async fn await_job(
 /// action and reason trail.
 pub(crate) fn job_filter(
     uuid: Option<&str>,
-    [priority, predicates, action, trail]: [&Value; 4],
+    parts: [&Value; 4],
     author: &str,
 ) -> Outcome<(FilterUuid, ChangeQueue)> {
+    let [priority, predicates, action, trail] = parts;
     let uuid = uuid.map_or(Ok(FilterUuid(uuid::Uuid::new_v4())), str::parse);
     let uuid = uuid.map_err(|_| Refusal::bad("Unable to parse UUID"))?;
-    let or = |value: &Value, default: &str| {
+    let text_or = |value: &Value, default: &str| {
         if value.is_null() { default.to_owned() } else { text(value) }
     };
     let trail: Option<Vec<(String, String, u64)>> = serde::Deserialize::deserialize(trail)
@@ -251,17 +259,17 @@ pub(crate) fn job_filter(
     let trail = trail.into_iter().flatten();
     let trail =
         trail.map(|(source, text, at_ns)| gantry_model::reasons::Reason { source, text, at_ns });
-    let own = crate::submit::reason(gantry_model::messages::USER_SOURCE, author);
+    let author_entry = crate::submit::reason(gantry_model::messages::USER_SOURCE, author);
     let filter = JobFilter {
         uuid,
-        priority: or(priority, "0")
+        priority: text_or(priority, "0")
             .parse()
             .map_err(|_| Refusal::bad("priority must be 0 or more"))?,
         // The master sets the watermark.
         watermark: JobId(0),
-        predicates: or(predicates, "[]").parse().map_err(Refusal::bad)?,
-        action: or(action, "CONTINUE").parse().map_err(Refusal::bad)?,
-        reason: trail.chain([own]).collect(),
+        predicates: text_or(predicates, "[]").parse().map_err(Refusal::bad)?,
+        action: text_or(action, "CONTINUE").parse().map_err(Refusal::bad)?,
+        reason: trail.chain([author_entry]).collect(),
     };
     Ok((uuid, ChangeQueue::SetFilter(Box::new(filter))))
 }

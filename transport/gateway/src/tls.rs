@@ -44,10 +44,11 @@ impl Tls {
 
     /// Reloads a changed file. If the new file is invalid, the previous certificate stays in use.
     pub(crate) fn acceptor(&self) -> Result<TlsAcceptor, String> {
-        let read = |path: &Path, pem: io::Result<Vec<u8>>, last: Option<&Result<_, _>>| {
-            pem.map_err(Into::into).and_then(|pem| acceptor(&pem)).or_else(|why| {
-                let text = format!("{} must have a key and its certificate: {why}", path.display());
-                last.inspect(|_| tracing::error!("{text}")).cloned().unwrap_or(Err(text))
+        let read = |path: &Path, pem: io::Result<Vec<u8>>, previous: Option<&Result<_, _>>| {
+            pem.map_err(Into::into).and_then(|pem| acceptor(&pem)).or_else(|error| {
+                let text =
+                    format!("{} must have a key and its certificate: {error}", path.display());
+                previous.inspect(|_| tracing::error!("{text}")).cloned().unwrap_or(Err(text))
             })
         };
         Result::clone(&self.0.get(read))
@@ -70,9 +71,9 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
 /// # Errors
 /// [`GatewayError::Input`] if the certificate or its key is missing or unusable.
 pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
-    let needs = "it needs a certificate with its unencrypted key, which must be ECDSA, Ed25519, or \
+    let hint = "it needs a certificate with its unencrypted key, which must be ECDSA, Ed25519, or \
                  RSA with at least 2048 bits";
-    acceptor(pem).map(drop).map_err(|why| GatewayError::Input(format!("{needs} ({why})")))
+    acceptor(pem).map(drop).map_err(|error| GatewayError::Input(format!("{hint} ({error})")))
 }
 
 /// Creates a key and a self-signed certificate in PEM for the cluster, loopback and `hosts`.
@@ -80,8 +81,8 @@ pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
 /// # Errors
 /// [`GatewayError::Input`] if a name is not valid in a certificate.
 pub fn new_certificate(cluster: &Cluster, hosts: Vec<String>) -> Result<String, GatewayError> {
-    let unable = |why| GatewayError::Input(format!("cannot create a certificate: {why}"));
-    self_signed(cluster, hosts).map_err(unable)
+    let to_error = |error| GatewayError::Input(format!("cannot create a certificate: {error}"));
+    self_signed(cluster, hosts).map_err(to_error)
 }
 
 fn self_signed(cluster: &Cluster, hosts: Vec<String>) -> Result<String, rcgen::Error> {

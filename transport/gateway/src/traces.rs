@@ -51,8 +51,8 @@ struct Open {
 }
 
 fn attributes<'a>(pairs: impl IntoIterator<Item = (String, &'a str)>) -> Value {
-    let one = |(key, value)| json!({ "key": key, "value": { "stringValue": value } });
-    pairs.into_iter().map(one).collect()
+    let attribute = |(key, value)| json!({ "key": key, "value": { "stringValue": value } });
+    pairs.into_iter().map(attribute).collect()
 }
 
 impl TraceExport {
@@ -61,31 +61,33 @@ impl TraceExport {
     /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_SERVICE_NAME` have their usual meaning.
     #[must_use]
     pub fn from_environment(service: &str) -> Option<Self> {
-        let var =
-            |name: &str| std::env::var(format!("OTEL_{name}")).ok().filter(|it| !it.is_empty());
-        let below = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
-        let url =
-            var("EXPORTER_OTLP_TRACES_ENDPOINT").or(var("EXPORTER_OTLP_ENDPOINT").map(below))?;
+        let var = |name: &str| {
+            std::env::var(format!("OTEL_{name}")).ok().filter(|value| !value.is_empty())
+        };
+        let traces_url = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
+        let url = var("EXPORTER_OTLP_TRACES_ENDPOINT")
+            .or(var("EXPORTER_OTLP_ENDPOINT").map(traces_url))?;
         let headers = var("EXPORTER_OTLP_HEADERS").unwrap_or_default();
         let host = nix::unistd::gethostname().unwrap_or_default();
         let service = var("SERVICE_NAME").unwrap_or(service.to_owned());
-        let about = [("service.name", &*service), ("host.name", &host.to_string_lossy())];
-        let resource = json!({ "attributes": attributes(about.map(|(a, b)| (a.to_owned(), b))) });
+        let identity = [("service.name", &*service), ("host.name", &host.to_string_lossy())];
+        let identity = attributes(identity.map(|(key, value)| (key.to_owned(), value)));
+        let resource = json!({ "attributes": identity });
         let (sender, spans) = sync_channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("traces".into());
-        thread.spawn(move || send(&spans, (&url, &headers), &resource)).ok()?;
+        thread.spawn(move || send(&spans, &url, &headers, &resource)).ok()?;
         Some(Self(sender))
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "this thread does nothing else")]
-fn send(spans: &Receiver<Value>, (url, headers): (&str, &str), resource: &Value) {
+fn send(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Value) {
     let agent = crate::outbound::agent();
     let mut has_failed = false;
     while let Ok(first) = spans.recv() {
         std::thread::sleep(BATCH_TIME);
-        let all = Value::from_iter([first].into_iter().chain(spans.try_iter().take(WAITING_MAX)));
-        let scopes = json!([{ "scope": { "name": "gantry" }, "spans": all }]);
+        let batch = Value::from_iter([first].into_iter().chain(spans.try_iter().take(WAITING_MAX)));
+        let scopes = json!([{ "scope": { "name": "gantry" }, "spans": batch }]);
         let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
         let mut request = agent.post(url).content_type(crate::answer::JSON);
         for (name, value) in headers.split(',').filter_map(|pair| pair.split_once('=')) {
@@ -93,20 +95,21 @@ fn send(spans: &Receiver<Value>, (url, headers): (&str, &str), resource: &Value)
             request = request.header(name.trim(), &*value);
         }
         let failure = match request.send(body.to_string()) {
-            Ok(answer) => {
-                Some(answer.status()).filter(|it| !it.is_success()).map(|it| it.to_string())
-            }
+            Ok(response) => Some(response.status())
+                .filter(|status| !status.is_success())
+                .map(|status| status.to_string()),
             Err(error) => Some(error.to_string()),
         };
-        if let Some(why) = failure.as_ref().filter(|_| !has_failed) {
-            tracing::warn!(why, "the collector does not take traces; they are dropped");
+        if let Some(reason) = failure.as_ref().filter(|_| !has_failed) {
+            tracing::warn!(reason, "the collector does not take traces; they are dropped");
         }
         has_failed = failure.is_some();
     }
 }
 
 /// Returns the trace, span and parent IDs for a span that has its own `trace` field.
-fn place(kind: &str, Fields(fields): &Fields) -> Option<(String, Option<String>, Option<String>)> {
+fn place(kind: &str, fields: &Fields) -> Option<(String, Option<String>, Option<String>)> {
+    let fields = &fields.0;
     let trace = fields.get("trace")?.parse::<uuid::Uuid>().ok()?.simple().to_string();
     let request = trace[..16].to_owned();
     let job = |text: &str| Some(format!("{:016x}", text.split('.').next()?.parse::<u64>().ok()?));
@@ -118,21 +121,22 @@ fn place(kind: &str, Fields(fields): &Fields) -> Option<(String, Option<String>,
 }
 
 impl<S: tracing::Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceExport {
-    fn on_new_span(&self, given: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let (Some(span), mut fields) = (context.span(id), Fields::default()) else { return };
-        given.record(&mut fields);
+    fn on_new_span(&self, attrs: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        let Some(span) = context.span(id) else { return };
+        let mut fields = Fields::default();
+        attrs.record(&mut fields);
         let inherited = || {
-            span.scope().skip(1).find_map(|outer| {
-                let extensions = outer.extensions();
-                let outer = extensions.get::<Open>()?;
-                Some((outer.trace.clone(), None, Some(outer.id.clone())))
+            span.scope().skip(1).find_map(|ancestor| {
+                let extensions = ancestor.extensions();
+                let ancestor = extensions.get::<Open>()?;
+                Some((ancestor.trace.clone(), None, Some(ancestor.id.clone())))
             })
         };
         let Some((trace, id, parent)) = place(span.name(), &fields).or_else(inherited) else {
             return;
         };
         let id = id.unwrap_or_else(|| crate::secret().split_off(48));
-        let began_us = fields.0.remove("began_us").and_then(|it| it.parse().ok());
+        let began_us = fields.0.remove("began_us").and_then(|text| text.parse().ok());
         let began_us = began_us.unwrap_or(crate::now().0);
         span.extensions_mut().insert(Open { trace, id, parent, began_us, fields });
     }
@@ -153,20 +157,20 @@ impl<S: tracing::Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceExport {
     }
 }
 
-fn finished(
-    kind: &str,
-    Open { trace, id, parent, began_us, fields: Fields(mut fields) }: Open,
-) -> Value {
+fn finished(kind: &str, span: Open) -> Value {
+    let Open { trace, id, parent, began_us, fields: Fields(mut fields) } = span;
     let name = fields.remove("name").or(fields.remove("call")).unwrap_or_default();
     // Link to the caller's trace instead of continuing it, because our trace IDs identify requests.
     let link = fields.remove("traceparent").and_then(|header| {
         let [_, trace, span, _] = Vec::from_iter(header.split('-'))[..] else { return None };
-        let is_id =
-            |id: &str, length| id.len() == length && id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_id = |id: &str, length| {
+            id.len() == length && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        };
         (is_id(trace, 32) && is_id(span, 16)).then(|| json!({ "traceId": trace, "spanId": span }))
     });
     fields.remove("trace");
-    let has_failed = fields.get("status").is_some_and(|it| it == "error" || it.starts_with('5'));
+    let has_failed =
+        fields.get("status").is_some_and(|status| status == "error" || status.starts_with('5'));
     let fields = fields.iter().map(|(key, value)| (format!("gantry.{key}"), &**value));
     json!({
         "traceId": trace,

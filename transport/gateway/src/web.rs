@@ -48,7 +48,10 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     let path = request.uri().path();
     let headers = request.headers();
     let accepts = |name: HeaderName, word| {
-        headers.get(name).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(word))
+        headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .is_some_and(|value| value.contains(word))
     };
     if request.method() != Method::GET {
         return None;
@@ -57,7 +60,8 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
         return Some(answer::empty(StatusCode::SEE_OTHER).with(header::LOCATION, "/ui/"));
     }
-    let name = Some(path.strip_prefix("/ui/")?).filter(|it| !it.is_empty()).unwrap_or("index.html");
+    let name =
+        Some(path.strip_prefix("/ui/")?).filter(|name| !name.is_empty()).unwrap_or("index.html");
     let File { content, prepared, .. } = FILES.iter().find(|file| file.name == name)?;
     let media_type = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
@@ -67,16 +71,16 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
         _ => "text/plain; charset=utf-8",
     };
     let tag = || format!("\"{}\"", gantry_wire::hex(&crate::sha256(&[content])[..12]));
-    let (tag, packed) = prepared.get_or_init(|| (tag(), gzip(content)));
-    let answer = crate::v3::unless_known(headers, tag, || {
+    let (tag, gzipped) = prepared.get_or_init(|| (tag(), gzip(content)));
+    let response = crate::v3::unless_known(headers, tag, || {
         if accepts(header::ACCEPT_ENCODING, "gzip") {
-            answer::bytes(media_type, packed.clone()).with(header::CONTENT_ENCODING, "gzip")
+            answer::bytes(media_type, gzipped.clone()).with(header::CONTENT_ENCODING, "gzip")
         } else {
             answer::bytes(media_type, *content)
         }
     });
     Some(
-        answer
+        response
             .with(header::VARY, "Accept-Encoding")
             .with(header::CONTENT_SECURITY_POLICY, POLICY)
             .with(header::REFERRER_POLICY, "same-origin"),

@@ -98,7 +98,9 @@ pub(crate) struct Access {
     sessions: Mutex<HashMap<[u8; 32], (Instant, Caller)>>,
     /// Verified logins, keyed by the hash of the credentials.
     verified: Mutex<HashMap<[u8; 32], Caller>>,
-    verifying: [Arc<Semaphore>; 2],
+    password_verifications: Arc<Semaphore>,
+    /// Separate from passwords, so that a hanging OIDC provider cannot block local users.
+    token_verifications: Arc<Semaphore>,
     /// Hashes of credentials that await verification and are already counted as a guess.
     waiting: Mutex<HashSet<[u8; 32]>>,
     /// Failed logins per address and user name.
@@ -108,8 +110,10 @@ pub(crate) struct Access {
     /// Audit log entries for denied requests, per address.
     refusals: Throttle<IpAddr>,
     /// Changes per user with write access.
-    changes: [Throttle<String>; 2],
-    places: Mutex<HashMap<(String, bool), Places>>,
+    writer_changes: Throttle<String>,
+    /// Changes per user without write access.
+    other_changes: Throttle<String>,
+    permits: Mutex<HashMap<(String, bool), Places>>,
 }
 
 /// Removes a hash from the set of pending credentials when dropped.
@@ -141,7 +145,7 @@ fn wrong_login() -> Refusal {
 
 impl Access {
     pub(crate) fn new(options: &Options) -> Result<Self, GatewayError> {
-        let oidc = options.oidc.clone().map(|it| Oidc::new(it, &options.directory));
+        let oidc = options.oidc.clone().map(|oidc| Oidc::new(oidc, &options.directory));
         let users = Watched::new(options.directory.join(users::FILE));
         if options.listen.is_some() {
             // Log problems with the users file at startup, not only at the first login.
@@ -157,38 +161,41 @@ impl Access {
             allows_anonymous,
             sessions: Mutex::default(),
             verified: Mutex::default(),
-            verifying: [(); 2].map(|()| Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE))),
+            password_verifications: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
+            token_verifications: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
             waiting: Mutex::default(),
             guesses: Throttle::new(10, Duration::from_secs(6)),
             all_guesses: Throttle::new(100, Duration::from_secs(1)),
             refusals: Throttle::new(1_000, Duration::from_secs(1)),
-            changes: [
-                Throttle::new(2_000, Duration::from_millis(5)),
-                Throttle::new(100, Duration::from_secs(1)),
-            ],
-            places: Mutex::default(),
+            writer_changes: Throttle::new(2_000, Duration::from_millis(5)),
+            other_changes: Throttle::new(100, Duration::from_secs(1)),
+            permits: Mutex::default(),
         }
     }
 
     /// Authenticates a request by its `Authorization` header or its session cookie.
     pub(crate) async fn identify(&self, headers: &HeaderMap, from: IpAddr) -> Outcome<Caller> {
-        let given = headers.get(AUTHORIZATION).map(|it| it.to_str().unwrap_or_default());
-        if let Some((scheme, rest)) = given.map(|it| it.split_once(' ').unwrap_or((it, ""))) {
+        let header = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
+        if let Some((scheme, rest)) =
+            header.map(|value| value.split_once(' ').unwrap_or((value, "")))
+        {
             if scheme.eq_ignore_ascii_case("bearer") {
                 return self.by_token(rest.trim(), from).await;
             }
             let (name, password) = basic(headers).ok_or_else(wrong_login)?;
             return self.by_password(&name, &password, from).await;
         }
-        let key = cookie(headers, SESSION_COOKIE).map(|it| sha256(&[it.as_bytes()]));
-        let known = key.and_then(|key| lock(&self.sessions).get(&key).map(|(_, it)| it.clone()));
-        self.again(&known.unwrap_or_else(Caller::nobody)).await
+        let key = cookie(headers, SESSION_COOKIE).map(|token| sha256(&[token.as_bytes()]));
+        let caller =
+            key.and_then(|key| lock(&self.sessions).get(&key).map(|(_, caller)| caller.clone()));
+        self.again(&caller.unwrap_or_else(Caller::nobody)).await
     }
 
     /// Checks that the login is still valid and returns the caller with its current rights.
     pub(crate) async fn again(&self, caller: &Caller) -> Outcome<Caller> {
         let ended = || Refusal::unauthorized("the login has ended; log in again");
-        let is_open = |key| lock(&self.sessions).get(key).is_some_and(|it| it.0 > Instant::now());
+        let is_open =
+            |key| lock(&self.sessions).get(key).is_some_and(|(expiry, _)| *expiry > Instant::now());
         if !caller.session.as_ref().is_none_or(is_open) {
             return Err(ended());
         }
@@ -196,17 +203,16 @@ impl Access {
             (Proof::Anonymous, _) if self.allows_anonymous => Rights::of_anyone(),
             (Proof::Password(password), _) => {
                 let users = self.users.get(Users::read);
-                let known = users.local.get(&caller.name).filter(|(own, _)| own == password);
-                known.ok_or_else(ended)?.1.clone()
+                let user = users.local.get(&caller.name).filter(|(stored, _)| stored == password);
+                user.ok_or_else(ended)?.1.clone()
             }
             (Proof::Provider(grant), Some(oidc)) => {
                 let names = oidc.names(grant).await?;
                 let users = self.users.get(Users::read);
                 let mut rights = Rights::default();
-                names
-                    .iter()
-                    .filter_map(|it| users.of_provider.get(it))
-                    .for_each(|it| rights.add(it));
+                for granted in names.iter().filter_map(|name| users.of_provider.get(name)) {
+                    rights.add(granted);
+                }
                 if rights.highest().is_none() {
                     let text = format!("{} has no rights in this cluster", caller.name);
                     return Err(Refusal::forbidden(text));
@@ -223,9 +229,11 @@ impl Access {
     fn begin_guess(&self, name: &str, from: IpAddr) -> Outcome<impl FnOnce() + '_> {
         let key = (site_of(from), sha256(&[name.as_bytes()]));
         // The per-address limit comes first, so that one address cannot fill the table with names.
-        let is_free = self.all_guesses.take(&key.0);
-        if !(is_free && self.guesses.take(&key)) {
-            is_free.then(|| self.all_guesses.give_back(&key.0));
+        let is_address_allowed = self.all_guesses.take(&key.0);
+        if !(is_address_allowed && self.guesses.take(&key)) {
+            if is_address_allowed {
+                self.all_guesses.give_back(&key.0);
+            }
             return Err(Refusal::too_many(
                 "too many failed logins from this address; wait a few seconds",
             ));
@@ -239,44 +247,55 @@ impl Access {
     /// Verifies credentials with `check`, unless they are cached and still valid.
     async fn verify<F: Future<Output = Outcome<Caller>>>(
         &self,
-        ([name, secret], from): ([&str; 2], IpAddr),
+        name: &str,
+        secret: &str,
+        from: IpAddr,
         check: impl FnOnce(OwnedSemaphorePermit) -> F,
     ) -> Outcome<Caller> {
         let key = sha256(&[name.as_bytes(), secret.as_bytes()]);
-        let known = async || {
+        let find_cached = async || {
             let caller = lock(&self.verified).get(&key).cloned();
             match caller {
                 Some(caller) => match self.again(&caller).await {
-                    Err(refusal) if refusal.code == "unauthorized" => Ok(None),
-                    again => again.map(Some),
+                    Err(error) if error.code == "unauthorized" => Ok(None),
+                    result => result.map(Some),
                 },
                 None => Ok(None),
             }
         };
-        let has_succeeded = self.begin_guess(name, from)?;
-        if let Some(caller) = known().await? {
-            has_succeeded();
+        let refund_guess = self.begin_guess(name, from)?;
+        if let Some(caller) = find_cached().await? {
+            refund_guess();
             return Ok(caller);
         }
         // The guess stays counted if the client disconnects, because the delay has told it that the
         // credentials are not cached. Concurrent requests with the same credentials count once.
-        let first = lock(&self.waiting).insert(key).then(|| Waiting(&self.waiting, key));
-        let counted = match first {
-            Some(_) => Some(has_succeeded),
+        let pending_guard = lock(&self.waiting).insert(key).then(|| Waiting(&self.waiting, key));
+        let counted = match pending_guard {
+            Some(_) => Some(refund_guess),
             None => {
-                has_succeeded();
+                refund_guess();
                 None
             }
         };
-        let turns = Arc::clone(&self.verifying[usize::from(name.starts_with(':'))]);
-        let turn = turns.acquire_owned().await.map_err(Refusal::internal)?;
-        if let Some(caller) = known().await? {
-            counted.into_iter().for_each(|has_succeeded| has_succeeded());
+        let permits = if name.starts_with(':') {
+            &self.token_verifications
+        } else {
+            &self.password_verifications
+        };
+        let permit = Arc::clone(permits).acquire_owned().await.map_err(Refusal::internal)?;
+        if let Some(caller) = find_cached().await? {
+            if let Some(refund_guess) = counted {
+                refund_guess();
+            }
             return Ok(caller);
         }
-        let has_succeeded = counted.map_or_else(|| self.begin_guess(name, from), Ok)?;
-        let caller = check(turn).await?;
-        has_succeeded();
+        let refund_guess = match counted {
+            Some(refund_guess) => refund_guess,
+            None => self.begin_guess(name, from)?,
+        };
+        let caller = check(permit).await?;
+        refund_guess();
         {
             let mut verified = lock(&self.verified);
             if verified.len() >= VERIFIED_MAX {
@@ -290,39 +309,45 @@ impl Access {
     pub(crate) async fn by_password(
         &self,
         name: &str,
-        given: &str,
+        candidate: &str,
         from: IpAddr,
     ) -> Outcome<Caller> {
         if name.contains(':') {
             return Err(wrong_login());
         }
-        let check = async |turn: OwnedSemaphorePermit| {
+        let check = async |permit: OwnedSemaphorePermit| {
             let users = self.users.get(Users::read);
-            let own = users.local.get(name).map(|(password, _)| password);
-            // Each name takes as long as the slowest, whether it is known or not.
-            let any =
-                users.local.values().map(|(it, _)| it).find(|it| matches!(it, Password::Argon2(_)));
-            let password = own.or(any).ok_or_else(wrong_login)?.clone();
-            let words = (name.to_owned(), given.to_owned());
-            let slow = any.filter(|_| !matches!(password, Password::Argon2(_))).cloned();
-            // The hashing cannot be abandoned, so it keeps its turn if the client hangs up.
-            let checking = move || {
-                std::hint::black_box(slow.map(|it| it.is(&words.0, &words.1)));
-                (password.is(&words.0, &words.1), turn)
+            let stored = users.local.get(name).map(|(password, _)| password);
+            // Always compute an Argon2 hash if any user has one, so that the response time does
+            // not reveal whether the name exists.
+            let any_argon2 = users
+                .local
+                .values()
+                .map(|(password, _)| password)
+                .find(|password| matches!(password, Password::Argon2(_)));
+            let password = stored.or(any_argon2).ok_or_else(wrong_login)?.clone();
+            let user = name.to_owned();
+            let attempt = candidate.to_owned();
+            let decoy = any_argon2.filter(|_| !matches!(password, Password::Argon2(_))).cloned();
+            // Hashing cannot be canceled, so it keeps its permit even if the client disconnects.
+            let compare = move || {
+                std::hint::black_box(decoy.map(|decoy| decoy.is(&user, &attempt)));
+                (password.is(&user, &attempt), permit)
             };
-            let is_right = tokio::task::spawn_blocking(checking).await.is_ok_and(|it| it.0);
-            let password = own.filter(|_| is_right).ok_or_else(wrong_login)?;
+            let is_correct =
+                tokio::task::spawn_blocking(compare).await.is_ok_and(|result| result.0);
+            let password = stored.filter(|_| is_correct).ok_or_else(wrong_login)?;
             Ok(Caller::new(name.to_owned(), Proof::Password(password.clone())))
         };
-        self.verify(([name, given], from), check).await
+        self.verify(name, candidate, from, check).await
     }
 
     async fn by_token(&self, token: &str, from: IpAddr) -> Outcome<Caller> {
-        let absent = || Refusal::unauthorized("this gateway has no OIDC provider");
-        let oidc = self.oidc.as_ref().ok_or_else(absent)?;
-        let check = async |_turn| Ok(Self::of_grant(oidc.accept(token).await?));
+        let no_provider = || Refusal::unauthorized("this gateway has no OIDC provider");
+        let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
+        let check = async |_permit| Ok(Self::of_grant(oidc.accept(token).await?));
         // `by_password` rejects names with a colon, so a password is never mistaken for a token.
-        self.verify(([&format!(":{token}"), ""], from), check).await
+        self.verify(&format!(":{token}"), "", from, check).await
     }
 
     /// Authenticates a user who returns from the OIDC provider with an authorization code.
@@ -331,9 +356,9 @@ impl Access {
         grant: impl Future<Output = Outcome<Grant>>,
         from: IpAddr,
     ) -> Outcome<Caller> {
-        let has_succeeded = self.begin_guess(":code", from)?;
+        let refund_guess = self.begin_guess(":code", from)?;
         let caller = self.again(&Self::of_grant(grant.await?)).await?;
-        has_succeeded();
+        refund_guess();
         Ok(caller)
     }
 
@@ -346,14 +371,14 @@ impl Access {
         let token = crate::secret();
         let now = Instant::now();
         let key = sha256(&[token.as_bytes()]);
-        let mut all = lock(&self.sessions);
-        all.retain(|_, (end, _)| *end > now);
-        let own = || all.iter().filter(|(_, (_, it))| it.name == caller.name);
-        let oldest = own().min_by_key(|(_, (end, _))| *end).map(|(key, _)| *key);
-        if let Some(oldest) = oldest.filter(|_| own().count() >= SESSIONS_MAX) {
-            all.remove(&oldest);
+        let mut sessions = lock(&self.sessions);
+        sessions.retain(|_, (expiry, _)| *expiry > now);
+        let user_sessions = || sessions.iter().filter(|(_, (_, owner))| owner.name == caller.name);
+        let oldest = user_sessions().min_by_key(|(_, (expiry, _))| *expiry).map(|(key, _)| *key);
+        if let Some(oldest) = oldest.filter(|_| user_sessions().count() >= SESSIONS_MAX) {
+            sessions.remove(&oldest);
         }
-        all.insert(key, (now + SESSION_TIME, Caller { session: Some(key), ..caller.clone() }));
+        sessions.insert(key, (now + SESSION_TIME, Caller { session: Some(key), ..caller.clone() }));
         format!("{SESSION_COOKIE}={token}; Path=/; Secure; HttpOnly; SameSite=Strict")
     }
 
@@ -380,14 +405,19 @@ impl Access {
 
     /// Counts a change or a read-only job against the user's rate limit.
     pub(crate) fn count_change(&self, caller: &Caller) -> Outcome<()> {
-        if self.changes[usize::from(!caller.rights.has(Level::Write))].take(&caller.name) {
+        let throttle = if caller.rights.has(Level::Write) {
+            &self.writer_changes
+        } else {
+            &self.other_changes
+        };
+        if throttle.take(&caller.name) {
             Ok(())
         } else {
             Err(Refusal::too_many("too many changes in a short time; slow down"))
         }
     }
 
-    fn places<T>(&self, caller: &Caller, pick: impl FnOnce(&Places) -> T) -> T {
+    fn with_permits<T>(&self, caller: &Caller, pick: impl FnOnce(&Places) -> T) -> T {
         // The master allows 128 concurrent queries per client, and no user may use them all.
         let is_trusted = caller.rights.has(Level::Read);
         let (n_requests, n_streams) = if is_trusted { (16, 4_096) } else { (4, 64) };
@@ -395,19 +425,20 @@ impl Access {
             requests: Arc::new(Semaphore::new(n_requests)),
             streams: Arc::new(Semaphore::new(n_streams)),
         };
-        pick(lock(&self.places).entry((caller.name.clone(), is_trusted)).or_insert_with(new))
+        pick(lock(&self.permits).entry((caller.name.clone(), is_trusted)).or_insert_with(new))
     }
 
     /// Waits until the user is below the limit of concurrent requests.
     pub(crate) async fn turn(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
-        let turns = self.places(caller, |it| Arc::clone(&it.requests));
-        turns.acquire_owned().await.map_err(Refusal::internal)
+        let semaphore = self.with_permits(caller, |permits| Arc::clone(&permits.requests));
+        semaphore.acquire_owned().await.map_err(Refusal::internal)
     }
 
     /// Takes a permit for an event stream, a console or a long-polling request.
     pub(crate) fn stream(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
-        let place = self.places(caller, |it| Arc::clone(&it.streams)).try_acquire_owned();
-        place.map_err(|_| Refusal::too_many("this user has too many open streams"))
+        let permit =
+            self.with_permits(caller, |permits| Arc::clone(&permits.streams)).try_acquire_owned();
+        permit.map_err(|_| Refusal::too_many("this user has too many open streams"))
     }
 }
 
@@ -418,14 +449,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_guess_counts_although_its_client_hangs_up_before_its_turn() {
+    async fn guess_counts_even_if_client_disconnects_before_verification() {
         let access = Access::with(Watched::new("absent".into()), None, false);
-        let _busy = access.verifying[0].acquire_many(VERIFICATIONS_AT_ONCE as u32).await;
+        let _busy = access.password_verifications.acquire_many(VERIFICATIONS_AT_ONCE as u32).await;
         let guess = |n: u8| {
             let password = n.to_string();
             let from = IpAddr::from([192, 0, 2, 1]);
-            let answer = access.by_password("ann", &password, from).now_or_never();
-            answer.and_then(Result::err).map(|refusal| refusal.code)
+            let result = access.by_password("ann", &password, from).now_or_never();
+            result.and_then(Result::err).map(|error| error.code)
         };
         assert_eq!(Vec::from_iter((0..10).map(guess)), [None; 10]);
         assert_eq!(guess(10), Some("too_many_requests"));

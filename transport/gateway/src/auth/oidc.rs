@@ -72,29 +72,33 @@ fn encoded(pairs: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
-fn invalid(why: &str) -> Refusal {
-    Refusal::unauthorized(format!("the token is not accepted: {why}"))
+fn invalid(reason: &str) -> Refusal {
+    Refusal::unauthorized(format!("the token is not accepted: {reason}"))
 }
 
 fn is_among(audience: &Value, client: &str) -> bool {
-    audience == client || audience.as_array().is_some_and(|all| all.iter().any(|it| it == client))
+    audience == client
+        || audience.as_array().is_some_and(|entries| entries.iter().any(|entry| entry == client))
 }
 
 /// Returns the subject of an ID token after checking that it was issued for this login.
 fn subject_of(token: &str, options: &OidcOptions, nonce: &str, now_s: u64) -> Outcome<String> {
     let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    let claims: Value = payload.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
+    let claims: Value =
+        payload.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
     let client = options.client_id.as_str();
     let checks = [
         (claims["iss"] == options.issuer, "it is from another issuer"),
         (is_among(&claims["aud"], client), "it is for another client"),
         (claims["azp"].is_null() || claims["azp"] == client, "it is for another client"),
-        (claims["exp"].as_f64().is_some_and(|end| end > now_s as f64), "it has expired"),
+        (claims["exp"].as_f64().is_some_and(|expiry| expiry > now_s as f64), "it has expired"),
         (claims["nonce"] == nonce, "it is for another login"),
     ];
-    checks
-        .into_iter()
-        .try_for_each(|(holds, why)| holds.then_some(()).ok_or_else(|| invalid(why)))?;
+    for (is_valid, reason) in checks {
+        if !is_valid {
+            return Err(invalid(reason));
+        }
+    }
     claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid("it names no user"))
 }
 
@@ -104,10 +108,11 @@ fn names_in(claims: &Value, user_claim: &str) -> Outcome<Vec<String>> {
         return Err(invalid("the provider has not verified the e-mail address"));
     }
     // A user who could choose the name `@admins` would otherwise have the rights of that group.
-    let user = claims[user_claim].as_str().filter(|it| !it.is_empty() && !it.starts_with('@'));
+    let user =
+        claims[user_claim].as_str().filter(|name| !name.is_empty() && !name.starts_with('@'));
     let user = user.ok_or_else(|| invalid(&format!("it has no usable claim {user_claim:?}")))?;
     let groups = claims["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    Ok(std::iter::once(user.to_owned()).chain(groups.map(|it| format!("@{it}"))).collect())
+    Ok(std::iter::once(user.to_owned()).chain(groups.map(|group| format!("@{group}"))).collect())
 }
 
 impl Oidc {
@@ -120,7 +125,7 @@ impl Oidc {
         let path = directory.join("oidc-secret");
         let secret = std::fs::read_to_string(&path).map_err(GatewayError::file(&path))?;
         let [id, secret] = [&options.client_id, secret.trim()]
-            .map(|it| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>());
+            .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
         let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
         Ok(Self {
             options,
@@ -131,29 +136,35 @@ impl Oidc {
     }
 
     /// Sends a GET, or a POST if there is a form. Returns `None` if the provider rejects it.
-    async fn ask(&self, url: &str, login: &str, form: Option<String>) -> Outcome<Option<Value>> {
+    async fn ask(
+        &self,
+        url: &str,
+        authorization: &str,
+        form: Option<String>,
+    ) -> Outcome<Option<Value>> {
         let agent = self.agent.clone();
         let url = url.to_owned();
-        let login = login.to_owned();
-        let asking = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-            let mut answer = match form {
+        let authorization = authorization.to_owned();
+        let send_request = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
+            let mut response = match form {
                 Some(form) => agent
                     .post(&url)
-                    .header("authorization", login)
+                    .header("authorization", authorization)
                     .content_type("application/x-www-form-urlencoded")
                     .send(form),
-                None if login.is_empty() => agent.get(&url).call(),
-                None => agent.get(&url).header("authorization", login).call(),
+                None if authorization.is_empty() => agent.get(&url).call(),
+                None => agent.get(&url).header("authorization", authorization).call(),
             }?;
-            let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
-            match answer.status().as_u16() {
+            let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+            match response.status().as_u16() {
                 200 => Ok(Some(serde_json::from_slice(&body)?)),
                 400 | 401 | 403 => Ok(None),
                 status => Err(format!("status {status} from {url}").into()),
             }
         };
-        let answer = tokio::task::spawn_blocking(asking).await.map_err(Refusal::internal)?;
-        answer.map_err(|error| {
+        let response =
+            tokio::task::spawn_blocking(send_request).await.map_err(Refusal::internal)?;
+        response.map_err(|error| {
             tracing::warn!(%error, "the OIDC provider does not answer");
             Refusal::unavailable("the OIDC provider does not answer")
         })
@@ -163,12 +174,14 @@ impl Oidc {
         let issuer = &self.options.issuer;
         let discover = || async {
             let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-            let document = self.ask(&url, "", None).await?.filter(|it| it["issuer"] == *issuer);
+            let document =
+                self.ask(&url, "", None).await?.filter(|document| document["issuer"] == *issuer);
             document.ok_or_else(|| Refusal::unavailable("the OIDC provider has another issuer"))
         };
         let url = self.discovered.get_or_try_init(discover).await?[name].as_str();
-        let absent = || Refusal::unavailable(format!("the OIDC provider has no {name} with https"));
-        url.filter(|url| is_secure(url)).ok_or_else(absent)
+        let missing =
+            || Refusal::unavailable(format!("the OIDC provider has no {name} with https"));
+        url.filter(|url| is_secure(url)).ok_or_else(missing)
     }
 
     async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Outcome<Option<Value>> {
@@ -220,14 +233,14 @@ impl Oidc {
 
     /// Accepts a bearer token whose client or audience is the gateway.
     pub(super) async fn accept(&self, token: &str) -> Outcome<Grant> {
-        let about = self.post("introspection_endpoint", &[("token", token)]).await?;
-        let about = about.filter(|it| it["active"] == true);
-        let about = about.ok_or_else(|| invalid("it has expired, was revoked, or is unknown"))?;
+        let info = self.post("introspection_endpoint", &[("token", token)]).await?;
+        let info = info.filter(|info| info["active"] == true);
+        let info = info.ok_or_else(|| invalid("it has expired, was revoked, or is unknown"))?;
         let client = self.options.client_id.as_str();
-        if about["client_id"] != client && !is_among(&about["aud"], client) {
+        if info["client_id"] != client && !is_among(&info["aud"], client) {
             return Err(invalid("it is for another client"));
         }
-        let subject = about["sub"].as_str().ok_or_else(|| invalid("it names no user"))?;
+        let subject = info["sub"].as_str().ok_or_else(|| invalid("it names no user"))?;
         self.grant(subject.to_owned(), token.to_owned(), None).await
     }
 
@@ -251,9 +264,11 @@ impl Oidc {
     /// Fetches the user name and groups. Returns an empty list if the provider rejects the token.
     async fn user_of(&self, token: &str, subject: &str) -> Outcome<Vec<String>> {
         let url = self.endpoint("userinfo_endpoint").await?;
-        let login = format!("Bearer {token}");
-        let claims = self.ask(url, &login, None).await?.filter(|it| it["sub"] == subject);
-        claims.map_or(Ok(Vec::new()), |claims| names_in(&claims, &self.options.user_claim))
+        let authorization = format!("Bearer {token}");
+        match self.ask(url, &authorization, None).await?.filter(|claims| claims["sub"] == subject) {
+            Some(claims) => names_in(&claims, &self.options.user_claim),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Returns the user name and each `@group`, and asks the provider again if they are stale.
@@ -263,9 +278,9 @@ impl Oidc {
             let mut names = self.user_of(&tokens.access, &grant.subject).await?;
             if let Some(refresh) = tokens.refresh.as_deref().filter(|_| names.is_empty()) {
                 let form = [("grant_type", "refresh_token"), ("refresh_token", refresh)];
-                let new = self.post("token_endpoint", &form).await?.unwrap_or_default();
-                if let Some(access) = new["access_token"].as_str() {
-                    let refresh = new["refresh_token"].as_str().unwrap_or(refresh).to_owned();
+                let refreshed = self.post("token_endpoint", &form).await?.unwrap_or_default();
+                if let Some(access) = refreshed["access_token"].as_str() {
+                    let refresh = refreshed["refresh_token"].as_str().unwrap_or(refresh).to_owned();
                     tokens.access = access.to_owned();
                     tokens.refresh = Some(refresh);
                     names = self.user_of(access, &grant.subject).await?;
@@ -293,18 +308,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_token_counts_only_for_its_own_login() {
-        let [issuer, client_id, public_url, scopes, user_claim] =
-            ["https://id", "us", "", "", ""].map(str::to_owned);
-        let options = OidcOptions { issuer, client_id, public_url, scopes, user_claim };
-        let with = |key: &str, value: Value| {
+    fn id_token_is_valid_only_for_its_own_login() {
+        let options = OidcOptions {
+            issuer: "https://id".to_owned(),
+            client_id: "us".to_owned(),
+            public_url: String::new(),
+            scopes: String::new(),
+            user_claim: String::new(),
+        };
+        let subject_with = |key: &str, value: Value| {
             let mut claims =
                 json!({ "iss": "https://id", "aud": "us", "exp": 101, "nonce": "n", "sub": "ann" });
             claims[key] = value;
             let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
             subject_of(&token, &options, "n", 100).ok()
         };
-        assert_eq!(with("aud", json!(["them", "us"])).as_deref(), Some("ann"));
+        assert_eq!(subject_with("aud", json!(["them", "us"])).as_deref(), Some("ann"));
         for (key, value) in [
             ("iss", json!("https://id/")),
             ("aud", json!("them")),
@@ -313,12 +332,12 @@ mod tests {
             ("exp", json!("101")),
             ("nonce", Value::Null),
         ] {
-            assert_eq!(with(key, value), None, "{key}");
+            assert_eq!(subject_with(key, value), None, "{key}");
         }
     }
 
     #[test]
-    fn a_user_cannot_choose_the_name_of_a_group_or_an_address_of_another() {
+    fn rejects_group_like_name_and_unverified_email() {
         assert!(names_in(&json!({ "sub": "@admins" }), "sub").is_err());
         assert!(names_in(&json!({ "email": "boss@example.org" }), "email").is_err());
         let claims = json!({ "sub": "ann", "groups": ["ops"] });
@@ -326,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_machine_is_reached_without_tls() {
+    fn plain_http_is_allowed_only_for_localhost() {
         assert!(is_secure("https://id.example") && is_secure("http://127.0.0.1:9/a"));
         assert!(
             !is_secure("http://localhost.example") && !is_secure("http://localhost@id.example")

@@ -75,19 +75,20 @@ impl Rights {
     }
 
     pub(crate) fn on(&self, instance: &Subject) -> Option<Level> {
-        let levels = self.scoped.iter().filter(|(_, scope)| scope.has(instance)).map(|(it, _)| *it);
+        let levels =
+            self.scoped.iter().filter(|(_, scope)| scope.has(instance)).map(|(level, _)| *level);
         levels.max().max(self.everywhere)
     }
 
     /// The first scope that grants the highest level for the instance.
     pub(crate) fn scope_of(&self, instance: &Subject) -> Option<&Scope> {
-        let own = self.scoped.iter().rev().filter(|(_, scope)| scope.has(instance));
-        own.max_by_key(|(level, _)| level).map(|(_, scope)| scope)
+        let matching = self.scoped.iter().rev().filter(|(_, scope)| scope.has(instance));
+        matching.max_by_key(|(level, _)| level).map(|(_, scope)| scope)
     }
 
-    pub(crate) fn add(&mut self, more: &Self) {
-        self.everywhere = self.everywhere.max(more.everywhere);
-        self.scoped.extend_from_slice(&more.scoped);
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.everywhere = self.everywhere.max(other.everywhere);
+        self.scoped.extend_from_slice(&other.scoped);
     }
 }
 
@@ -110,9 +111,9 @@ impl FromStr for Rights {
         let mut rights = Self::default();
         for option in options.split(',').map(str::trim) {
             let (word, scope) =
-                option.split_once(':').map_or((option, None), |(a, b)| (a, Some(b)));
-            let all = [Level::List, Level::Read, Level::Operate, Level::Write];
-            let level = all.into_iter().find(|level| level.as_str() == word);
+                option.split_once(':').map_or((option, None), |(word, scope)| (word, Some(scope)));
+            let levels = [Level::List, Level::Read, Level::Operate, Level::Write];
+            let level = levels.into_iter().find(|level| level.as_str() == word);
             let level = level
                 .ok_or(format!("{word:?} is not a right; choose list, read, operate or write"))?;
             let Some(scope) = scope else {
@@ -124,8 +125,9 @@ impl FromStr for Rights {
                             change an instance controls its node; use operate"
                     .to_owned());
             }
-            let is_value =
-                |(_, it): &(&str, &str)| !it.is_empty() && !it.contains(char::is_whitespace);
+            let is_value = |(_, value): &(&str, &str)| {
+                !value.is_empty() && !value.contains(char::is_whitespace)
+            };
             let scope = match scope.split_once('=').filter(is_value) {
                 Some(("name", pattern)) => Scope::Name(pattern.to_lowercase()),
                 Some(("tag", tag)) => Scope::Tag(tag.to_owned()),
@@ -143,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_matches_the_whole_name() {
+    fn pattern_must_match_whole_name() {
         for (pattern, name, expected) in [
             ("web1", "web1", true),
             ("web1", "web10", false),
@@ -159,23 +161,23 @@ mod tests {
     }
 
     #[test]
-    fn a_scope_gives_nothing_outside_itself() {
+    fn scope_grants_nothing_on_other_instances() {
         let rights: Rights = "read:group=dev, operate:tag=owner:ann".parse().expect("valid");
-        let on = |tag: &str, group: &str| {
+        let level_for = |tag: &str, group: &str| {
             rights.on(&Subject {
                 tags: vec![tag.into()],
                 group: group.into(),
                 ..Subject::default()
             })
         };
-        assert_eq!(on("owner:ann", "prod"), Some(Level::Operate));
-        assert_eq!(on("owner:anna", "dev"), Some(Level::Read));
-        assert_eq!(on("owner", "prod"), None);
+        assert_eq!(level_for("owner:ann", "prod"), Some(Level::Operate));
+        assert_eq!(level_for("owner:anna", "dev"), Some(Level::Read));
+        assert_eq!(level_for("owner", "prod"), None);
         assert!(!rights.has(Level::List));
     }
 
     #[test]
-    fn a_typing_error_grants_nothing() {
+    fn mistyped_rights_are_rejected() {
         for bad in
             ["raed", "read:tga=a", "read:", "read:tag=", "read,", "write:tag=a", "read write"]
         {

@@ -28,17 +28,17 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
 
     /// Takes a token for `key`. Returns `false` if the limit is reached.
     pub(crate) fn take(&self, key: &K) -> bool {
-        let mut all = lock(&self.free_at);
+        let mut buckets = lock(&self.free_at);
         let now = Instant::now();
-        if all.len() == all.capacity() || all.len() >= KEYS_MAX {
-            all.retain(|_, free_at| *free_at > now);
+        if buckets.len() == buckets.capacity() || buckets.len() >= KEYS_MAX {
+            buckets.retain(|_, free_at| *free_at > now);
         }
-        let known = all.get(key).copied();
-        let free_at = known.unwrap_or(now).max(now) + self.interval;
+        let previous = buckets.get(key).copied();
+        let free_at = previous.unwrap_or(now).max(now) + self.interval;
         let is_allowed = free_at <= now + self.interval * self.burst
-            && (known.is_some() || all.len() < KEYS_MAX);
+            && (previous.is_some() || buckets.len() < KEYS_MAX);
         if is_allowed {
-            all.insert(key.clone(), free_at);
+            buckets.insert(key.clone(), free_at);
         }
         is_allowed
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_burst_there_is_one_in_each_interval_and_other_keys_are_free() {
+    async fn each_key_gets_a_burst_and_then_one_token_per_interval() {
         let throttle = Throttle::new(3, Duration::from_secs(2));
         let n_taken = |key| (0..10).filter(|_| throttle.take(&key)).count();
         assert_eq!([n_taken(1), n_taken(1), n_taken(2)], [3, 0, 3]);

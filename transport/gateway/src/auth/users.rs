@@ -44,15 +44,17 @@ impl Password {
     }
 
     /// Checks a password. Takes tens of milliseconds with Argon2.
-    pub(super) fn is(&self, name: &str, given: &str) -> bool {
-        let same = |one: &str, other: &str| {
-            bool::from(sha256(&[one.as_bytes()]).ct_eq(&sha256(&[other.as_bytes()])))
+    pub(super) fn is(&self, name: &str, candidate: &str) -> bool {
+        let constant_time_eq = |left: &str, right: &str| {
+            bool::from(sha256(&[left.as_bytes()]).ct_eq(&sha256(&[right.as_bytes()])))
         };
         match self {
-            Self::Plain(own) => same(own, given),
-            Self::Ha1(own) => same(own, &hex(&Md5::digest(format!("{name}:{REALM}:{given}")))),
-            Self::Argon2(own) => {
-                Argon2::default().verify_password(given.as_bytes(), own.as_str()).is_ok()
+            Self::Plain(stored) => constant_time_eq(stored, candidate),
+            Self::Ha1(stored) => {
+                constant_time_eq(stored, &hex(&Md5::digest(format!("{name}:{REALM}:{candidate}"))))
+            }
+            Self::Argon2(stored) => {
+                Argon2::default().verify_password(candidate.as_bytes(), stored.as_str()).is_ok()
             }
         }
     }
@@ -66,12 +68,12 @@ pub(super) struct Users {
 
 /// Splits a line into name, password and options. Returns `None` for comments and blank lines.
 fn words(line: &str) -> Option<[&str; 3]> {
-    fn word(text: &str) -> (&str, &str) {
+    fn split_first_word(text: &str) -> (&str, &str) {
         let text = text.trim();
         text.split_once(char::is_whitespace).unwrap_or((text, ""))
     }
-    let (name, rest) = word(line);
-    let (password, options) = word(rest);
+    let (name, rest) = split_first_word(line);
+    let (password, options) = split_first_word(rest);
     (!name.is_empty() && !name.starts_with('#')).then(|| [name, password, options.trim()])
 }
 
@@ -81,14 +83,15 @@ impl Users {
         let mut users = Self::default();
         let mut problems = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
-            let problem = words(line).and_then(|words| users.add(words).err());
-            problems.extend(problem.map(|why| format!("line {number}: {why}")));
+            let problem = words(line)
+                .and_then(|[name, password, options]| users.add(name, password, options).err());
+            problems.extend(problem.map(|reason| format!("line {number}: {reason}")));
         }
         (users, problems)
     }
 
     /// As in Ganeti, the last line for a name wins.
-    fn add(&mut self, [name, password, options]: [&str; 3]) -> Result<(), String> {
+    fn add(&mut self, name: &str, password: &str, options: &str) -> Result<(), String> {
         if password.eq_ignore_ascii_case(OIDC) {
             self.of_provider.remove(name);
             self.of_provider.insert(name.to_owned(), options.parse()?);
@@ -152,8 +155,8 @@ fn text_of(directory: &Path) -> Result<String, GatewayError> {
 }
 
 fn check_name(name: &str) -> Result<(), GatewayError> {
-    let is_odd = |c: char| c.is_whitespace() || c.is_control();
-    if name.is_empty() || name.starts_with('#') || name.contains(is_odd) {
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control();
+    if name.is_empty() || name.starts_with('#') || name.contains(is_forbidden) {
         let text = format!("the name {name:?} must be one word that does not begin with #");
         return Err(GatewayError::Input(text));
     }
@@ -167,7 +170,7 @@ fn check_name(name: &str) -> Result<(), GatewayError> {
 pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), GatewayError> {
     check_name(name)?;
     let password = if is_oidc { OIDC } else { "any" };
-    Users::default().add([name, password, rights]).map_err(GatewayError::Input)
+    Users::default().add(name, password, rights).map_err(GatewayError::Input)
 }
 
 /// Changes one user in the users file in `directory` and leaves all other lines as they are.
@@ -177,16 +180,16 @@ pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), Gateway
 /// [`GatewayError::Input`] if the name or the rights are invalid, [`GatewayError::File`] if the
 /// file cannot be read or written.
 pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<bool, GatewayError> {
-    let new = match change {
+    let new_line = match change {
         UserChange::Set { password, rights } => {
             let rights = rights.replace(char::is_control, " ");
             check_user(name, password.is_none(), &rights)?;
-            let hash = |it: String| {
+            let hash = |password: String| {
                 Argon2::default()
-                    .hash_password_with_salt(it.as_bytes(), uuid::Uuid::new_v4().as_bytes())
+                    .hash_password_with_salt(password.as_bytes(), uuid::Uuid::new_v4().as_bytes())
             };
             let hash = password.map(hash).transpose();
-            let hash = hash.map_err(|why| GatewayError::Input(why.to_string()))?;
+            let hash = hash.map_err(|error| GatewayError::Input(error.to_string()))?;
             let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
             files::make_directory(directory, 0o700)?;
             format!("{name} {password} {rights}\n")
@@ -197,15 +200,15 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
         }
     };
     // Without the lock, concurrent commands could overwrite each other's change.
-    let turn = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
-    let _turn = turn.map_err(GatewayError::file(directory))?;
+    let locked = std::fs::File::open(directory).and_then(|file| file.lock().map(|()| file));
+    let _lock = locked.map_err(GatewayError::file(directory))?;
     let old = text_of(directory)?;
-    let (own, others): (Vec<&str>, Vec<&str>) =
-        old.lines().partition(|line| words(line).is_some_and(|[known, ..]| known == name));
-    let text = others.iter().map(|line| format!("{line}\n")).collect::<String>() + &new;
+    let (replaced, others): (Vec<&str>, Vec<&str>) =
+        old.lines().partition(|line| words(line).is_some_and(|[line_name, ..]| line_name == name));
+    let text = others.iter().map(|line| format!("{line}\n")).collect::<String>() + &new_line;
     let path = directory.join(FILE);
     files::replace(&path, text.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
-    Ok(!own.is_empty())
+    Ok(!replaced.is_empty())
 }
 
 /// A line of the users file, without its password.
@@ -229,7 +232,7 @@ pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
     let text = text_of(directory)?;
     let lines = Vec::from_iter(text.lines().filter_map(words));
     let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC);
-    let row = |(place, &words): (usize, &[&str; 3])| {
+    let row = |(index, &words): (usize, &[&str; 3])| {
         let [name, password, options] = words;
         let login = match Password::read(password) {
             _ if is_oidc(password) => "oidc",
@@ -239,11 +242,12 @@ pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
             Err(_) => "unknown",
         };
         let rights = if options.is_empty() { "list" } else { options };
-        let is_same = |it: &[&str; 3]| it[0] == name && is_oidc(it[1]) == is_oidc(password);
-        let problem = if lines[place + 1..].iter().any(is_same) {
+        let is_same =
+            |other: &[&str; 3]| other[0] == name && is_oidc(other[1]) == is_oidc(password);
+        let problem = if lines[index + 1..].iter().any(is_same) {
             Some("a later line has the same name".to_owned())
         } else {
-            Users::default().add(words).err()
+            Users::default().add(name, password, options).err()
         };
         ListedUser { name: name.to_owned(), login, rights: rights.to_owned(), problem }
     };
@@ -257,7 +261,7 @@ mod tests {
 
     // covers: X3
     #[test]
-    fn ganetis_three_forms_of_a_password_work() {
+    fn accepts_all_three_ganeti_password_formats() {
         let hash = hex(&Md5::digest("c:Ganeti Remote API:secret")).to_uppercase();
         let text =
             format!("# x\na secret\n b\t{{ClearText}}secret read\nc {{HA1}}{hash} read, write");
@@ -271,7 +275,7 @@ mod tests {
 
     // covers: X4
     #[test]
-    fn a_wrong_line_locks_only_its_user_out() {
+    fn invalid_line_locks_out_only_its_user() {
         let text = "a x write\na x raed\nb\nc {sha}x\nd {cleartext}\ne {oidc} read\nf x\n";
         let (users, problems) = Users::parse(text);
         assert_eq!(
@@ -281,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_user_gets_a_hash_and_the_others_stay() {
+    fn setting_a_user_hashes_the_password_and_keeps_other_lines() {
         let dir = tempfile::tempdir().expect("made");
         std::fs::write(dir.path().join(FILE), "# kept\nann old\nbob x").expect("written");
         let change = UserChange::Set { password: Some("new one".into()), rights: "read".into() };
@@ -293,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_not_followed() {
+    fn symlink_is_not_followed() {
         let dir = tempfile::tempdir().expect("made");
         std::fs::write(dir.path().join("other"), "kept").expect("written");
         std::os::unix::fs::symlink("other", dir.path().join(FILE)).expect("linked");
@@ -301,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_is_read_without_a_panic() {
+    fn parsing_never_panics() {
         bolero::check!().with_type::<String>().for_each(|text| drop(Users::parse(text)));
     }
 }

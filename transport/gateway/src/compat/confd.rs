@@ -72,7 +72,7 @@ pub(super) fn unseal(key: &hmac::Key, datagram: &[u8]) -> Option<(String, String
 /// Parses a query. Returns `None` unless it is recent and signed with `key`.
 fn open(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<Question> {
     let (salt, message) = unseal(key, datagram)?;
-    let is_recent = salt.parse::<u64>().is_ok_and(|at| at.abs_diff(now_s) <= SKEW_MAX_S);
+    let is_recent = salt.parse::<u64>().is_ok_and(|sent_s| sent_s.abs_diff(now_s) <= SKEW_MAX_S);
     is_recent.then(|| serde_json::from_str(&message).ok())?
 }
 
@@ -88,7 +88,8 @@ const INSTANCE_FIELDS: &str = "name uuid pnode os hypervisor custom_hvparams cus
 /// values and so has no `custom_` prefix. Renaming a key to `""` drops it.
 fn own(object: &Value, renames: &[(&str, &str)]) -> Value {
     let pairs = object.as_object().into_iter().flatten().map(|(key, value)| {
-        let key = renames.iter().find(|it| it.0 == key).map_or(key.as_str(), |it| it.1);
+        let key =
+            renames.iter().find(|rename| rename.0 == key).map_or(key.as_str(), |rename| rename.1);
         (key.trim_start_matches("custom_"), value.clone())
     });
     pairs.filter(|(key, _)| !key.contains(['.', '/']) && !key.is_empty()).collect()
@@ -96,28 +97,31 @@ fn own(object: &Value, renames: &[(&str, &str)]) -> Value {
 
 impl Configuration {
     fn node(&self, name: &Value) -> Result<&Value, Value> {
-        let found = self.nodes.iter().find(|it| it["name"] == *name || it["uuid"] == *name);
+        let found = self.nodes.iter().find(|node| node["name"] == *name || node["uuid"] == *name);
         found.ok_or_else(|| json!(format!("Node {} not found", text(name))))
     }
 
     fn instance(&self, row: &Value) -> Value {
-        let mut all = own(row, &[("disk.uuids", "disks"), ("pnode", ""), ("custom_nicparams", "")]);
-        all["primary_node"] = self.node(&row["pnode"]).map_or(Value::Null, |it| it["uuid"].clone());
-        let nic = |n: usize| {
+        let mut instance =
+            own(row, &[("disk.uuids", "disks"), ("pnode", ""), ("custom_nicparams", "")]);
+        instance["primary_node"] =
+            self.node(&row["pnode"]).map_or(Value::Null, |node| node["uuid"].clone());
+        let nic = |index: usize| {
             json!({
-                "uuid": row["nic.uuids"][n], "mac": row["nic.macs"][n], "ip": row["nic.ips"][n],
-                "name": row["nic.names"][n], "network": row["nic.networks"][n],
-                "nicparams": row["custom_nicparams"][n],
+                "uuid": row["nic.uuids"][index], "mac": row["nic.macs"][index],
+                "ip": row["nic.ips"][index], "name": row["nic.names"][index],
+                "network": row["nic.networks"][index],
+                "nicparams": row["custom_nicparams"][index],
             })
         };
-        all["nics"] = (0..items(&row["nic.macs"]).len()).map(nic).collect();
-        all["osparams_private"] = json!({});
-        all
+        instance["nics"] = (0..items(&row["nic.macs"]).len()).map(nic).collect();
+        instance["osparams_private"] = json!({});
+        instance
     }
 
     fn addresses(&self, flag: Option<&str>) -> Value {
-        let nodes = self.nodes.iter().filter(|it| flag.is_none_or(|flag| it[flag] == true));
-        nodes.map(|it| it["pip"].clone()).collect()
+        let nodes = self.nodes.iter().filter(|node| flag.is_none_or(|flag| node[flag] == true));
+        nodes.map(|node| node["pip"].clone()).collect()
     }
 
     fn role(&self, name: &Value) -> Found {
@@ -129,8 +133,9 @@ impl Configuration {
 
     fn master(&self, query: &Value) -> Found {
         let name = &self.cluster["master"];
-        let all = [name, &self.cluster["master_ip"], &self.node(name)?["pip"]];
-        let field = |it: &Value| Some((*all.get(text(it).parse::<usize>().ok()?)?).clone());
+        let values = [name, &self.cluster["master_ip"], &self.node(name)?["pip"]];
+        let field =
+            |index: &Value| Some((*values.get(text(index).parse::<usize>().ok()?)?).clone());
         match query {
             Value::Null => Some(name.clone()),
             Value::Object(_) => items(&query["3"]).iter().map(field).collect(),
@@ -142,28 +147,30 @@ impl Configuration {
     /// Returns the top-level section `name` of Ganeti's configuration.
     async fn part(&self, gateway: &Gateway, name: &str) -> Outcome<Value> {
         let client = &gateway.client;
-        let by_id = |all: Vec<Value>| all.into_iter().map(|it| (text(&it["uuid"]), it)).collect();
+        let by_id = |objects: Vec<Value>| {
+            objects.into_iter().map(|object| (text(&object["uuid"]), object)).collect()
+        };
         Ok(match name {
             "version" => json!(VERSION),
             "serial_no" => json!(self.info.revision),
             "cluster" => {
-                let mut all = own(&self.cluster, &[("name", "cluster_name"), ("master", "")]);
-                all["master_node"] = json!(self.info.master.uuid);
-                all
+                let mut cluster = own(&self.cluster, &[("name", "cluster_name"), ("master", "")]);
+                cluster["master_node"] = json!(self.info.master.uuid);
+                cluster
             }
             "nodes" => {
                 let keys =
                     [("pip", "primary_ip"), ("sip", "secondary_ip"), ("group.uuid", "group")];
-                by_id(self.nodes.iter().map(|it| own(it, &keys)).collect())
+                by_id(self.nodes.iter().map(|node| own(node, &keys)).collect())
             }
             "nodegroups" => {
                 let fields = "name uuid alloc_policy custom_ndparams custom_ipolicy serial_no tags";
-                let all = rows(client, Resource::Group, fields, None).await?;
-                by_id(all.iter().map(|it| own(it, &[])).collect())
+                let groups = rows(client, Resource::Group, fields, None).await?;
+                by_id(groups.iter().map(|group| own(group, &[])).collect())
             }
             "instances" => {
-                let all = rows(client, Resource::Instance, INSTANCE_FIELDS, None).await?;
-                by_id(all.iter().map(|it| self.instance(it)).collect())
+                let instances = rows(client, Resource::Instance, INSTANCE_FIELDS, None).await?;
+                by_id(instances.iter().map(|row| self.instance(row)).collect())
             }
             _ => return Err(Refusal::bad(name)),
         })
@@ -173,26 +180,29 @@ impl Configuration {
     async fn on_link(&self, gateway: &Gateway, link: &Value) -> Outcome<Vec<(Value, Value)>> {
         let link =
             if link.is_null() { &self.cluster["nicparams"]["default"]["link"] } else { link };
-        let mut all = Vec::new();
-        for it in rows(&gateway.client, Resource::Instance, "pnode nic.ips nic.links", None).await?
+        let mut pairs = Vec::new();
+        for instance in
+            rows(&gateway.client, Resource::Instance, "pnode nic.ips nic.links", None).await?
         {
-            let node = self.node(&it["pnode"]).map_or(&Value::Null, |node| &node["pip"]);
-            let nics = items(&it["nic.ips"]).iter().zip(items(&it["nic.links"]));
-            let own = nics.filter(|(ip, own)| !ip.is_null() && *own == link);
-            all.extend(own.map(|(ip, _)| (ip.clone(), node.clone())));
+            let node = self.node(&instance["pnode"]).map_or(&Value::Null, |node| &node["pip"]);
+            let nics = items(&instance["nic.ips"]).iter().zip(items(&instance["nic.links"]));
+            let on_link = nics.filter(|(ip, nic_link)| !ip.is_null() && *nic_link == link);
+            pairs.extend(on_link.map(|(ip, _)| (ip.clone(), node.clone())));
         }
-        Ok(all)
+        Ok(pairs)
     }
 
     async fn node_of_address(&self, gateway: &Gateway, query: &Value) -> Outcome<Found> {
-        let all = self.on_link(gateway, &query["0"]).await?;
-        let find = |ip: &Value| all.iter().find(|it| it.0 == *ip).map(|it| it.1.clone());
-        let one = |ip| match find(ip) {
+        let pairs = self.on_link(gateway, &query["0"]).await?;
+        let find = |ip: &Value| pairs.iter().find(|pair| pair.0 == *ip).map(|pair| pair.1.clone());
+        let lookup_result = |ip| match find(ip) {
             Some(node) => json!([0, node, self.info.revision]),
             None => json!([1, UNKNOWN_ENTRY, 0]),
         };
         Ok(match (query, &query["1"]) {
-            (Value::Object(_), Value::Null) => Ok(items(&query["2"]).iter().map(one).collect()),
+            (Value::Object(_), Value::Null) => {
+                Ok(items(&query["2"]).iter().map(lookup_result).collect())
+            }
             (Value::Object(_), ip) => find(ip).ok_or(json!(UNKNOWN_ENTRY)),
             _ => Err(json!(BAD_ARGUMENT)),
         })
@@ -201,19 +211,16 @@ impl Configuration {
     /// Returns the node's primary instances and its secondary instances.
     async fn instances_of(&self, gateway: &Gateway, node: &str) -> Outcome<Value> {
         let filter = tables::filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
-        let all = rows(&gateway.client, Resource::Instance, INSTANCE_FIELDS, filter).await?;
-        let those = |is_primary| {
-            let own = all.iter().filter(|it| (it["pnode"] == node) == is_primary);
-            Value::from_iter(own.map(|it| self.instance(it)))
+        let instances = rows(&gateway.client, Resource::Instance, INSTANCE_FIELDS, filter).await?;
+        let with_role = |is_primary| {
+            let matching = instances.iter().filter(|row| (row["pnode"] == node) == is_primary);
+            Value::from_iter(matching.map(|row| self.instance(row)))
         };
-        Ok(json!([those(true), those(false)]))
+        Ok(json!([with_role(true), with_role(false)]))
     }
 
-    async fn answer(
-        &self,
-        gateway: &Gateway,
-        Question { kind, query, .. }: &Question,
-    ) -> Outcome<Found> {
+    async fn answer(&self, gateway: &Gateway, request: &Question) -> Outcome<Found> {
+        let Question { kind, query, .. } = request;
         let node = self.node(query).map(|node| text(&node["name"]));
         Ok(match (kind, node) {
             (0, _) => Ok(json!(VERSION)),
@@ -222,7 +229,9 @@ impl Configuration {
             (3, _) => self.master(query),
             (4, _) => Ok(self.addresses(None)),
             (5, _) => Ok(self.addresses(Some("master_candidate"))),
-            (6, _) => Ok(self.on_link(gateway, query).await?.into_iter().map(|it| it.0).collect()),
+            (6, _) => {
+                Ok(self.on_link(gateway, query).await?.into_iter().map(|pair| pair.0).collect())
+            }
             (7, Ok(node)) => Ok(super::drbd_minors(&gateway.client, &node).await?.into()),
             (8, Ok(node)) => Ok(self.instances_of(gateway, &node).await?),
             (7 | 8, Err(unknown)) => Err(unknown),
@@ -232,15 +241,14 @@ impl Configuration {
                 let mut parts = path.split('/').filter(|part| !part.is_empty());
                 let part = self.part(gateway, parts.next().unwrap_or_default()).await.ok();
                 let rest: String = parts.map(|part| format!("/{part}")).collect();
-                part.and_then(|it| it.pointer(&rest).cloned()).ok_or(json!(BAD_ARGUMENT))
+                part.and_then(|section| section.pointer(&rest).cloned()).ok_or(json!(BAD_ARGUMENT))
             }
             _ => {
-                let active = "enabled_data_collectors";
-                let every = "data_collector_interval";
-                let active = &self.cluster[active];
-                let every = &self.cluster[every];
-                let one = |it| json!({ "active": active[it], "interval": every[it] });
-                Ok(COLLECTORS.into_iter().map(|name| (name, one(name))).collect())
+                let active = &self.cluster["enabled_data_collectors"];
+                let intervals = &self.cluster["data_collector_interval"];
+                let settings =
+                    |name| json!({ "active": active[name], "interval": intervals[name] });
+                Ok(COLLECTORS.into_iter().map(|name| (name, settings(name))).collect())
             }
         })
     }
@@ -251,43 +259,43 @@ async fn disks(gateway: &Gateway, instance: &str) -> Outcome<Value> {
     let key = if instance.parse::<uuid::Uuid>().is_ok() { "uuid" } else { "name" };
     let found =
         rows(&gateway.client, Resource::Instance, fields, Some(equals(key, instance))).await?;
-    let it = found
+    let row = found
         .first()
         .ok_or_else(|| Refusal::not_found(format!("Instance {instance} not found")))?;
-    let disk = |n: usize| {
+    let disk = |index: usize| {
         json!({
-            "dev_type": it["disk_template"], "logical_id": it["disk.logical_ids"][n],
-            "iv_name": format!("disk/{n}"), "size": it["disk.sizes"][n],
-            "mode": it["disk.modes"][n],
-            "name": it["disk.names"][n], "uuid": it["disk.uuids"][n], "children": [],
+            "dev_type": row["disk_template"], "logical_id": row["disk.logical_ids"][index],
+            "iv_name": format!("disk/{index}"), "size": row["disk.sizes"][index],
+            "mode": row["disk.modes"][index],
+            "name": row["disk.names"][index], "uuid": row["disk.uuids"][index], "children": [],
         })
     };
-    Ok((0..items(&it["disk.uuids"]).len()).map(disk).collect())
+    Ok((0..items(&row["disk.uuids"]).len()).map(disk).collect())
 }
 
-async fn reply(gateway: &Gateway, key: &hmac::Key, question: &Question) -> Vec<u8> {
-    let sealed = |status: u8, answer: Value, serial: u64| {
+async fn reply(gateway: &Gateway, key: &hmac::Key, request: &Question) -> Vec<u8> {
+    let signed_reply = |status: u8, answer: Value, serial: u64| {
         let reply = json!({ "protocol": 1, "status": status, "answer": answer, "serial": serial });
-        seal(key, &question.rsalt, &reply)
+        seal(key, &request.rsalt, &reply)
     };
-    if question.kind > 11 {
-        return sealed(2, json!("not implemented"), 0);
+    if request.kind > 11 {
+        return signed_reply(2, json!("not implemented"), 0);
     }
-    let answering = async {
+    let lookup = async {
         let configuration = Configuration::current(gateway).await?;
         Ok::<_, Refusal>((
-            configuration.answer(gateway, question).await?,
+            configuration.answer(gateway, request).await?,
             configuration.info.revision,
         ))
     };
-    let datagram = match answering.await {
-        Ok((Ok(answer), revision)) => sealed(0, answer, revision.0),
-        Ok((Err(answer), _)) => sealed(1, answer, 0),
-        Err(refusal) => sealed(1, refusal.text.into(), 0),
+    let datagram = match lookup.await {
+        Ok((Ok(answer), revision)) => signed_reply(0, answer, revision.0),
+        Ok((Err(answer), _)) => signed_reply(1, answer, 0),
+        Err(error) => signed_reply(1, error.text.into(), 0),
     };
     match datagram.len() {
         ..=DATAGRAM_BYTES_MAX => datagram,
-        _ => sealed(1, json!("the answer does not fit into a datagram"), 0),
+        _ => signed_reply(1, json!("the answer does not fit into a datagram"), 0),
     }
 }
 
@@ -322,21 +330,21 @@ pub(crate) async fn start(
     let socket = Arc::new(crate::server::bind(address, UdpSocket::bind).await?);
     tracing::info!("serving confd at {}", socket.local_addr().unwrap_or(address));
     let gateway = Arc::clone(gateway);
-    let places = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(AT_ONCE));
     Ok(async move {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
         loop {
             let Ok((length, from)) = socket.recv_from(&mut datagram).await else { continue };
             let Some(key) = Option::clone(&key.get(read_key)) else { continue };
-            let question = open(&key, &datagram[..length], crate::now().seconds());
-            let (Some(question), Ok(place)) = (question, places.clone().try_acquire_owned()) else {
+            let request = open(&key, &datagram[..length], crate::now().seconds());
+            let (Some(request), Ok(permit)) = (request, permits.clone().try_acquire_owned()) else {
                 continue;
             };
             let gateway = gateway.clone();
             let socket = socket.clone();
             tokio::spawn(async move {
-                let _lost = socket.send_to(&reply(&gateway, &key, &question).await, from).await;
-                drop(place);
+                let _ignored = socket.send_to(&reply(&gateway, &key, &request).await, from).await;
+                drop(permit);
             });
         }
     })
@@ -352,7 +360,7 @@ mod tests {
 
     // covers: X170 X171
     #[test]
-    fn only_a_recent_question_with_the_right_signature_is_read() {
+    fn accepts_only_recent_and_correctly_signed_queries() {
         let datagram = seal(&key("ours"), "1000", &json!({ "type": 0, "rsalt": "x" }));
         assert!(open(&key("ours"), &datagram, 1_300).is_some());
         assert_eq!(open(&key("ours"), &datagram, 1_301), None);
@@ -360,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_bytes_are_a_question() {
+    fn arbitrary_bytes_are_rejected() {
         let ours = key("ours");
         bolero::check!()
             .for_each(|bytes| assert_eq!(open(&ours, &[MAGIC, bytes].concat(), 0), None));

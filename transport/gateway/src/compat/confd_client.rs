@@ -23,20 +23,21 @@ const TRY_TIME: Duration = Duration::from_secs(2);
 pub async fn ask_confd(
     address: &str,
     key: &[u8],
-    (kind, query): (u8, Value),
+    kind: u8,
+    query: Value,
 ) -> io::Result<Result<Value, Value>> {
-    let found = tokio::net::lookup_host(address).await?.min_by_key(|it| it.is_ipv6());
-    let address = found.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let any: IpAddr =
+    let resolved = tokio::net::lookup_host(address).await?.min_by_key(|address| address.is_ipv6());
+    let address = resolved.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let unspecified: IpAddr =
         if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     // The socket is not connected, because a node may reply from another of its addresses.
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind((unspecified, 0)).await?;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key);
     let id = crate::secret();
-    let question = json!({ "protocol": 1, "type": kind, "query": query, "rsalt": id });
-    let question = seal(&key, &crate::now().seconds().to_string(), &question);
+    let request = json!({ "protocol": 1, "type": kind, "query": query, "rsalt": id });
+    let request = seal(&key, &crate::now().seconds().to_string(), &request);
     for _ in 0..TRIES {
-        socket.send_to(&question, address).await?;
+        socket.send_to(&request, address).await?;
         if let Ok(reply) = timeout(TRY_TIME, reply(&socket, &key, &id)).await {
             let mut reply = reply?;
             let answer = reply["answer"].take();
@@ -50,7 +51,8 @@ async fn reply(socket: &UdpSocket, key: &hmac::Key, id: &str) -> io::Result<Valu
     let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let (length, _) = socket.recv_from(&mut datagram).await?;
-        if let Some((_, text)) = unseal(key, &datagram[..length]).filter(|it| it.0 == id) {
+        if let Some((_, text)) = unseal(key, &datagram[..length]).filter(|message| message.0 == id)
+        {
             return Ok(Value::Object(serde_json::from_str(&text)?));
         }
     }

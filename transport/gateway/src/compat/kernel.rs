@@ -11,7 +11,7 @@ pub(super) const BAD: u8 = 4;
 /// Combines statuses into the worst code and all messages.
 pub(super) fn status(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
     let (codes, texts): (Vec<u8>, Vec<String>) =
-        parts.into_iter().filter(|it| it.0 != GOOD).unzip();
+        parts.into_iter().filter(|part| part.0 != GOOD).unzip();
     json!({ "code": codes.into_iter().max().unwrap_or(GOOD), "message": texts.join("\n") })
 }
 
@@ -25,7 +25,7 @@ pub(super) fn busy_ticks(stat: &str) -> Vec<u64> {
     let busy = |line: &str| {
         let words = line.split_whitespace().enumerate();
         // Skip the name, idle and iowait. Guest time is already included in user time.
-        let counted = words.filter(|(place, _)| [1, 2, 3, 6, 7, 8].contains(place));
+        let counted = words.filter(|(column, _)| [1, 2, 3, 6, 7, 8].contains(column));
         counted.filter_map(|(_, word)| word.parse::<u64>().ok()).fold(0, u64::saturating_add)
     };
     lines.map(busy).collect()
@@ -73,30 +73,34 @@ fn sync_status(text: &str) -> Option<Value> {
         "speed": speed("speed:")?,
         "speedUnit": "KiloByte/Second",
     });
-    speed("want:").into_iter().for_each(|want| status["want"] = json!(want));
+    if let Some(wanted_speed) = speed("want:") {
+        status["want"] = json!(wanted_speed);
+    }
     Some(status)
 }
 
 /// Parses the lines of one device in `/proc/drbd`.
 fn device(minor: u32, text: &str, instance: Value) -> Value {
-    let mut all = json!({ "minor": minor, "connectionState": after(text, "cs:") });
-    let pair = |key| after(text, key).and_then(|it| it.split_once('/'));
-    let Some((roles, disks)) = pair("ro:").zip(pair("ds:")) else { return all };
-    let first = Vec::from_iter(text.lines().next().unwrap_or_default().split_whitespace().skip(4));
+    let mut info = json!({ "minor": minor, "connectionState": after(text, "cs:") });
+    let pair = |key| after(text, key).and_then(|word| word.split_once('/'));
+    let Some((roles, disks)) = pair("ro:").zip(pair("ds:")) else { return info };
+    let flags = Vec::from_iter(text.lines().next().unwrap_or_default().split_whitespace().skip(4));
     let indicator =
         |(short, name)| Some((name, number_or_text(after(text, &format!(" {short}:"))?)));
-    let more = json!({
+    let details = json!({
         "localRole": roles.0, "remoteRole": roles.1, "localState": disks.0, "remoteState": disks.1,
-        "replicationProtocol": first.first().filter(|it| it.len() == 1).unwrap_or(&" "),
-        "ioFlags": first.last(),
+        "replicationProtocol": flags.first().filter(|word| word.len() == 1).unwrap_or(&" "),
+        "ioFlags": flags.last(),
         "perfIndicators": Value::from_iter(INDICATORS.into_iter().filter_map(indicator)),
         "instance": instance,
     });
-    for (key, value) in more.as_object().into_iter().flatten() {
-        all[key] = value.clone();
+    for (key, value) in details.as_object().into_iter().flatten() {
+        info[key] = value.clone();
     }
-    sync_status(text).into_iter().for_each(|status| all["syncStatus"] = status);
-    all
+    if let Some(status) = sync_status(text) {
+        info["syncStatus"] = status;
+    }
+    info
 }
 
 fn trouble(device: &Value) -> (u8, String) {
@@ -118,13 +122,17 @@ pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
     for line in text.lines() {
         match line.split_once(": cs:").and_then(|(minor, _)| minor.trim().parse().ok()) {
             Some(minor) => blocks.push((minor, line.to_owned())),
-            None => blocks.last_mut().into_iter().for_each(|it| it.1 += &format!("\n{line}")),
+            None => {
+                if let Some((_, block)) = blocks.last_mut() {
+                    *block += &format!("\n{line}");
+                }
+            }
         }
     }
     let devices = Vec::from_iter(
         blocks.iter().map(|(minor, text)| device(*minor, text, instance_of(*minor))),
     );
-    let part = |key| after(text, key).map(|it| it.split(['/', ')']).next().unwrap_or_default());
+    let part = |key| after(text, key).map(|word| word.split(['/', ')']).next().unwrap_or_default());
     let keys = [
         ("version", "version:"),
         ("api", "api:"),
@@ -134,9 +142,9 @@ pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
     ];
     let version =
         Value::from_iter(keys.into_iter().filter_map(|(name, key)| Some((name, part(key)?))));
-    let is_9 = part("version:").is_some_and(|it| it.starts_with('9'));
+    let is_drbd_9 = part("version:").is_some_and(|version| version.starts_with('9'));
     let unlisted =
-        is_9.then(|| (UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
+        is_drbd_9.then(|| (UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
     let status = status(devices.iter().map(trouble).chain(unlisted));
     json!({ "versionInfo": version, "deviceInfos": devices, "status": status })
 }
@@ -153,7 +161,7 @@ mod tests {
 
     // covers: X183 X184
     #[test]
-    fn each_device_of_drbd_is_read_and_the_worst_gives_the_status() {
+    fn parses_drbd_devices_and_reports_worst_status() {
         let report = drbd(DRBD, |minor| json!(format!("web{minor}")));
         let first = &report["deviceInfos"][0];
         assert_eq!(report["versionInfo"]["proto"], "86-101");
@@ -175,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_is_read_without_a_panic() {
+    fn parsers_never_panic() {
         bolero::check!().with_type::<String>().for_each(|text| {
             drop((
                 drbd(&format!(" 0: cs:{text}"), |_| Value::Null),

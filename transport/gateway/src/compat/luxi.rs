@@ -60,13 +60,13 @@ fn rows(table: Table) -> Outcome<Value> {
 }
 
 impl Request<'_> {
-    fn arg<T: DeserializeOwned>(&self, place: usize) -> Outcome<T> {
-        let wrong = |why| Refusal::bad(format!("argument {place} of {}: {why}", self.method));
-        T::deserialize(&self.args[place]).map_err(wrong)
+    fn arg<T: DeserializeOwned>(&self, index: usize) -> Outcome<T> {
+        let invalid = |error| Refusal::bad(format!("argument {index} of {}: {error}", self.method));
+        T::deserialize(&self.args[index]).map_err(invalid)
     }
 
-    fn texts(&self, place: usize) -> Vec<String> {
-        items(&self.args[place]).iter().map(text).collect()
+    fn texts(&self, index: usize) -> Vec<String> {
+        items(&self.args[index]).iter().map(text).collect()
     }
 
     /// Ganeti's commands may send the job ID as a number or as a string.
@@ -78,8 +78,8 @@ impl Request<'_> {
         if self.args[2] == true {
             return Err(Refusal::bad("Sync queries are not allowed"));
         }
-        let asked = tables::question(resource, &self.texts(1), self.texts(0), None);
-        rows(tables::table(&self.client, &asked).await?)
+        let query = tables::question(resource, &self.texts(1), self.texts(0), None);
+        rows(tables::table(&self.client, &query).await?)
     }
 
     async fn tags(&self) -> Outcome<Value> {
@@ -93,37 +93,48 @@ impl Request<'_> {
     /// Handles `QueryConfigValues`.
     async fn settings(&self) -> Outcome<Value> {
         let info = self.client.cluster().await?;
-        let mut all = compat::cluster(&info.cluster, &info.master);
-        let set = &info.cluster.settings;
-        let pause = set.watcher_pause.and_then(|it| it.in_force_until(crate::now()));
-        (all["cluster_name"], all["master_node"]) = (all["name"].clone(), all["master"].clone());
-        all["drain_flag"] = json!(set.queue_drained);
-        all["watcher_pause"] = json!(pause.map(compat::seconds));
-        Ok(self.texts(0).iter().map(|name| all[name].clone()).collect())
+        let mut values = compat::cluster(&info.cluster, &info.master);
+        let settings = &info.cluster.settings;
+        let pause = settings.watcher_pause.and_then(|pause| pause.in_force_until(crate::now()));
+        values["cluster_name"] = values["name"].clone();
+        values["master_node"] = values["master"].clone();
+        values["drain_flag"] = json!(settings.queue_drained);
+        values["watcher_pause"] = json!(pause.map(compat::seconds));
+        Ok(self.texts(0).iter().map(|name| values[name].clone()).collect())
     }
 
     async fn wait(&self) -> Outcome<Value> {
         let time = Duration::from_secs(self.arg::<f64>(4)? as u64).min(WAIT_MAX);
-        let known = (&self.args[2], self.arg::<Option<u64>>(3)?.unwrap_or_default());
-        match tables::wait_for_job(&self.client, (self.job()?, &self.texts(1)), known, time).await {
-            Err(refusal) if refusal.code == "unknown_entity" => Ok(Value::Null),
+        let known = &self.args[2];
+        let log_after = self.arg::<Option<u64>>(3)?.unwrap_or_default();
+        match tables::wait_for_job(
+            &self.client,
+            self.job()?,
+            &self.texts(1),
+            known,
+            log_after,
+            time,
+        )
+        .await
+        {
+            Err(error) if error.code == "unknown_entity" => Ok(Value::Null),
             change => Ok(change?.map_or(json!("nochange"), Value::from)),
         }
     }
 
     async fn read(&self) -> Option<Outcome<Value>> {
         let client = &self.client;
-        let what = text(&self.args[0]);
+        let resource = text(&self.args[0]);
         let query = async {
-            tables::query(client, &what, self.texts(1), tables::filter(&self.args[2])?).await
+            tables::query(client, &resource, self.texts(1), tables::filter(&self.args[2])?).await
         };
         let cluster = async {
-            Ok(client.cluster().await.map(|it| compat::cluster(&it.cluster, &it.master))?)
+            Ok(client.cluster().await.map(|info| compat::cluster(&info.cluster, &info.master))?)
         };
-        let of_exports = ["node", "export"].map(str::to_owned);
+        let export_fields = ["node", "export"].map(str::to_owned);
         Some(match self.method {
             "Query" => query.await,
-            "QueryFields" => tables::fields(client, &what, self.texts(1)).await,
+            "QueryFields" => tables::fields(client, &resource, self.texts(1)).await,
             "QueryInstances" => self.list(Resource::Instance).await,
             "QueryNodes" => self.list(Resource::Node).await,
             "QueryGroups" => self.list(Resource::Group).await,
@@ -131,7 +142,7 @@ impl Request<'_> {
             "QueryJobs" => self.list(Resource::Job).await,
             "QueryFilters" => self.list(Resource::Filter).await,
             "QueryExports" => {
-                tables::exports(client, &of_exports, self.texts(0)).await.and_then(rows)
+                tables::exports(client, &export_fields, self.texts(0)).await.and_then(rows)
             }
             "QueryConfigValues" => self.settings().await,
             "QueryClusterInfo" => cluster.await,
@@ -153,35 +164,38 @@ impl Request<'_> {
 
     async fn audited(
         &self,
-        what: Value,
+        details: Value,
         change: impl Future<Output = Outcome<Value>>,
     ) -> Outcome<Value> {
         let trace = self.client.trace().0.simple().to_string();
         let request = format!("LUXI {}", self.method);
         let entry = json!({ "user": self.user, "request": request, "trace": trace });
-        self.gateway.audit.around(entry, what, change).await
+        self.gateway.audit.around(entry, details, change).await
     }
 
     async fn submit(&self) -> Outcome<Value> {
         // The only argument is the job, or the list of jobs.
         let is_many = self.method == "SubmitManyJobs";
-        let given = &self.args[0];
-        let jobs = if is_many { items(given) } else { std::slice::from_ref(given) };
+        let argument = &self.args[0];
+        let jobs = if is_many { items(argument) } else { std::slice::from_ref(argument) };
         let jobs = jobs.iter().map(|ops| self.job_of(ops)).collect::<Outcome<Vec<_>>>()?;
-        let what = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
-        let submitting = async {
+        let details = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
+        let submission = async {
             let ignores_drain = self.method == "SubmitJobToDrainedQueue";
-            let mut answers = self.client.submit_with(jobs, ignores_drain).await?.into_iter();
+            let mut results = self.client.submit_with(jobs, ignores_drain).await?.into_iter();
             if !is_many {
-                return Ok(json!(answers.next().transpose()?));
+                return Ok(json!(results.next().transpose()?));
             }
-            Ok(answers
-                .map(|it| {
-                    it.map_or_else(|it| json!([false, it.one_line()]), |job| json!([true, job]))
+            Ok(results
+                .map(|result| {
+                    result.map_or_else(
+                        |fault| json!([false, fault.one_line()]),
+                        |job| json!([true, job]),
+                    )
                 })
                 .collect())
         };
-        self.audited(what, submitting).await
+        self.audited(details, submission).await
     }
 
     async fn change(&self) -> Outcome<Value> {
@@ -204,7 +218,8 @@ impl Request<'_> {
             }
             "AutoArchiveJobs" => {
                 let age = Some(self.arg::<f64>(0)?).filter(|age| *age >= 0.0);
-                let done = client.auto_archive(age.map(|it| Millis((it * 1e3) as u64))).await?;
+                let done =
+                    client.auto_archive(age.map(|seconds| Millis((seconds * 1e3) as u64))).await?;
                 Ok(json!([done.archived, done.left]))
             }
             "SetDrainFlag" => queue(ChangeQueue::Drain(self.arg(0)?), json!(true)).await,
@@ -215,7 +230,7 @@ impl Request<'_> {
                 Ok(json!(until.map(compat::seconds)))
             }
             "ReplaceFilter" => {
-                let parts = [1, 2, 3, 4].map(|place| &self.args[place]);
+                let parts = [1, 2, 3, 4].map(|index| &self.args[index]);
                 let (uuid, change) = tables::job_filter(self.args[0].as_str(), parts, self.user)?;
                 queue(change, json!(uuid)).await
             }
@@ -239,7 +254,8 @@ impl Request<'_> {
 }
 
 /// Encodes an error as a Ganeti exception.
-fn exception(Refusal { status, code, text }: Refusal) -> Value {
+fn exception(error: Refusal) -> Value {
+    let Refusal { status, code, text } = error;
     match code {
         "queue_drained" => json!(["JobQueueDrainError", [text]]),
         "queue_full" => json!(["JobQueueFull", [text]]),
@@ -251,7 +267,7 @@ fn exception(Refusal { status, code, text }: Refusal) -> Value {
 async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
     let uid = nix::unistd::Uid::from_raw(stream.peer_cred()?.uid());
     let account = tokio::task::spawn_blocking(move || nix::unistd::User::from_uid(uid)).await?;
-    let user = account.ok().flatten().map_or(uid.to_string(), |it| it.name);
+    let user = account.ok().flatten().map_or(uid.to_string(), |account| account.name);
     let mut stream = BufReader::new(stream);
     loop {
         let mut message = Vec::new();
@@ -264,11 +280,11 @@ async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
         let client = gateway.client.clone().with_request_ids(Arc::new(uuid::Uuid::new_v4));
         let method = message["method"].as_str().unwrap_or_default();
         let args = &message["args"];
-        let answer = Request { gateway, client, user: &user, method, args }.answer().await;
-        let answer =
-            json!({ "success": answer.is_ok(), "result": answer.unwrap_or_else(exception) });
-        let writing = [answer.to_string().as_bytes(), &[END]].concat();
-        tokio::time::timeout(IDLE_MAX, stream.write_all(&writing)).await??;
+        let response = Request { gateway, client, user: &user, method, args }.answer().await;
+        let response =
+            json!({ "success": response.is_ok(), "result": response.unwrap_or_else(exception) });
+        let bytes = [response.to_string().as_bytes(), &[END]].concat();
+        tokio::time::timeout(IDLE_MAX, stream.write_all(&bytes)).await??;
     }
 }
 
@@ -277,21 +293,24 @@ pub(crate) fn start(
     gateway: &Arc<Gateway>,
     path: &Path,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
-    path.parent().map_or(Ok(()), |directory| files::make_directory(directory, 0o755))?;
-    let is_socket = path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket());
+    if let Some(directory) = path.parent() {
+        files::make_directory(directory, 0o755)?;
+    }
+    let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
         std::fs::remove_file(path).map_err(GatewayError::file(path))?;
     }
     let listener = UnixListener::bind(path).map_err(GatewayError::file(path))?;
     let admins = nix::unistd::Group::from_name(ADMIN_GROUP).ok().flatten();
-    let is_shared = admins.is_some_and(|it| nix::unistd::chown(path, None, Some(it.gid)).is_ok());
+    let is_shared =
+        admins.is_some_and(|group| nix::unistd::chown(path, None, Some(group.gid)).is_ok());
     let mode = std::fs::Permissions::from_mode(if is_shared { 0o660 } else { 0o600 });
     std::fs::set_permissions(path, mode).map_err(GatewayError::file(path))?;
     tracing::info!("serving LUXI at {}", path.display());
     let gateway = Arc::clone(gateway);
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     Ok(async move {
-        while let Ok(place) = places.clone().acquire_owned().await {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -301,7 +320,7 @@ pub(crate) fn start(
                 if let Err(error) = serve(&gateway, stream).await {
                     tracing::debug!(%error, "a LUXI connection has ended");
                 }
-                drop(place);
+                drop(permit);
             });
         }
     })

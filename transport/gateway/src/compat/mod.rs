@@ -48,11 +48,10 @@ async fn resolve(host: String) -> String {
     if host.parse::<IpAddr>().is_ok() {
         return host;
     }
-    let found = tokio::net::lookup_host((&*host, 0))
-        .await
-        .ok()
-        .and_then(|it| it.min_by_key(|it| it.is_ipv6()));
-    found.map_or(host.clone(), |found| found.ip().to_string())
+    let addresses = tokio::net::lookup_host((&*host, 0)).await.ok();
+    let preferred =
+        addresses.and_then(|addresses| addresses.min_by_key(|address| address.is_ipv6()));
+    preferred.map_or(host.clone(), |address| address.ip().to_string())
 }
 
 impl Configuration {
@@ -71,8 +70,9 @@ impl Configuration {
         }
         let mut cluster = compat::cluster(&info.cluster, &info.master);
         let master_ip = info.cluster.settings.master_ip.map(|ip| json!(ip));
-        let of_master = || nodes.iter().find(|it| it["master"] == true).map(|it| it["pip"].clone());
-        cluster["master_ip"] = master_ip.or_else(of_master).unwrap_or_default();
+        let master_primary_ip =
+            || nodes.iter().find(|node| node["master"] == true).map(|node| node["pip"].clone());
+        cluster["master_ip"] = master_ip.or_else(master_primary_ip).unwrap_or_default();
         Ok(Arc::new(Self { info, cluster, nodes }))
     }
 
@@ -89,17 +89,24 @@ async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
         ["|", ["==", "pnode", node], ["=[]", "snodes", node]]
     ]);
     let fields = "name pnode snodes disk.logical_ids";
-    let mut all = Vec::new();
-    for it in rows(client, Resource::Instance, fields, tables::filter(&filter)?).await? {
-        let (role, peer) = if it["pnode"] == node {
-            ("primary", &it["snodes"][0])
+    let mut devices = Vec::new();
+    for instance in rows(client, Resource::Instance, fields, tables::filter(&filter)?).await? {
+        let (role, peer) = if instance["pnode"] == node {
+            ("primary", &instance["snodes"][0])
         } else {
-            ("secondary", &it["pnode"])
+            ("secondary", &instance["pnode"])
         };
-        for (index, id) in tables::items(&it["disk.logical_ids"]).iter().enumerate() {
+        for (index, id) in tables::items(&instance["disk.logical_ids"]).iter().enumerate() {
             let minor = text(&id[5]).parse::<u32>().ok();
-            all.push(json!([node, minor, it["name"], format!("disk/{index}"), role, peer]));
+            devices.push(json!([
+                node,
+                minor,
+                instance["name"],
+                format!("disk/{index}"),
+                role,
+                peer
+            ]));
         }
     }
-    Ok(all)
+    Ok(devices)
 }

@@ -58,13 +58,17 @@ async fn file(path: &str) -> String {
 
 impl Agent {
     fn new(client: Client) -> Self {
-        let (settings, ticks, reports) = Default::default();
-        Self { client, settings, ticks, reports }
+        Self {
+            client,
+            settings: Mutex::default(),
+            ticks: Mutex::default(),
+            reports: Default::default(),
+        }
     }
 
     async fn read_settings(&self) {
         if let Ok(Ok(info)) = timeout(MASTER_TIME, self.client.cluster()).await {
-            let is_xen = |it: &_| matches!(it, HypervisorKind::XenPvm | HypervisorKind::XenHvm);
+            let is_xen = |kind: &_| matches!(kind, HypervisorKind::XenPvm | HypervisorKind::XenHvm);
             let has_xen = info.cluster.enabled_hypervisors.iter().any(is_xen);
             *lock(&self.settings) = (info.cluster.settings, has_xen);
         }
@@ -76,24 +80,25 @@ impl Agent {
 
     fn active(&self) -> Vec<&'static str> {
         let (settings, has_xen) = &*lock(&self.settings);
-        let is_active =
-            |it: &&str| settings.collector(it).active && (*has_xen || *it != "inst-status-xen");
+        let is_active = |name: &&str| {
+            settings.collector(name).active && (*has_xen || *name != "inst-status-xen")
+        };
         COLLECTORS.into_iter().filter(is_active).collect()
     }
 
     async fn sample(&self) {
         let busy = kernel::busy_ticks(&file("/proc/stat").await);
         let now = Instant::now();
-        let mut all = lock(&self.ticks);
-        all.push_back((now, busy));
-        while all.len() > 2 && all.front().is_some_and(|(at, _)| now - *at > WINDOW) {
-            all.pop_front();
+        let mut samples = lock(&self.ticks);
+        samples.push_back((now, busy));
+        while samples.len() > 2 && samples.front().is_some_and(|(at, _)| now - *at > WINDOW) {
+            samples.pop_front();
         }
     }
 
     fn load(&self) -> Value {
-        let all = lock(&self.ticks);
-        let loads = all.front().zip(all.back()).map(|((then, old), (now, new))| {
+        let samples = lock(&self.ticks);
+        let loads = samples.front().zip(samples.back()).map(|((then, old), (now, new))| {
             let ticks = ((*now - *then).as_secs_f64() * 100.0).max(1.0);
             Vec::from_iter(
                 old.iter().zip(new).map(|(old, new)| new.saturating_sub(*old) as f64 / ticks),
@@ -112,19 +117,23 @@ impl Agent {
     /// Despite the collector's name, this covers the guests of all hypervisors.
     async fn guest_loads(&self) -> Outcome<Value> {
         let guests = self.client.usage(self.node().await?.0).await?.guests.into_iter();
-        Ok(guests.filter_map(|(_, name, it)| Some((name.to_string(), it.cpus_average?))).collect())
+        Ok(guests
+            .filter_map(|(_, name, usage)| Some((name.to_string(), usage.cpus_average?)))
+            .collect())
     }
 
     async fn drbd(&self) -> Outcome<Value> {
         let node = self.node().await?.1;
         let minors = timeout(MASTER_TIME, super::drbd_minors(&self.client, &node)).await;
         let minors = minors.ok().and_then(Result::ok).unwrap_or_default();
-        let instance_of = |minor| json!(minors.iter().find(|it| it[1] == minor).map(|it| &it[2]));
+        let instance_of =
+            |minor| json!(minors.iter().find(|device| device[1] == minor).map(|device| &device[2]));
         Ok(kernel::drbd(&file("/proc/drbd").await, instance_of))
     }
 
     async fn volumes(&self) -> Outcome<Value> {
-        let all = self.client.ask(&local_path(), &QueryVolumeDetails {}, ATTEMPT_TIMEOUT).await??;
+        let volumes =
+            self.client.ask(&local_path(), &QueryVolumeDetails {}, ATTEMPT_TIMEOUT).await??;
         let node = self.node().await?.1;
         let filter =
             crate::tables::filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
@@ -133,56 +142,64 @@ impl Agent {
             timeout(MASTER_TIME, instances).await.ok().and_then(Result::ok).unwrap_or_default();
         let volume = |fields: BTreeMap<String, String>| {
             // A volume's name starts with the UUID of its disk.
-            let id = fields.get("lv_name").and_then(|it| it.split('.').next()).unwrap_or_default();
-            let owner = instances.iter().find(|it| items(&it["disk.uuids"]).contains(&json!(id)));
+            let id =
+                fields.get("lv_name").and_then(|name| name.split('.').next()).unwrap_or_default();
+            let owner = instances
+                .iter()
+                .find(|instance| items(&instance["disk.uuids"]).contains(&json!(id)));
             let pair = |(key, value): (&String, &String)| {
                 let is_number = ["major", "minor", "size", "count", "start", "pe"]
                     .iter()
-                    .any(|it| key.ends_with(it));
+                    .any(|suffix| key.ends_with(suffix));
                 let value = if is_number { kernel::number_or_text(value) } else { json!(value) };
                 (key.trim_start_matches("lv_").to_owned(), value)
             };
-            let instance = ("instance".to_owned(), json!(owner.map(|it| &it["name"])));
+            let instance = ("instance".to_owned(), json!(owner.map(|owner| &owner["name"])));
             Value::from_iter(fields.iter().map(pair).chain([instance]))
         };
-        Ok(all.into_iter().map(volume).collect())
+        Ok(volumes.into_iter().map(volume).collect())
     }
 
     async fn instances(&self) -> Outcome<Value> {
         let fields = "name uuid admin_state oper_state status mtime events";
         let node = self.node().await?.1;
-        let asked = rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
-        let all =
-            timeout(MASTER_TIME, asked).await.map_err(|_| Refusal::unavailable("no master"))??;
-        let verdict = |it: &Value| match it["status"].as_str().unwrap_or_default() {
+        let query = rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
+        let instance_rows =
+            timeout(MASTER_TIME, query).await.map_err(|_| Refusal::unavailable("no master"))??;
+        let status_of = |row: &Value| match row["status"].as_str().unwrap_or_default() {
             "running" | "ADMIN_down" | "USER_down" => (GOOD, String::new()),
             status => {
                 let code = if status.starts_with("ERROR") { BAD } else { UNKNOWN };
-                (code, format!("{} is {status}", text(&it["name"])))
+                (code, format!("{} is {status}", text(&row["name"])))
             }
         };
-        let one = |it: &Value| {
-            let runs = it["oper_state"] == true;
-            let age_s = it["events"][0]["at"]
+        let describe = |row: &Value| {
+            let is_running = row["oper_state"] == true;
+            let age_s = row["events"][0]["at"]
                 .as_u64()
                 .map(|at| crate::now().0.saturating_sub(at) / 1_000_000);
-            let uptime = age_s
-                .filter(|_| runs)
-                .map(|s| format!("{}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
-            // Ganeti has the reason trail of the job here (row X186).
-            let last = items(&it["events"]).first();
-            let reason = last.and_then(|it| {
-                Some(json!(["gantry:guest", it["event"], it["at"].as_u64()?.saturating_mul(1_000)]))
+            let uptime = age_s.filter(|_| is_running).map(|seconds| {
+                format!("{}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+            });
+            // Ganeti reports the job's reason trail here.
+            let last = items(&row["events"]).first();
+            let reason = last.and_then(|event| {
+                Some(json!([
+                    "gantry:guest",
+                    event["event"],
+                    event["at"].as_u64()?.saturating_mul(1_000)
+                ]))
             });
             json!({
-                "name": it["name"], "uuid": it["uuid"], "adminState": it["admin_state"],
-                "actualState": if runs { "running" } else { "shutdown" }, "uptime": uptime,
-                "mtime": it["mtime"], "state_reason": Value::from_iter(reason),
-                "status": kernel::status([verdict(it)]),
+                "name": row["name"], "uuid": row["uuid"], "adminState": row["admin_state"],
+                "actualState": if is_running { "running" } else { "shutdown" }, "uptime": uptime,
+                "mtime": row["mtime"], "state_reason": Value::from_iter(reason),
+                "status": kernel::status([status_of(row)]),
             })
         };
-        let instances = Value::from_iter(all.iter().map(one));
-        Ok(json!({ "instances": instances, "status": kernel::status(all.iter().map(verdict)) }))
+        let instances = Value::from_iter(instance_rows.iter().map(describe));
+        let status = kernel::status(instance_rows.iter().map(status_of));
+        Ok(json!({ "instances": instances, "status": status }))
     }
 
     /// Runs a collector and wraps its data in Ganeti's report format.
@@ -204,21 +221,22 @@ impl Agent {
 
     /// Returns the cached report, or null if the collector has failed.
     async fn report(self: &Arc<Self>, name: &str) -> Value {
-        let place = COLLECTORS.iter().position(|it| *it == name).unwrap_or_default();
+        let index = COLLECTORS.iter().position(|collector| *collector == name).unwrap_or_default();
         let agent = Arc::clone(self);
-        let name = COLLECTORS[place];
-        let collecting = async move {
-            let failed =
-                |it: &Refusal| tracing::warn!(name, why = it.text, "a collector has failed");
-            agent.collect(name).await.inspect_err(failed)
+        let name = COLLECTORS[index];
+        let collect = async move {
+            let log_failure = |error: &Refusal| {
+                tracing::warn!(name, reason = error.text, "a collector has failed")
+            };
+            agent.collect(name).await.inspect_err(log_failure)
         };
-        self.reports[place].get(self.interval(name), Box::pin(collecting)).await.unwrap_or_default()
+        self.reports[index].get(self.interval(name), Box::pin(collect)).await.unwrap_or_default()
     }
 
     async fn respond(self: &Arc<Self>, path: &str) -> Answer {
         let active = self.active();
         let category = |name| class(name).0.unwrap_or("default");
-        let found = match Vec::from_iter(path.split('/').filter(|part| !part.is_empty()))[..] {
+        let body = match Vec::from_iter(path.split('/').filter(|part| !part.is_empty()))[..] {
             [] => Some(json!([1])),
             ["1"] => Some(Value::Null),
             ["1", "list", "collectors"] => Some(
@@ -226,34 +244,37 @@ impl Agent {
             ),
             // A failing collector must not hide the other reports.
             ["1", "report", "all"] => {
-                let all =
-                    futures_util::future::join_all(active.iter().map(|it| self.report(it))).await;
-                Some(all.into_iter().filter(|report| !report.is_null()).collect())
+                let reports =
+                    futures_util::future::join_all(active.iter().map(|name| self.report(name)))
+                        .await;
+                Some(reports.into_iter().filter(|report| !report.is_null()).collect())
             }
-            ["1", "report", wanted, name] if active.contains(&name) && wanted == category(name) => {
+            ["1", "report", requested, name]
+                if active.contains(&name) && requested == category(name) =>
+            {
                 Some(self.report(name).await).filter(|report| !report.is_null())
             }
             _ => None,
         };
         let text = "Unable to produce a report for the requested resource";
         let unknown = || answer::bytes("text/plain", text).with_status(StatusCode::NOT_FOUND);
-        found.map_or_else(unknown, |found| answer::bytes(JSON, found.to_string()))
+        body.map_or_else(unknown, |body| answer::bytes(JSON, body.to_string()))
     }
 
     async fn keep_measuring(&self) {
-        let measuring = async {
+        let sample_loop = async {
             loop {
                 self.sample().await;
                 sleep(self.interval("cpu-avg-load")).await;
             }
         };
-        let reading = async {
+        let settings_loop = async {
             loop {
                 sleep(SETTINGS_EVERY).await;
                 self.read_settings().await;
             }
         };
-        tokio::join!(measuring, reading);
+        tokio::join!(sample_loop, settings_loop);
     }
 }
 
@@ -263,8 +284,8 @@ pub(crate) async fn start(
     address: SocketAddr,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let agent = Arc::new(Agent::new(gateway.client.clone()));
-    agent.node().await.map_err(|it| {
-        GatewayError::Input(format!("the monitoring agent must run on a node: {}", it.text))
+    agent.node().await.map_err(|error| {
+        GatewayError::Input(format!("the monitoring agent must run on a node: {}", error.text))
     })?;
     agent.read_settings().await;
     let listener = crate::server::bind(address, TcpListener::bind).await?;
@@ -277,7 +298,7 @@ pub(crate) async fn start(
     Ok(async move {
         tokio::join!(
             agent.keep_measuring(),
-            crate::server::serve((listener, CONNECTIONS_MAX), None, respond)
+            crate::server::serve(listener, CONNECTIONS_MAX, None, respond)
         );
     })
 }
@@ -293,5 +314,5 @@ pub async fn collect_once(client: Client, name: &str) -> Result<Value, GatewayEr
         sleep(Duration::from_secs(1)).await;
         agent.sample().await;
     }
-    agent.collect(name).await.map_err(|refusal| GatewayError::Input(refusal.text))
+    agent.collect(name).await.map_err(|error| GatewayError::Input(error.text))
 }

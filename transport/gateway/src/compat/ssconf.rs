@@ -26,64 +26,67 @@ type Files = BTreeMap<String, Vec<String>>;
 /// Formats a value as Python does, except that null becomes an empty string.
 fn word(value: &Value) -> String {
     match value {
-        Value::Bool(is) => (if *is { "True" } else { "False" }).to_owned(),
+        Value::Bool(flag) => (if *flag { "True" } else { "False" }).to_owned(),
         Value::Null => String::new(),
         other => text(other),
     }
 }
 
-fn files(
-    Configuration { info, cluster, nodes }: &Configuration,
-    instances: &[Value],
-    networks: &[Value],
-) -> Files {
-    let one = |key: &str| vec![word(&cluster[key])];
+fn files(configuration: &Configuration, instances: &[Value], networks: &[Value]) -> Files {
+    let Configuration { info, cluster, nodes } = configuration;
+    let scalar = |key: &str| vec![word(&cluster[key])];
     let list = |key: &str| items(&cluster[key]).iter().map(word).collect();
-    let those = |flag: &str, value: bool, key: &str| {
-        nodes.iter().filter(|it| it[flag] == value).map(|it| word(&it[key])).collect()
+    let nodes_where = |flag: &str, value: bool, key: &str| {
+        nodes.iter().filter(|node| node[flag] == value).map(|node| word(&node[key])).collect()
     };
-    let pairs = |all: &[Value], [first, between, second]: [&str; 3]| {
-        all.iter().map(|it| [word(&it[first]), word(&it[second])].join(between)).collect()
+    let pairs = |objects: &[Value], [first, separator, second]: [&str; 3]| {
+        objects
+            .iter()
+            .map(|object| [word(&object[first]), word(&object[second])].join(separator))
+            .collect()
     };
-    let names = |all: &[Value]| all.iter().map(|it| word(&it["name"])).collect();
+    let names = |objects: &[Value]| objects.iter().map(|object| word(&object["name"])).collect();
     let range = |(first, last): &(u32, u32)| {
         if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
     let family = if cluster["primary_ip_version"] == 6 { "10" } else { "2" };
-    let all: [(&str, Vec<String>); 21] = [
-        ("cluster_name", one("name")),
+    let entries: [(&str, Vec<String>); 21] = [
+        ("cluster_name", scalar("name")),
         ("cluster_tags", list("tags")),
-        ("master_candidates", those("master_candidate", true, "name")),
-        ("master_candidates_ips", those("master_candidate", true, "pip")),
+        ("master_candidates", nodes_where("master_candidate", true, "name")),
+        ("master_candidates_ips", nodes_where("master_candidate", true, "pip")),
         // Only Ganeti's node daemon reads the digests.
         ("master_candidates_certs", Vec::new()),
-        ("master_node", one("master")),
+        ("master_node", scalar("master")),
         ("node_list", names(nodes)),
         ("node_primary_ips", pairs(nodes, ["name", " ", "pip"])),
         ("node_secondary_ips", pairs(nodes, ["name", " ", "sip"])),
         ("node_vm_capable", pairs(nodes, ["name", "=", "vm_capable"])),
-        ("offline_nodes", those("offline", true, "name")),
-        ("online_nodes", those("offline", false, "name")),
+        ("offline_nodes", nodes_where("offline", true, "name")),
+        ("online_nodes", nodes_where("offline", false, "name")),
         ("primary_ip_family", vec![family.to_owned()]),
         ("instance_list", names(instances)),
-        ("release_version", one("software_version")),
+        ("release_version", scalar("software_version")),
         ("hypervisor_list", list("enabled_hypervisors")),
         ("uid_pool", info.cluster.settings.uid_pool.iter().map(range).collect()),
-        ("nodegroups", info.groups.iter().map(|it| format!("{} {}", it.uuid, it.name)).collect()),
+        (
+            "nodegroups",
+            info.groups.iter().map(|group| format!("{} {}", group.uuid, group.name)).collect(),
+        ),
         ("networks", pairs(networks, ["uuid", " ", "name"])),
         ("ssh_ports", pairs(nodes, ["name", "=", "ndp/ssh_port"])),
-        ("enabled_user_shutdown", one("enabled_user_shutdown")),
+        ("enabled_user_shutdown", scalar("enabled_user_shutdown")),
     ];
-    let same = "file_storage_dir shared_file_storage_dir gluster_storage_dir master_ip \
+    let same_as_key = "file_storage_dir shared_file_storage_dir gluster_storage_dir master_ip \
         master_netdev master_netmask maintain_node_health";
-    let of_hypervisor = |kind: HypervisorKind| {
+    let hvparams_file = |kind: HypervisorKind| {
         let values = info.cluster.hvparams.values(kind).into_iter();
         let lines = values.map(|(name, value)| format!("{name}={}", value.to_text()));
         (format!("hvparams_{kind}"), lines.collect())
     };
-    let named = all.into_iter().chain(same.split(' ').map(|key| (key, one(key))));
+    let named = entries.into_iter().chain(same_as_key.split(' ').map(|key| (key, scalar(key))));
     let named = named.map(|(name, lines)| (name.to_owned(), lines));
-    named.chain(HypervisorKind::ALL.map(of_hypervisor)).collect()
+    named.chain(HypervisorKind::ALL.map(hvparams_file)).collect()
 }
 
 async fn read(gateway: &Gateway) -> Outcome<Files> {
@@ -96,7 +99,7 @@ async fn read(gateway: &Gateway) -> Outcome<Files> {
 
 /// Rewrites each file whose content differs, whether the cluster or the file has changed.
 async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
-    let writing = move || {
+    let write_all = move || {
         files.iter().try_for_each(|(name, lines)| {
             let path = directory.join(format!("ssconf_{name}"));
             let lines = lines.iter().filter(|line| !line.is_empty());
@@ -108,7 +111,7 @@ async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
             }
         })
     };
-    tokio::task::spawn_blocking(writing).await?
+    tokio::task::spawn_blocking(write_all).await?
 }
 
 /// Writes the files and returns the future that keeps them up to date.
@@ -123,27 +126,27 @@ pub(crate) async fn start(
     }
     files::make_directory(directory, 0o755)?;
     let mut stamp = gateway.client.stamp().await?;
-    let mut files = Arc::new(read(gateway).await.map_err(|it| GatewayError::Input(it.text))?);
+    let mut files = Arc::new(read(gateway).await.map_err(|error| GatewayError::Input(error.text))?);
     write(directory.to_owned(), files.clone()).await.map_err(GatewayError::file(directory))?;
     let gateway = Arc::clone(gateway);
     let directory = directory.to_owned();
-    let mut pause = LOOK_EVERY;
+    let mut delay = LOOK_EVERY;
     Ok(async move {
         loop {
-            tokio::time::sleep(pause).await;
-            let began = tokio::time::Instant::now();
-            let updating = async {
-                let now = gateway.client.stamp().await?;
-                if now.revision != stamp.revision {
+            tokio::time::sleep(delay).await;
+            let started = tokio::time::Instant::now();
+            let update = async {
+                let current = gateway.client.stamp().await?;
+                if current.revision != stamp.revision {
                     files = Arc::new(read(&gateway).await?);
-                    stamp = now;
+                    stamp = current;
                 }
                 write(directory.clone(), files.clone()).await.map_err(Refusal::internal)
             };
-            if let Err(refusal) = updating.await {
-                tracing::warn!(why = refusal.text, "the ssconf files may be out of date");
+            if let Err(error) = update.await {
+                tracing::warn!(reason = error.text, "the ssconf files may be out of date");
             }
-            pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 10 * LOOK_EVERY);
+            delay = (started.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 10 * LOOK_EVERY);
         }
     })
 }

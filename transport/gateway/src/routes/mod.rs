@@ -16,8 +16,9 @@ use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::v3::shapes::Shape;
 
-pub(crate) static ROUTES: LazyLock<Vec<Route>> =
-    LazyLock::new(|| [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|rows| rows()).collect());
+pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|routes| routes()).collect()
+});
 
 /// The permission that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub(crate) enum Need {
 
 /// The type of a query argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ArgumentKind {
     /// 0 or 1; in version 3 also `false` or `true`.
     Flag,
     Number,
@@ -48,13 +49,13 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Argument {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ArgumentKind,
     /// The opcode field that this argument sets, if any.
     pub(crate) field: Option<&'static str>,
     pub(crate) doc: &'static str,
 }
 
-const fn argument(name: &'static str, kind: Kind, doc: &'static str) -> Argument {
+const fn argument(name: &'static str, kind: ArgumentKind, doc: &'static str) -> Argument {
     Argument { name, kind, field: None, doc }
 }
 
@@ -64,7 +65,8 @@ impl Argument {
     }
 }
 
-const REASON: Argument = argument("reason", Kind::Text, "Why; it is recorded with the job.");
+const REASON: Argument =
+    argument("reason", ArgumentKind::Text, "Why; it is recorded with the job.");
 
 pub(crate) type Fields = Map<String, Value>;
 
@@ -93,21 +95,26 @@ pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
-    pub(crate) need: Need,
+    pub(crate) permission: Need,
     pub(crate) arguments: Vec<Argument>,
     pub(crate) body: Option<Shape>,
-    pub(crate) answer: Shape,
+    pub(crate) response: Shape,
     pub(crate) action: Action,
 }
 
 /// Defines a route, such as `"GET /path"`, that a function handles.
-fn row<F: Future<Output = Outcome> + Send + 'static>(
+fn route<F: Future<Output = Outcome> + Send + 'static>(
     request: &'static str,
-    need: Need,
+    permission: Need,
     summary: &'static str,
     handle: fn(Call) -> F,
 ) -> Route {
-    Route::new(request, need, summary, Action::Handle(Box::new(move |it| Box::pin(handle(it)))))
+    Route::new(
+        request,
+        permission,
+        summary,
+        Action::Handle(Box::new(move |call| Box::pin(handle(call)))),
+    )
 }
 
 /// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
@@ -122,12 +129,12 @@ fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Rou
 }
 
 impl Route {
-    fn new(request: &'static str, need: Need, summary: &'static str, action: Action) -> Self {
+    fn new(request: &'static str, permission: Need, summary: &'static str, action: Action) -> Self {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let arguments = Vec::new();
         let body = None;
-        let answer = Shape::Any;
-        Self { method, path, summary, need, arguments, body, answer, action }
+        let response = Shape::Any;
+        Self { method, path, summary, permission, arguments, body, response, action }
     }
 
     pub(crate) fn is_version_3(&self) -> bool {
@@ -139,42 +146,44 @@ impl Route {
         self
     }
 
-    fn needs(self, need: Need) -> Self {
-        Self { need, ..self }
+    fn needs(self, permission: Need) -> Self {
+        Self { permission, ..self }
     }
 
     fn takes(self, body: Shape) -> Self {
         Self { body: Some(body), ..self }
     }
 
-    fn answers(self, answer: Shape) -> Self {
-        Self { answer, ..self }
+    fn answers(self, response: Shape) -> Self {
+        Self { response, ..self }
     }
 
     fn form(mut self, change: impl FnOnce(&mut JobForm)) -> Self {
-        let Action::Job(form) = &mut self.action else { unreachable!("{} is no job", self.path) };
-        change(form);
+        let Action::Job(template) = &mut self.action else {
+            unreachable!("{} is no job", self.path)
+        };
+        change(template);
         self
     }
 
-    fn renaming(self, renames: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|form| form.renames = renames)
+    fn with_renames(self, renames: &'static [(&'static str, &'static str)]) -> Self {
+        self.form(|template| template.renames = renames)
     }
 
-    fn setting(self, constants: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|form| form.constants = constants)
+    fn with_constants(self, constants: &'static [(&'static str, &'static str)]) -> Self {
+        self.form(|template| template.constants = constants)
     }
 
     fn by_default(self, defaults: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|form| form.defaults = defaults)
+        self.form(|template| template.defaults = defaults)
     }
 
     fn without_body(self) -> Self {
-        self.form(|form| form.ignores_body = true)
+        self.form(|template| template.ignores_body = true)
     }
 
     fn adjusted(self, adjust: fn(&Call, &mut Fields) -> Outcome<()>) -> Self {
-        self.form(|form| form.adjust = Some(adjust))
+        self.form(|template| template.adjust = Some(adjust))
     }
 
     /// The names of the path parameters.
@@ -184,25 +193,25 @@ impl Route {
 
     /// Returns the decoded path parameters if `path` matches this route.
     pub(crate) fn read(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
-        let mut given = path.split('/');
-        let mut found = Vec::new();
-        for own in self.path.split('/') {
-            let part = given.next()?;
-            match parameter(own).filter(|_| !part.is_empty()) {
+        let mut segments = path.split('/');
+        let mut parameters = Vec::new();
+        for pattern in self.path.split('/') {
+            let segment = segments.next()?;
+            match parameter(pattern).filter(|_| !segment.is_empty()) {
                 Some(name) => {
-                    let text = percent_encoding::percent_decode_str(part).decode_utf8().ok()?;
-                    found.push((name, text.into_owned()));
+                    let text = percent_encoding::percent_decode_str(segment).decode_utf8().ok()?;
+                    parameters.push((name, text.into_owned()));
                 }
-                None if own == part => {}
+                None if pattern == segment => {}
                 None => return None,
             }
         }
-        given.next().is_none().then_some(found)
+        segments.next().is_none().then_some(parameters)
     }
 }
 
-fn parameter(part: &'static str) -> Option<&'static str> {
-    part.strip_prefix('{')?.strip_suffix('}')
+fn parameter(segment: &'static str) -> Option<&'static str> {
+    segment.strip_prefix('{')?.strip_suffix('}')
 }
 
 pub(crate) fn is_version_3(path: &str) -> bool {
@@ -222,28 +231,42 @@ mod tests {
     #[test]
     fn no_request_matches_two_routes() {
         for route in ROUTES.iter() {
-            let same = |it: &&Route| it.method == route.method && it.read(route.path).is_some();
-            assert_eq!(ROUTES.iter().filter(same).count(), 1, "{}", request(route));
+            let overlaps =
+                |other: &&Route| other.method == route.method && other.read(route.path).is_some();
+            assert_eq!(ROUTES.iter().filter(overlaps).count(), 1, "{}", request(route));
         }
     }
 
     #[test]
-    fn each_job_names_an_opcode_and_each_instance_right_an_instance() {
+    fn job_routes_name_an_opcode_and_instance_routes_an_instance() {
         for route in ROUTES.iter() {
-            if let Action::Job(form) = &route.action {
-                assert!(OpCode::ALL.iter().any(|it| it.0 == form.op_id), "{}", form.op_id);
+            if let Action::Job(template) = &route.action {
+                assert!(
+                    OpCode::ALL.iter().any(|entry| entry.0 == template.op_id),
+                    "{}",
+                    template.op_id
+                );
             }
-            let has_instance = route.parameters().any(|it| it == "instance_name");
-            assert!(has_instance || !matches!(route.need, Need::Instance(_)), "{}", route.path);
+            let has_instance = route.parameters().any(|name| name == "instance_name");
+            assert!(
+                has_instance || !matches!(route.permission, Need::Instance(_)),
+                "{}",
+                route.path
+            );
         }
     }
 
     /// A new route that changes something without write access must be added here deliberately.
     // covers: X2
     #[test]
-    fn only_these_requests_are_no_get_and_need_less_than_write() {
-        let is_open = |it: &&Route| it.method != "GET" && it.need != Need::Cluster(Level::Write);
-        let open = ROUTES.iter().filter(is_open).map(|it| format!("{} {:?}", request(it), it.need));
+    fn only_listed_non_get_routes_work_without_write_access() {
+        let is_open = |route: &&Route| {
+            route.method != "GET" && route.permission != Need::Cluster(Level::Write)
+        };
+        let open = ROUTES
+            .iter()
+            .filter(is_open)
+            .map(|route| format!("{} {:?}", request(route), route.permission));
         let expected = [
             "POST /2/instances/{instance_name}/reboot Instance(Operate)",
             "PUT /2/instances/{instance_name}/startup Instance(Operate)",
@@ -259,8 +282,9 @@ mod tests {
     }
 
     #[test]
-    fn a_path_matches_whole_and_its_parameters_are_decoded() {
-        let route = ROUTES.iter().find(|it| it.path == "/2/nodes/{node_name}").expect("there");
+    fn path_must_match_fully_and_parameters_are_decoded() {
+        let route =
+            ROUTES.iter().find(|route| route.path == "/2/nodes/{node_name}").expect("there");
         assert_eq!(route.read("/2/nodes/a%2Eb"), Some(vec![("node_name", "a.b".to_owned())]));
         for other in ["/2/nodes/", "/2/nodes/a/", "/2/nodes", "//2/nodes/a", "/2/nodes/%ff"] {
             assert_eq!(route.read(other), None, "{other}");

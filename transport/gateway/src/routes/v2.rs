@@ -2,7 +2,7 @@
 
 use gantry_model::query::Resource;
 
-use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
+use super::{Argument, ArgumentKind, Need, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
 use crate::v2::{adjust, cluster, jobs, objects};
 
@@ -12,31 +12,32 @@ pub(super) const ALL: &[fn() -> Vec<Route>] =
 const LIST: Need = Need::Cluster(Level::List);
 const READ: Need = Need::Cluster(Level::Read);
 const WRITE: Need = Need::Cluster(Level::Write);
-const SEE: Need = Need::Instance(Level::List);
+const LIST_INSTANCE: Need = Need::Instance(Level::List);
 const OPERATE: Need = Need::Instance(Level::Operate);
 
 const fn flag(name: &'static str, field: &'static str) -> Argument {
-    argument(name, Kind::Flag, "").sets(field)
+    argument(name, ArgumentKind::Flag, "").sets(field)
 }
 
 const fn text(name: &'static str) -> Argument {
-    argument(name, Kind::Text, "").sets(name)
+    argument(name, ArgumentKind::Text, "").sets(name)
 }
 
-const BULK: Argument = argument("bulk", Kind::Flag, "Whole objects instead of their names.");
-const FIELDS: Argument = argument("fields", Kind::Text, "Separated by commas.");
+const BULK: Argument =
+    argument("bulk", ArgumentKind::Flag, "Whole objects instead of their names.");
+const FIELDS: Argument = argument("fields", ArgumentKind::Text, "Separated by commas.");
 const DRY_RUN: Argument = flag("dry-run", "dry_run");
 const FORCE: Argument = flag("force", "force");
 const NO_REMEMBER: Argument = flag("no_remember", "no_remember");
 
 fn of_cluster() -> Vec<Route> {
     vec![
-        row("GET /", Need::Login, "Null; browsers get the web interface", cluster::nothing),
-        row("GET /2", Need::Login, "Null", cluster::nothing),
-        row("GET /version", Need::Login, "The number 2", cluster::version),
-        row("GET /2/features", Need::Login, "The forms of requests that work", cluster::features),
-        row("GET /2/info", LIST, "The settings of the cluster", cluster::info),
-        row("GET /2/os", LIST, "The operating systems", cluster::systems).with(&[BULK]),
+        route("GET /", Need::Login, "Null; browsers get the web interface", cluster::nothing),
+        route("GET /2", Need::Login, "Null", cluster::nothing),
+        route("GET /version", Need::Login, "The number 2", cluster::version),
+        route("GET /2/features", Need::Login, "The forms of requests that work", cluster::features),
+        route("GET /2/info", LIST, "The settings of the cluster", cluster::info),
+        route("GET /2/os", LIST, "The operating systems", cluster::systems).with(&[BULK]),
         job("PUT /2/redistribute-config", "OP_CLUSTER_REDIST_CONF", "Run the update hooks"),
         job("PUT /2/modify", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
     ]
@@ -45,10 +46,12 @@ fn of_cluster() -> Vec<Route> {
 fn of_nodes() -> Vec<Route> {
     let storage = [text("storage_type"), text("name")];
     vec![
-        row("GET /2/nodes", LIST, "List nodes", |it| objects::list(it, Resource::Node))
+        route("GET /2/nodes", LIST, "List nodes", |call| objects::list(call, Resource::Node))
             .with(&[BULK]),
-        row("GET /2/nodes/{node_name}", LIST, "Show a node", |it| objects::one(it, Resource::Node)),
-        row("GET /2/nodes/{node_name}/role", LIST, "Show its role", objects::role),
+        route("GET /2/nodes/{node_name}", LIST, "Show a node", |call| {
+            objects::one(call, Resource::Node)
+        }),
+        route("GET /2/nodes/{node_name}/role", LIST, "Show its role", objects::role),
         job("PUT /2/nodes/{node_name}/role", "OP_NODE_SET_PARAMS", "Set its role")
             .with(&[FORCE, flag("auto-promote", "auto_promote")])
             .without_body()
@@ -76,16 +79,16 @@ fn of_nodes() -> Vec<Route> {
 
 fn of_instances() -> Vec<Route> {
     vec![
-        row("GET /2/instances", Need::Login, "List instances", objects::instances).with(&[BULK]),
+        route("GET /2/instances", Need::Login, "List instances", objects::instances).with(&[BULK]),
         job("POST /2/instances", "OP_INSTANCE_CREATE", "Create an instance")
             .with(&[DRY_RUN])
-            .renaming(adjust::OF_CREATION)
+            .with_renames(adjust::OF_CREATION)
             .adjusted(adjust::creation),
         job("POST /2/instances-multi-alloc", "OP_INSTANCE_MULTI_ALLOC", "Create several")
             .with(&[DRY_RUN])
             .adjusted(adjust::creations),
-        row("GET /2/instances/{instance_name}", SEE, "Show it", |it| {
-            objects::one(it, Resource::Instance)
+        route("GET /2/instances/{instance_name}", LIST_INSTANCE, "Show it", |call| {
+            objects::one(call, Resource::Instance)
         }),
         job("DELETE /2/instances/{instance_name}", "OP_INSTANCE_REMOVE", "Remove it")
             .with(&[DRY_RUN]),
@@ -94,7 +97,7 @@ fn of_instances() -> Vec<Route> {
             .with(&[flag("static", "static")])
             .without_body()
             .adjusted(adjust::details),
-        row(
+        route(
             "GET /2/instances/{instance_name}/console",
             Need::Instance(Level::Read),
             "Show the way to its console",
@@ -115,7 +118,7 @@ fn of_instances() -> Vec<Route> {
         job("PUT /2/instances/{instance_name}/shutdown", "OP_INSTANCE_SHUTDOWN", "Stop it")
             .needs(OPERATE)
             .with(&[NO_REMEMBER, DRY_RUN]),
-        row(
+        route(
             "POST /2/instances/{instance_name}/reinstall",
             WRITE,
             "Reinstall it",
@@ -123,8 +126,8 @@ fn of_instances() -> Vec<Route> {
         )
         .with(&[
             REASON,
-            argument("os", Kind::Text, ""),
-            argument("nostartup", Kind::Flag, ""),
+            argument("os", ArgumentKind::Text, ""),
+            argument("nostartup", ArgumentKind::Flag, ""),
         ]),
     ]
 }
@@ -162,42 +165,45 @@ fn on_instances() -> Vec<Route> {
             "OP_INSTANCE_GROW_DISK",
             "Grow a disk",
         ),
-        row(
+        route(
             "PUT /2/instances/{instance_name}/prepare-export",
             WRITE,
             "Prepare an export",
             adjust::prepare_export,
         )
-        .with(&[REASON, argument("mode", Kind::Text, "")]),
+        .with(&[REASON, argument("mode", ArgumentKind::Text, "")]),
         job("PUT /2/instances/{instance_name}/export", "OP_BACKUP_EXPORT", "Export it")
-            .renaming(&[("destination", "target_node")]),
+            .with_renames(&[("destination", "target_node")]),
         job("DELETE /2/instances/{instance_name}/export", "OP_BACKUP_REMOVE", "Remove its export"),
         job("PUT /2/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
         job("PUT /2/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
         job("PUT /2/instances/{instance_name}/rename", "OP_INSTANCE_RENAME", "Rename it"),
         job("PUT /2/instances/{instance_name}/modify", "OP_INSTANCE_SET_PARAMS", "Change it")
-            .renaming(&[("custom_beparams", "beparams"), ("custom_hvparams", "hvparams")])
+            .with_renames(&[("custom_beparams", "beparams"), ("custom_hvparams", "hvparams")])
             .adjusted(adjust::usb_devices),
     ]
 }
 
 fn of_groups() -> Vec<Route> {
-    let own = &[
+    let renames = &[
         ("custom_ndparams", "ndparams"),
         ("custom_ipolicy", "ipolicy"),
         ("custom_diskparams", "diskparams"),
     ];
     vec![
-        row("GET /2/groups", LIST, "List groups", |it| objects::list(it, Resource::Group))
+        route("GET /2/groups", LIST, "List groups", |call| objects::list(call, Resource::Group))
             .with(&[BULK]),
         job("POST /2/groups", "OP_GROUP_ADD", "Create a group")
             .with(&[DRY_RUN])
-            .renaming(&[("name", "group_name")]),
-        row("GET /2/groups/{group_name}", LIST, "Show it", |it| objects::one(it, Resource::Group)),
+            .with_renames(&[("name", "group_name")]),
+        route("GET /2/groups/{group_name}", LIST, "Show it", |call| {
+            objects::one(call, Resource::Group)
+        }),
         job("DELETE /2/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it")
             .with(&[DRY_RUN])
             .without_body(),
-        job("PUT /2/groups/{group_name}/modify", "OP_GROUP_SET_PARAMS", "Change it").renaming(own),
+        job("PUT /2/groups/{group_name}/modify", "OP_GROUP_SET_PARAMS", "Change it")
+            .with_renames(renames),
         job("PUT /2/groups/{group_name}/rename", "OP_GROUP_RENAME", "Rename it").with(&[DRY_RUN]),
         job("PUT /2/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it")
             .with(&[DRY_RUN, FORCE]),
@@ -206,13 +212,15 @@ fn of_groups() -> Vec<Route> {
 
 fn of_networks() -> Vec<Route> {
     vec![
-        row("GET /2/networks", LIST, "List networks", |it| objects::list(it, Resource::Network))
-            .with(&[BULK]),
+        route("GET /2/networks", LIST, "List networks", |call| {
+            objects::list(call, Resource::Network)
+        })
+        .with(&[BULK]),
         job("POST /2/networks", "OP_NETWORK_ADD", "Create a network")
             .with(&[DRY_RUN])
-            .renaming(&[("name", "network_name")]),
-        row("GET /2/networks/{network_name}", LIST, "Show it", |it| {
-            objects::one(it, Resource::Network)
+            .with_renames(&[("name", "network_name")]),
+        route("GET /2/networks/{network_name}", LIST, "Show it", |call| {
+            objects::one(call, Resource::Network)
         }),
         job("DELETE /2/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it").with(&[DRY_RUN]),
         job("PUT /2/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group")
@@ -227,49 +235,54 @@ fn of_networks() -> Vec<Route> {
 
 fn of_jobs() -> Vec<Route> {
     vec![
-        row("GET /2/jobs", LIST, "List jobs", |it| objects::list(it, Resource::Job)).with(&[BULK]),
-        row("GET /2/jobs/{job_id}", Need::Login, "Show a job", jobs::one),
-        row("DELETE /2/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel),
-        row("GET /2/jobs/{job_id}/wait", Need::Login, "Wait for a change of it", jobs::wait),
-        row("GET /2/filters", LIST, "List job filters", |it| objects::list(it, Resource::Filter))
+        route("GET /2/jobs", LIST, "List jobs", |call| objects::list(call, Resource::Job))
             .with(&[BULK]),
-        row("POST /2/filters", WRITE, "Add a filter", jobs::set_filter),
-        row("GET /2/filters/{uuid}", LIST, "Show it", |it| objects::one(it, Resource::Filter)),
-        row("PUT /2/filters/{uuid}", WRITE, "Replace it", jobs::set_filter),
-        row("DELETE /2/filters/{uuid}", WRITE, "Remove it", jobs::remove_filter),
-        row("GET /2/query/{resource}", READ, "Query a table", cluster::query).with(&[FIELDS]),
-        row("PUT /2/query/{resource}", READ, "Query it with a filter", cluster::query)
+        route("GET /2/jobs/{job_id}", Need::Login, "Show a job", jobs::one),
+        route("DELETE /2/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel),
+        route("GET /2/jobs/{job_id}/wait", Need::Login, "Wait for a change of it", jobs::wait),
+        route("GET /2/filters", LIST, "List job filters", |call| {
+            objects::list(call, Resource::Filter)
+        })
+        .with(&[BULK]),
+        route("POST /2/filters", WRITE, "Add a filter", jobs::set_filter),
+        route("GET /2/filters/{uuid}", LIST, "Show it", |call| {
+            objects::one(call, Resource::Filter)
+        }),
+        route("PUT /2/filters/{uuid}", WRITE, "Replace it", jobs::set_filter),
+        route("DELETE /2/filters/{uuid}", WRITE, "Remove it", jobs::remove_filter),
+        route("GET /2/query/{resource}", READ, "Query a table", cluster::query).with(&[FIELDS]),
+        route("PUT /2/query/{resource}", READ, "Query it with a filter", cluster::query)
             .with(&[FIELDS]),
-        row("GET /2/query/{resource}/fields", LIST, "List its fields", cluster::fields)
+        route("GET /2/query/{resource}/fields", LIST, "List its fields", cluster::fields)
             .with(&[FIELDS]),
     ]
 }
 
 fn of_tags() -> Vec<Route> {
     macro_rules! tags {
-        ($path:literal, $kind:literal, $resource:ident, $need:expr) => {{
+        ($path:literal, $kind:literal, $resource:ident, $permission:expr) => {{
             let change = |request, op_id, summary| {
                 job(request, op_id, summary)
-                    .with(&[argument("tag", Kind::Texts, "").sets("tags"), DRY_RUN])
-                    .setting(&[("kind", $kind)])
-                    .renaming(super::v3::OWNERS_OF_TAGS)
+                    .with(&[argument("tag", ArgumentKind::Texts, "").sets("tags"), DRY_RUN])
+                    .with_constants(&[("kind", $kind)])
+                    .with_renames(super::v3::TAG_OWNER_RENAMES)
                     .without_body()
             };
             [
-                row(concat!("GET ", $path), $need, "List its tags", |it| {
-                    objects::tags(it, Resource::$resource)
+                route(concat!("GET ", $path), $permission, "List its tags", |call| {
+                    objects::tags(call, Resource::$resource)
                 }),
                 change(concat!("PUT ", $path), "OP_TAGS_SET", "Add tags"),
                 change(concat!("DELETE ", $path), "OP_TAGS_DEL", "Remove tags"),
             ]
         }};
     }
-    let all = [
+    let routes = [
         tags!("/2/tags", "cluster", Cluster, LIST),
         tags!("/2/nodes/{node_name}/tags", "node", Node, LIST),
-        tags!("/2/instances/{instance_name}/tags", "instance", Instance, SEE),
+        tags!("/2/instances/{instance_name}/tags", "instance", Instance, LIST_INSTANCE),
         tags!("/2/groups/{group_name}/tags", "nodegroup", Group, LIST),
         tags!("/2/networks/{network_name}/tags", "network", Network, LIST),
     ];
-    all.into_iter().flatten().collect()
+    routes.into_iter().flatten().collect()
 }

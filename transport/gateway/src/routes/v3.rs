@@ -2,7 +2,7 @@
 
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
-use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
+use super::{Argument, ArgumentKind, Need, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
 use crate::v3::shapes::Shape;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
@@ -17,26 +17,30 @@ const SEE_SOME: Need = Need::SomeInstances(Level::Read);
 const OPERATE: Need = Need::Instance(Level::Operate);
 
 pub(super) const PLAN: Argument =
-    argument("plan", Kind::Flag, "Answer with what the job would do, and submit nothing.");
+    argument("plan", ArgumentKind::Flag, "Answer with what the job would do, and submit nothing.");
 const FIELDS: Argument =
-    argument("fields", Kind::Text, "The fields of the answer, separated by commas.");
-const PERIOD: Argument = argument("period", Kind::Text, "`hour` (the default) or `day`.");
+    argument("fields", ArgumentKind::Text, "The fields of the answer, separated by commas.");
+const PERIOD: Argument = argument("period", ArgumentKind::Text, "`hour` (the default) or `day`.");
 const PAGE: &[Argument] = &[
-    argument("filter", Kind::Text, r#"A condition in JSON, such as `["==","status","running"]`."#),
-    argument("limit", Kind::Number, "Items on a page, from 1 to 1000; the default is 100."),
-    argument("after", Kind::Text, "The value of `next` on the page before."),
+    argument(
+        "filter",
+        ArgumentKind::Text,
+        r#"A condition in JSON, such as `["==","status","running"]`."#,
+    ),
+    argument("limit", ArgumentKind::Number, "Items on a page, from 1 to 1000; the default is 100."),
+    argument("after", ArgumentKind::Text, "The value of `next` on the page before."),
 ];
 const LIST: &[Argument] = &[
     FIELDS,
     argument(
         "search",
-        Kind::Text,
+        ArgumentKind::Text,
         "A part of a name, or a tag; for instances also a node or address.",
     ),
 ];
 
 /// The tag opcodes use the field `name` for every kind of object.
-pub(super) const OWNERS_OF_TAGS: &[(&str, &str)] = &[
+pub(super) const TAG_OWNER_RENAMES: &[(&str, &str)] = &[
     ("node_name", "name"),
     ("instance_name", "name"),
     ("group_name", "name"),
@@ -44,59 +48,65 @@ pub(super) const OWNERS_OF_TAGS: &[(&str, &str)] = &[
 ];
 
 fn of_logins() -> Vec<Route> {
-    let returned = ["code", "state", "error", "error_description", "iss", "session_state", "scope"]
-        .map(|name| argument(name, Kind::Text, "From the provider."));
+    let callback_arguments =
+        ["code", "state", "error", "error_description", "iss", "session_state", "scope"]
+            .map(|name| argument(name, ArgumentKind::Text, "From the provider."));
     vec![
-        row("GET /3/session", Need::Nothing, "Show who is logged in", session::show)
+        route("GET /3/session", Need::Nothing, "Show who is logged in", session::show)
             .answers(Shape::Session),
-        row("POST /3/session", Need::Nothing, "Log in, and get a cookie", session::open)
+        route("POST /3/session", Need::Nothing, "Log in, and get a cookie", session::open)
             .takes(Shape::Login)
             .answers(Shape::Session),
-        row("DELETE /3/session", Need::Nothing, "Log out", session::close).answers(Shape::Nothing),
-        row("GET /3/oidc/start", Need::Nothing, "Go to the provider", session::start)
+        route("DELETE /3/session", Need::Nothing, "Log out", session::close)
+            .answers(Shape::Nothing),
+        route("GET /3/oidc/start", Need::Nothing, "Go to the provider", session::start)
             .answers(Shape::Redirect),
-        row("GET /3/oidc/callback", Need::Nothing, "Come back from it", session::callback)
-            .with(&returned)
+        route("GET /3/oidc/callback", Need::Nothing, "Come back from it", session::callback)
+            .with(&callback_arguments)
             .answers(Shape::Redirect),
     ]
 }
 
 fn of_cluster() -> Vec<Route> {
-    let streamed = [
-        argument("after", Kind::Text, "An id to resume after, as in the header `Last-Event-ID`."),
+    let event_arguments = [
+        argument(
+            "after",
+            ArgumentKind::Text,
+            "An id to resume after, as in the header `Last-Event-ID`.",
+        ),
         argument(
             "types",
-            Kind::Text,
+            ArgumentKind::Text,
             "Only these of job, instance, node, group, network, cluster.",
         ),
     ];
     vec![
-        row("GET /3/openapi.json", Need::Login, "This document", openapi::show),
-        row("GET /3/cluster", READ, "Show the cluster", cluster::show).answers(Shape::Cluster),
+        route("GET /3/openapi.json", Need::Login, "This document", openapi::show),
+        route("GET /3/cluster", READ, "Show the cluster", cluster::show).answers(Shape::Cluster),
         job("PATCH /3/cluster", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
-        row("GET /3/health", READ, "List problems, with their remedies", cluster::health)
+        route("GET /3/health", READ, "List problems, with their remedies", cluster::health)
             .answers(Shape::Health),
-        row("GET /3/os", READ, "List operating systems and images", cluster::systems)
+        route("GET /3/os", READ, "List operating systems and images", cluster::systems)
             .answers(Shape::Names),
-        row("GET /3/usage", READ, "Show how busy each node is", usage::of_nodes)
+        route("GET /3/usage", READ, "Show how busy each node is", usage::of_nodes)
             .answers(Shape::Loads),
-        row("GET /3/events", SEE_SOME, "Follow what happens", events::follow)
-            .with(&streamed)
+        route("GET /3/events", SEE_SOME, "Follow what happens", events::follow)
+            .with(&event_arguments)
             .answers(Shape::Events),
-        row("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
+        route("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
             .answers(Shape::Text),
     ]
 }
 
 fn of_instances() -> Vec<Route> {
     vec![
-        row("GET /3/instances", SEE_SOME, "List instances", |it| lists::page(it, Instance))
+        route("GET /3/instances", SEE_SOME, "List instances", |call| lists::page(call, Instance))
             .with(LIST)
             .with(PAGE)
             .answers(Shape::Page(Instance)),
         job("POST /3/instances", "OP_INSTANCE_CREATE", "Create an instance"),
-        row("GET /3/instances/{instance_name}", SEE, "Show an instance", |it| {
-            lists::one(it, Instance)
+        route("GET /3/instances/{instance_name}", SEE, "Show an instance", |call| {
+            lists::one(call, Instance)
         })
         .with(&[FIELDS])
         .answers(Shape::Object(Instance)),
@@ -106,7 +116,7 @@ fn of_instances() -> Vec<Route> {
             "OP_INSTANCE_REMOVE",
             "Remove it with its disks",
         ),
-        row(
+        route(
             "GET /3/instances/{instance_name}/usage",
             SEE,
             "Show what it has used",
@@ -114,14 +124,14 @@ fn of_instances() -> Vec<Route> {
         )
         .with(&[PERIOD])
         .answers(Shape::Usage),
-        row(
+        route(
             "GET /3/instances/{instance_name}/serial",
             OPERATE,
             "Use its serial console",
             console::serial,
         )
         .answers(Shape::Socket),
-        row(
+        route(
             "GET /3/instances/{instance_name}/display",
             OPERATE,
             "Use its VNC display",
@@ -132,7 +142,9 @@ fn of_instances() -> Vec<Route> {
 }
 
 fn on_instances() -> Vec<Route> {
-    let tags = |route: Route| route.setting(&[("kind", "instance")]).renaming(OWNERS_OF_TAGS);
+    let tags = |route: Route| {
+        route.with_constants(&[("kind", "instance")]).with_renames(TAG_OWNER_RENAMES)
+    };
     vec![
         job("POST /3/instances/{instance_name}/start", "OP_INSTANCE_STARTUP", "Start it")
             .needs(OPERATE),
@@ -164,16 +176,16 @@ fn on_instances() -> Vec<Route> {
 
 fn of_nodes() -> Vec<Route> {
     vec![
-        row("GET /3/nodes", READ, "List nodes", |it| lists::page(it, Node))
+        route("GET /3/nodes", READ, "List nodes", |call| lists::page(call, Node))
             .with(LIST)
             .with(PAGE)
             .answers(Shape::Page(Node)),
-        row("GET /3/nodes/{node_name}", READ, "Show a node", |it| lists::one(it, Node))
+        route("GET /3/nodes/{node_name}", READ, "Show a node", |call| lists::one(call, Node))
             .with(&[FIELDS])
             .answers(Shape::Object(Node)),
         job("PATCH /3/nodes/{node_name}", "OP_NODE_SET_PARAMS", "Change it"),
         job("POST /3/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Move its instances away"),
-        row("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::of_node)
+        route("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::of_node)
             .with(&[PERIOD])
             .answers(Shape::Usage),
     ]
@@ -181,32 +193,36 @@ fn of_nodes() -> Vec<Route> {
 
 fn of_groups() -> Vec<Route> {
     vec![
-        row("GET /3/groups", READ, "List node groups", |it| lists::page(it, Group))
+        route("GET /3/groups", READ, "List node groups", |call| lists::page(call, Group))
             .with(LIST)
             .with(PAGE)
             .answers(Shape::Page(Group)),
         job("POST /3/groups", "OP_GROUP_ADD", "Create a node group"),
-        row("GET /3/groups/{group_name}", READ, "Show a node group", |it| lists::one(it, Group))
-            .with(&[FIELDS])
-            .answers(Shape::Object(Group)),
+        route("GET /3/groups/{group_name}", READ, "Show a node group", |call| {
+            lists::one(call, Group)
+        })
+        .with(&[FIELDS])
+        .answers(Shape::Object(Group)),
         job("PATCH /3/groups/{group_name}", "OP_GROUP_SET_PARAMS", "Change it"),
         job("DELETE /3/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it"),
         job("POST /3/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it"),
-        row("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance)
+        route("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance)
             .answers(Shape::Balance),
     ]
 }
 
 fn of_networks() -> Vec<Route> {
     vec![
-        row("GET /3/networks", READ, "List networks", |it| lists::page(it, Network))
+        route("GET /3/networks", READ, "List networks", |call| lists::page(call, Network))
             .with(LIST)
             .with(PAGE)
             .answers(Shape::Page(Network)),
         job("POST /3/networks", "OP_NETWORK_ADD", "Create a network"),
-        row("GET /3/networks/{network_name}", READ, "Show a network", |it| lists::one(it, Network))
-            .with(&[FIELDS])
-            .answers(Shape::Object(Network)),
+        route("GET /3/networks/{network_name}", READ, "Show a network", |call| {
+            lists::one(call, Network)
+        })
+        .with(&[FIELDS])
+        .answers(Shape::Object(Network)),
         job("PATCH /3/networks/{network_name}", "OP_NETWORK_SET_PARAMS", "Change it"),
         job("DELETE /3/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it"),
         job("POST /3/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group"),
@@ -216,16 +232,16 @@ fn of_networks() -> Vec<Route> {
 
 fn of_jobs() -> Vec<Route> {
     vec![
-        row("GET /3/jobs", Need::Login, "List jobs, newest first", jobs::page)
+        route("GET /3/jobs", Need::Login, "List jobs, newest first", jobs::page)
             .with(PAGE)
             .answers(Shape::Jobs),
-        row("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
+        route("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
             .with(&[REASON, PLAN])
             .takes(Shape::NewJob)
             .answers(Shape::Submitted),
-        row("GET /3/jobs/{job_id}", Need::Login, "Show a job", jobs::one).answers(Shape::Job),
-        row("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel).answers(Shape::Canceled),
-        row("GET /3/jobs/{job_id}/events", Need::Login, "Follow it to its end", jobs::follow)
+        route("GET /3/jobs/{job_id}", Need::Login, "Show a job", jobs::one).answers(Shape::Job),
+        route("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel).answers(Shape::Canceled),
+        route("GET /3/jobs/{job_id}/events", Need::Login, "Follow it to its end", jobs::follow)
             .answers(Shape::Events),
     ]
 }

@@ -49,7 +49,7 @@ pub(crate) fn details(_: &Call, fields: &mut Fields) -> Outcome<()> {
 
 /// Converts the spaces in `usb_devices` to commas, as in Ganeti.
 pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> Outcome<()> {
-    let devices = fields.get_mut("hvparams").and_then(|all| all.get_mut("usb_devices"));
+    let devices = fields.get_mut("hvparams").and_then(|hvparams| hvparams.get_mut("usb_devices"));
     if let Some(Value::String(devices)) = devices {
         *devices = devices.replace(' ', ",");
     }
@@ -65,8 +65,12 @@ pub(crate) fn creation(call: &Call, fields: &mut Fields) -> Outcome<()> {
 
 pub(crate) fn creations(_: &Call, fields: &mut Fields) -> Outcome<()> {
     let missing = || Refusal::bad("Request is missing required 'instances' field in body");
-    let all = fields.get_mut("instances").and_then(Value::as_array_mut).ok_or_else(missing)?;
-    all.iter_mut().filter_map(Value::as_object_mut).try_for_each(|it| rename(it, OF_CREATION))
+    let instances =
+        fields.get_mut("instances").and_then(Value::as_array_mut).ok_or_else(missing)?;
+    instances
+        .iter_mut()
+        .filter_map(Value::as_object_mut)
+        .try_for_each(|instance| rename(instance, OF_CREATION))
 }
 
 /// Accepts the disk list as a string such as `0,1`, which old clients send.
@@ -99,10 +103,14 @@ pub(crate) async fn reinstall(call: Call) -> Outcome {
         opcode(&call, "OP_INSTANCE_SHUTDOWN", name.clone())?,
         opcode(&call, "OP_INSTANCE_REINSTALL", fields)?,
     ];
-    ops.extend(start.then(|| opcode(&call, "OP_INSTANCE_STARTUP", name)).transpose()?);
+    if start {
+        ops.push(opcode(&call, "OP_INSTANCE_STARTUP", name)?);
+    }
     // A dry run must not stop the instance.
-    let is_dry = ops[1].common.dry_run;
-    ops.iter_mut().for_each(|op| op.common.dry_run = is_dry);
+    let is_dry_run = ops[1].common.dry_run;
+    for op in &mut ops {
+        op.common.dry_run = is_dry_run;
+    }
     submit(&call, ops).await
 }
 

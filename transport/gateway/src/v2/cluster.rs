@@ -27,28 +27,28 @@ pub(crate) async fn version(_: Call) -> Outcome {
 
 /// Lists the supported request formats, with Ganeti's names.
 pub(crate) async fn features(_: Call) -> Outcome {
-    let all = [
+    let features = [
         "instance-create-reqv1",
         "instance-reinstall-reqv1",
         "node-migrate-reqv1",
         "node-evac-res1",
     ];
-    Ok(python(&json!(all)))
+    Ok(python(&json!(features)))
 }
 
 /// Returns the cluster settings, including the two aliases that Ganeti adds.
 pub(crate) async fn info(call: Call) -> Outcome {
     let info = call.client.cluster().await?;
-    let mut all = compat::cluster(&info.cluster, &info.master);
-    all["vg_name"] = all["volume_group_name"].clone();
-    all["drbd_helper"] = all["drbd_usermode_helper"].clone();
-    Ok(python(&all))
+    let mut settings = compat::cluster(&info.cluster, &info.master);
+    settings["vg_name"] = settings["volume_group_name"].clone();
+    settings["drbd_helper"] = settings["drbd_usermode_helper"].clone();
+    Ok(python(&settings))
 }
 
 /// Returns all OS definitions as JSON objects.
 async fn definitions(call: &Call) -> Outcome<Value> {
     let client = call.client.clone();
-    let asking = async move {
+    let fetch = async move {
         let op =
             OsDiagnose { output_fields: OS_FIELDS.map(str::to_owned).into(), names: Vec::new() };
         let rows = crate::submit::ask(&client, op).await?;
@@ -60,16 +60,16 @@ async fn definitions(call: &Call) -> Outcome<Value> {
         };
         Ok(items(&rows).iter().map(object).collect())
     };
-    call.gateway.caches.systems.get(SYSTEMS_AGE, asking).await
+    call.gateway.caches.systems.get(SYSTEMS_AGE, fetch).await
 }
 
 /// Returns the OS names that a new instance can use, one per variant.
 pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
-    let all = definitions(call).await?;
+    let oses = definitions(call).await?;
     let mut names = Vec::new();
     let is_offered =
         |os: &&Value| os["valid"] == true && os["hidden"] != true && os["blacklisted"] != true;
-    for os in items(&all).iter().filter(is_offered) {
+    for os in items(&oses).iter().filter(is_offered) {
         let name = text(&os["name"]);
         let variants = items(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{}", text(variant))));
@@ -89,9 +89,9 @@ pub(crate) async fn systems(call: Call) -> Outcome {
 /// Runs a query. The fields come from the body or the arguments, and the filter from the body.
 pub(crate) async fn query(call: Call) -> Outcome {
     let body = Value::Object(crate::submit::fields_of(&call.body)?);
-    let given: Option<Vec<String>> = serde::Deserialize::deserialize(&body["fields"])
+    let body_fields: Option<Vec<String>> = serde::Deserialize::deserialize(&body["fields"])
         .map_err(|_| Refusal::bad("'fields' must be a list of names"))?;
-    let fields = given.or_else(|| call.words("fields"));
+    let fields = body_fields.or_else(|| call.words("fields"));
     let fields = fields.ok_or_else(|| Refusal::bad("Missing 'fields' query argument"))?;
     let filter = tables::filter(&body["qfilter"])?.or(tables::filter(&body["filter"])?);
     if call.name() == "export" {

@@ -20,14 +20,14 @@ const WAIT_TIME: Duration = Duration::from_secs(10);
 pub(crate) async fn one(call: Call) -> Outcome {
     let job = visible(&call, Level::List).await?.id;
     let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
-    let asked = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
+    let query = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
     let mut out = Vec::new();
     // Results and logs contain data that the `list` right does not give access to.
     let sees_all = call.caller.rights.has(Level::Read) || visible(&call, Level::Read).await.is_ok();
-    for mut object in tables::objects(tables::table(&call.client, &asked).await?) {
-        for (key, nothing) in [("opresult", Value::Null), ("oplog", json!([]))] {
-            if let Some(each) = object[key].as_array_mut().filter(|_| !sees_all) {
-                each.fill(nothing);
+    for mut object in tables::objects(tables::table(&call.client, &query).await?) {
+        for (key, blank) in [("opresult", Value::Null), ("oplog", json!([]))] {
+            if let Some(per_op) = object[key].as_array_mut().filter(|_| !sees_all) {
+                per_op.fill(blank);
             }
         }
         write_object(&mut out, &keys, &object);
@@ -39,17 +39,17 @@ pub(crate) async fn one(call: Call) -> Outcome {
 /// Cancels the job. Returns `[success, message]`, as in Ganeti.
 pub(crate) async fn canceled(call: &Call) -> Outcome<Value> {
     let job = call.job_id()?;
-    let canceling = async {
+    let request = async {
         let canceled = call.client.cancel_job(job, false).await?;
         Ok(json!([canceled.is_success(), canceled.text(job)]))
     };
-    call.change(json!("cancel"), canceling).await
+    call.change(json!("cancel"), request).await
 }
 
 pub(crate) async fn cancel(call: Call) -> Outcome {
     Ok(python(&match canceled(&call).await {
-        Err(refusal) if refusal.code == "unknown_entity" => json!([false, refusal.text]),
-        canceled => canceled?,
+        Err(error) if error.code == "unknown_entity" => json!([false, error.text]),
+        result => result?,
     }))
 }
 
@@ -57,16 +57,19 @@ pub(crate) async fn cancel(call: Call) -> Outcome {
 /// there.
 pub(crate) async fn wait(mut call: Call) -> Outcome {
     #[derive(serde::Deserialize)]
-    struct Asked {
+    struct WaitRequest {
         fields: Vec<String>,
         previous_job_info: Option<Vec<Value>>,
         previous_log_serial: Option<u64>,
     }
-    let _place = call.gateway.access.stream(&call.caller)?;
+    let _permit = call.gateway.access.stream(&call.caller)?;
     let job = visible(&call, Level::Read).await?.id;
-    let asked: Asked = serde::Deserialize::deserialize(&call.body).map_err(Refusal::bad)?;
-    let known = (&json!(asked.previous_job_info), asked.previous_log_serial.unwrap_or_default());
-    let change = tables::wait_for_job(&call.client, (job, &asked.fields), known, WAIT_TIME).await?;
+    let request: WaitRequest = serde::Deserialize::deserialize(&call.body).map_err(Refusal::bad)?;
+    let known = json!(request.previous_job_info);
+    let log_after = request.previous_log_serial.unwrap_or_default();
+    let change =
+        tables::wait_for_job(&call.client, job, &request.fields, &known, log_after, WAIT_TIME)
+            .await?;
     call.caller = call.gateway.access.again(&call.caller).await?;
     visible(&call, Level::Read).await?;
     Ok(python(&json!(change.map(|[info, log]| json!({ "job_info": info, "log_entries": log })))))
@@ -79,14 +82,14 @@ pub(crate) async fn set_filter(call: Call) -> Outcome {
     }
     let uuid = call.parameters.first().map(|_| call.name());
     let (uuid, change) =
-        tables::job_filter(uuid, KEYS.map(|it| &call.body[it]), &call.caller.author())?;
-    let changing = async { Ok(call.client.change_queue(&change).await.map(|()| json!(uuid))?) };
-    Ok(python(&call.change(json!(change), changing).await?))
+        tables::job_filter(uuid, KEYS.map(|key| &call.body[key]), &call.caller.author())?;
+    let apply = async { Ok(call.client.change_queue(&change).await.map(|()| json!(uuid))?) };
+    Ok(python(&call.change(json!(change), apply).await?))
 }
 
 pub(crate) async fn remove_filter(call: Call) -> Outcome {
     let uuid = call.name().parse().map_err(|_| Refusal::not_found("Unable to parse UUID"))?;
     let change = ChangeQueue::RemoveFilter(uuid);
-    let changing = async { Ok(call.client.change_queue(&change).await.map(|()| Value::Null)?) };
-    Ok(python(&call.change(json!(change), changing).await?))
+    let apply = async { Ok(call.client.change_queue(&change).await.map(|()| Value::Null)?) };
+    Ok(python(&call.change(json!(change), apply).await?))
 }

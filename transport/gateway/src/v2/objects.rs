@@ -30,7 +30,7 @@ const FILTER: &str = "watermark priority predicates action reason_trail uuid";
 const JOB: &str = "id ops status summary opstatus received_ts start_ts end_ts";
 
 pub(super) fn keys(resource: Resource) -> Vec<&'static str> {
-    let all = match resource {
+    let keys = match resource {
         Resource::Instance => INSTANCE,
         Resource::Node => NODE,
         Resource::Group => GROUP,
@@ -38,7 +38,7 @@ pub(super) fn keys(resource: Resource) -> Vec<&'static str> {
         Resource::Filter => FILTER,
         Resource::Job | Resource::Lock | Resource::Cluster => JOB,
     };
-    all.split(' ').collect()
+    keys.split(' ').collect()
 }
 
 /// The fields to query: the response keys plus the inputs of [`complete`].
@@ -68,7 +68,7 @@ fn complete(resource: Resource, object: &mut Value) {
     if resource == Resource::Node && object["offline"] == false {
         // There are no totals for a node that has been down since before the master's election.
         // They must not be 0, or the tools would divide by zero.
-        for (key, least) in [
+        for (key, fallback) in [
             ("mtotal", 1),
             ("dtotal", 1),
             ("ctotal", 1),
@@ -78,15 +78,15 @@ fn complete(resource: Resource, object: &mut Value) {
             ("cnos", 0),
         ] {
             if object[key].is_null() {
-                object[key] = json!(object["last_totals"][key].as_u64().unwrap_or(least));
+                object[key] = json!(object["last_totals"][key].as_u64().unwrap_or(fallback));
             }
         }
     }
 }
 
 pub(super) fn write_object(out: &mut Vec<u8>, keys: &[&str], object: &Value) {
-    for (place, key) in keys.iter().enumerate() {
-        out.extend([if place == 0 { "{\"" } else { ", \"" }, key, "\": "].concat().bytes());
+    for (index, key) in keys.iter().enumerate() {
+        out.extend([if index == 0 { "{\"" } else { ", \"" }, key, "\": "].concat().bytes());
         write_python(out, &object[key]);
     }
     out.push(b'}');
@@ -99,16 +99,17 @@ async fn bulk(
     resource: Resource,
     only: Option<BTreeSet<String>>,
 ) -> Outcome<Bytes> {
-    let mut asked = question(resource, &fields(resource), Vec::new(), None);
+    let mut query = question(resource, &fields(resource), Vec::new(), None);
     let mut out = vec![b'['];
     let only = std::sync::Arc::new(only);
     loop {
-        let mut part = client.part(&asked).await?;
+        let mut part = client.part(&query).await?;
         let from = part.rest.take();
         let only = only.clone();
-        let writing = move || {
+        let render = move || {
             let keys = keys(resource);
-            let is_wanted = |it: &Value| only.iter().all(|only| only.contains(&text(&it["uuid"])));
+            let is_wanted =
+                |row: &Value| only.iter().all(|only| only.contains(&text(&row["uuid"])));
             for mut object in tables::objects(part).filter(is_wanted) {
                 out.extend_from_slice(if out.len() > 1 { b", " } else { b"" });
                 complete(resource, &mut object);
@@ -116,12 +117,12 @@ async fn bulk(
             }
             out
         };
-        out = tokio::task::spawn_blocking(writing).await.map_err(Refusal::internal)?;
+        out = tokio::task::spawn_blocking(render).await.map_err(Refusal::internal)?;
         if from.is_none() {
             out.extend_from_slice(b"]\n");
             return Ok(out.into());
         }
-        asked = QueryTable { from, ..asked };
+        query = QueryTable { from, ..query };
     }
 }
 
@@ -145,37 +146,41 @@ pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
         Resource::Filter => "uuid",
         _ => "name",
     };
-    let all = tables::objects(call.client.query(resource, &[key], &[]).await?);
-    links(resource, all.map(|mut it| it[key].take()).collect())
+    let rows = tables::objects(call.client.query(resource, &[key], &[]).await?);
+    links(resource, rows.map(|mut row| row[key].take()).collect())
 }
 
 pub(crate) async fn instances(call: Call) -> Outcome {
     let client = &call.client;
     let resource = Resource::Instance;
     if !call.caller.rights.has(Level::List) {
-        let own = async || {
-            let all = tables::subjects(client, Vec::new(), None).await?.into_iter();
-            Ok::<_, Refusal>(all.filter(|it| call.caller.rights.on(it).is_some()))
+        let visible_instances = async || {
+            let subjects = tables::subjects(client, Vec::new(), None).await?.into_iter();
+            Ok::<_, Refusal>(subjects.filter(|subject| call.caller.rights.on(subject).is_some()))
         };
         if !call.flag("bulk") {
-            return links(resource, own().await?.map(|it| it.name.into()).collect());
+            return links(
+                resource,
+                visible_instances().await?.map(|subject| subject.name.into()).collect(),
+            );
         }
-        let mut only = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
+        let mut only = BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
         // An instance that changes owner meanwhile must not be shown. The set shrinks each round.
         loop {
-            let shown = bulk(client, resource, Some(only.clone())).await?;
-            let now = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
-            if only.is_subset(&now) {
-                return Ok(answer::bytes(JSON, shown));
+            let body = bulk(client, resource, Some(only.clone())).await?;
+            let still_visible =
+                BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
+            if only.is_subset(&still_visible) {
+                return Ok(answer::bytes(JSON, body));
             }
-            only = &only & &now;
+            only = &only & &still_visible;
         }
     }
     if !call.flag("bulk") {
         return list(call, resource).await;
     }
-    let all = call.gateway.caches.instances.current(client, bulk(client, resource, None)).await?;
-    Ok(answer::bytes(JSON, all))
+    let body = call.gateway.caches.instances.current(client, bulk(client, resource, None)).await?;
+    Ok(answer::bytes(JSON, body))
 }
 
 pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
@@ -218,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_does_not_answer_has_its_last_totals_and_nothing_free() {
+    fn unreachable_node_has_last_totals_and_no_free_resources() {
         let mut node = json!({ "offline": false, "last_totals": { "mtotal": 4096, "ctotal": 8 } });
         complete(Resource::Node, &mut node);
         let numbers = ["mtotal", "mfree", "ctotal", "dfree"].map(|key| node[key].as_u64());

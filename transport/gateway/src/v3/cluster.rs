@@ -12,14 +12,14 @@ use crate::call::Call;
 use crate::tables::{self, text, time};
 
 pub(crate) async fn show(call: Call) -> Outcome {
-    let counting = async {
+    let count_instances = async {
         let mut counts = BTreeMap::<String, u64>::new();
-        for it in tables::objects(call.client.query(Resource::Instance, &["status"], &[]).await?) {
-            *counts.entry(it["status"].as_str().unwrap_or("unknown").to_owned()).or_default() += 1;
+        for row in tables::objects(call.client.query(Resource::Instance, &["status"], &[]).await?) {
+            *counts.entry(row["status"].as_str().unwrap_or("unknown").to_owned()).or_default() += 1;
         }
         Ok(json!(counts))
     };
-    let counts = call.gateway.caches.counts.current(&call.client, counting).await?;
+    let counts = call.gateway.caches.counts.current(&call.client, count_instances).await?;
     let info = call.client.cluster().await?;
     let cluster = &info.cluster;
     let document = json!({
@@ -31,7 +31,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
         "is_queue_drained": cluster.settings.queue_drained,
         "hypervisors": cluster.enabled_hypervisors,
         "disk_templates": cluster.enabled_disk_templates,
-        "groups": Value::from_iter(info.groups.iter().map(|it| it.name.as_str())),
+        "groups": Value::from_iter(info.groups.iter().map(|group| group.name.as_str())),
         "instances": counts,
         "settings": gantry_model::compat::cluster(cluster, &info.master),
     });
@@ -55,9 +55,9 @@ pub(crate) async fn health(call: Call) -> Outcome {
         };
         Vec::from_iter(part.findings.iter().map(finding))
     };
-    let mut all = Vec::from_iter(verdict.parts.iter().flat_map(findings));
-    all.sort_by_key(|it| it["severity"] != "error");
-    Ok(super::json(&call, &json!({ "findings": all })))
+    let mut all_findings = Vec::from_iter(verdict.parts.iter().flat_map(findings));
+    all_findings.sort_by_key(|finding| finding["severity"] != "error");
+    Ok(super::json(&call, &json!({ "findings": all_findings })))
 }
 
 pub(crate) async fn systems(call: Call) -> Outcome {
@@ -71,9 +71,9 @@ pub(crate) async fn systems(call: Call) -> Outcome {
 
 pub(crate) async fn balance(call: Call) -> Outcome {
     let group = text(&call.object(Resource::Group, &["name"]).await?["name"]);
-    let turn = call.gateway.caches.balancing.clone().acquire_owned().await;
-    let searching = (call.gateway.options.balancer)(call.client.clone(), group);
+    let permit = call.gateway.caches.balancing.clone().acquire_owned().await;
+    let search = (call.gateway.options.balancer)(call.client.clone(), group);
     // The search cannot be canceled, so it keeps its permit even if the client disconnects.
-    let searching = tokio::spawn(async move { (searching.await, turn) });
-    Ok(super::json(&call, &searching.await.map_err(Refusal::internal)?.0?))
+    let search = tokio::spawn(async move { (search.await, permit) });
+    Ok(super::json(&call, &search.await.map_err(Refusal::internal)?.0?))
 }

@@ -34,6 +34,7 @@ const WAIT_MS: u64 = 20_000;
 
 /// Size limit for a frame from the client. Large frames come from pasted text.
 const FRAME_BYTES_MAX: usize = 256 * 1024;
+
 /// The most input that a node accepts in one message.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
 
@@ -80,33 +81,37 @@ async fn open(mut call: Call, is_display: bool) -> Outcome {
     let key = call.header(SEC_WEBSOCKET_KEY);
     let (upgrade, key) = upgrade.zip(key).ok_or_else(|| Refusal::bad("this needs a WebSocket"))?;
     let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
-    let proof = ring::digest::digest(algorithm, format!("{key}{HANDSHAKE}").as_bytes());
-    let place = call.gateway.access.stream(&call.caller)?;
+    let accept_digest = ring::digest::digest(algorithm, format!("{key}{HANDSHAKE}").as_bytes());
+    let permit = call.gateway.access.stream(&call.caller)?;
     let instance = call.client.instance_uuid(call.key()).await?;
     call.change(json!("console"), async { Ok(json!("opened")) }).await?;
     tokio::spawn(async move {
-        let (_place, Ok(upgraded)) = (place, upgrade.await) else { return };
+        let _permit = permit;
+        let Ok(upgraded) = upgrade.await else { return };
         let limit = Some(FRAME_BYTES_MAX);
         let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
         let io = TokioIo::new(upgraded);
         let mut socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
         let mut line = Line { client: call.client.clone(), instance, display: None };
-        let ended = carry(&call, &mut line, is_display, &mut socket).await;
+        let result = carry(&call, &mut line, is_display, &mut socket).await;
         if line.display.is_some() {
-            let _closed_later = line.write(Vec::new()).await;
+            let _best_effort = line.write(Vec::new()).await;
         }
-        let goodbye = async {
-            if let Err(refusal) = ended {
-                socket.send(notice(&json!({ "error": refusal.text }))).await?;
+        let close = async {
+            if let Err(error) = result {
+                socket.send(notice(&json!({ "error": error.text }))).await?;
             }
             socket.close(None).await
         };
-        let _gone = tokio::time::timeout(RECHECK, goodbye).await;
+        let _best_effort = tokio::time::timeout(RECHECK, close).await;
     });
     Ok(answer::empty(StatusCode::SWITCHING_PROTOCOLS)
         .with(CONNECTION, "Upgrade")
         .with(UPGRADE, "websocket")
-        .with(SEC_WEBSOCKET_ACCEPT, &base64::engine::general_purpose::STANDARD.encode(proof)))
+        .with(
+            SEC_WEBSOCKET_ACCEPT,
+            &base64::engine::general_purpose::STANDARD.encode(accept_digest),
+        ))
 }
 
 fn notice(value: &Value) -> Message {
@@ -129,7 +134,7 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
         let path = instance_path(line.instance);
         let opened = line.client.ask(&path, &ConnectDisplay {}, ATTEMPT_TIMEOUT).await??;
         line.display = Some(opened.line);
-        hello["password"] = json!(opened.ticket.map(|it| it.password));
+        hello["password"] = json!(opened.ticket.map(|ticket| ticket.password));
     }
     let line = &*line;
     let (mut sink, mut source) = socket.split();
@@ -139,10 +144,12 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
         while sink.send(message).await.is_ok() {
             let chunk = line.read(offset).await?;
             offset = chunk.offset + chunk.bytes.len() as u64;
-            message = match chunk.bytes.is_empty() {
-                true if chunk.closed => return Err(Refusal::unavailable("the guest has ended")),
-                true => Message::Ping(Default::default()),
-                false => Message::binary(chunk.bytes),
+            message = if !chunk.bytes.is_empty() {
+                Message::binary(chunk.bytes)
+            } else if chunk.closed {
+                return Err(Refusal::unavailable("the guest has ended"));
+            } else {
+                Message::Ping(Default::default())
             };
         }
         Ok(())
@@ -163,8 +170,8 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
         tokio::select! {
             biased;
             () = tokio::time::sleep(RECHECK) => {}
-            ended = &mut input => return ended,
-            ended = &mut output => return ended,
+            result = &mut input => return result,
+            result = &mut output => return result,
         }
         // Relaying pauses during the check, which is slow if the master or OIDC provider is down.
         check_right(call, line).await?;

@@ -33,6 +33,7 @@ const KEPT_MAX: usize = 10_000;
 
 /// Limit for unfinished jobs in a cursor that is parsed from an event ID.
 const UNFINISHED_MAX: usize = 20_000;
+
 /// Limit for job ranges in an event ID. More ranges are merged into one, and the final events of
 /// some jobs are then sent twice.
 const RANGES_MAX: usize = 64;
@@ -97,8 +98,12 @@ pub(crate) struct Hub {
 
 impl Default for Hub {
     fn default() -> Self {
-        let (kept, news, started) = Default::default();
-        Self { kept, news, started, catching_up: Semaphore::new(1) }
+        Self {
+            kept: Mutex::default(),
+            news: watch::Sender::default(),
+            started: OnceCell::default(),
+            catching_up: Semaphore::new(1),
+        }
     }
 }
 
@@ -130,7 +135,8 @@ fn cursor_in(id: &str) -> Option<EventCursor> {
 }
 
 /// Converts a master event into the type and data of one or more API events.
-fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
+fn described(event: Event) -> Vec<(&'static str, Value)> {
+    let Event { at, what } = event;
     let time = time(at);
     match what {
         Happening::Job { author, status, error } => {
@@ -151,9 +157,11 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
         }
         Happening::Change { author, changes, .. } => {
             let mut by_object = BTreeMap::<ChangedObject, Vec<Value>>::new();
-            for it in changes {
-                let change = json!({ "field": it.field, "before": it.before, "after": it.after });
-                by_object.entry(it.object).or_default().push(change);
+            for change in changes {
+                let entry = json!({
+                    "field": change.field, "before": change.before, "after": change.after,
+                });
+                by_object.entry(change.object).or_default().push(entry);
             }
             let event = |(object, mut changes): (ChangedObject, Vec<Value>)| {
                 let name = object.name();
@@ -164,9 +172,10 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
                     ChangedObject::Network(_) => "network",
                     ChangedObject::Cluster | ChangedObject::Image(_) => "cluster",
                 };
-                let whole = changes.iter().find(|it| it["field"] == "");
-                let event = whole.map(|it| if it["after"].is_null() { "removed" } else { "added" });
-                changes.retain(|it| it["field"] != "");
+                let whole_object = changes.iter().find(|change| change["field"] == "");
+                let event = whole_object
+                    .map(|change| if change["after"].is_null() { "removed" } else { "added" });
+                changes.retain(|change| change["field"] != "");
                 let event = event.unwrap_or("changed");
                 let data = json!({
                     "time": time, "name": name, "event": event, "job": author.job,
@@ -183,8 +192,10 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
 /// cannot replay events from the previous owner's time.
 fn go_back(subject: &mut Subject, event: &Value) {
     let changes = tables::items(&event["changes"]);
-    changes.iter().for_each(|change| undo(subject, change));
-    if event["event"] == "added" || changes.iter().any(|it| it["field"] == "name") {
+    for change in changes {
+        undo(subject, change);
+    }
+    if event["event"] == "added" || changes.iter().any(|change| change["field"] == "name") {
         *subject = Subject { name: text(&event["name"]), ..Subject::default() };
     }
 }
@@ -193,7 +204,7 @@ fn go_back(subject: &mut Subject, event: &Value) {
 fn undo(subject: &mut Subject, change: &Value) {
     let before = &change["before"];
     match change["field"].as_str() {
-        Some("tags") => subject.tags.retain(|it| tables::items(before).contains(&json!(it))),
+        Some("tags") => subject.tags.retain(|tag| tables::items(before).contains(&json!(tag))),
         Some("primary") => subject.group.clear(),
         Some("name") => subject.name = text(before),
         _ => {}
@@ -217,21 +228,22 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
     Audience::Handover(Box::new(Handover { before, after, for_new_owner }))
 }
 
-async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcome<Batch> {
-    let all = Vec::from_iter(events.into_iter().flat_map(described));
-    let instances = all.iter().filter(|(kind, _)| *kind == "instance");
-    let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, it)| text(&it["name"]))));
+async fn batch(client: &Client, master_batch: News) -> Outcome<Batch> {
+    let News { events, is_cut, cursor } = master_batch;
+    let api_events = Vec::from_iter(events.into_iter().flat_map(described));
+    let instances = api_events.iter().filter(|(kind, _)| *kind == "instance");
+    let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, data)| text(&data["name"]))));
     let mut subjects = BTreeMap::new();
-    for part in names.chunks(FILTER_NODES_MAX / 2) {
+    for chunk in names.chunks(FILTER_NODES_MAX / 2) {
         // A query by name is cheaper for the master, but fails if any instance no longer exists.
-        let found = match tables::subjects(client, part.to_vec(), None).await {
-            Err(refusal) if refusal.status.is_client_error() => {
-                let any = Filter::Any(part.iter().map(|name| equals("name", name)).collect());
+        let found = match tables::subjects(client, chunk.to_vec(), None).await {
+            Err(error) if error.status.is_client_error() => {
+                let any = Filter::Any(chunk.iter().map(|name| equals("name", name)).collect());
                 tables::subjects(client, Vec::new(), Some(lenient(any))).await?
             }
             found => found?,
         };
-        subjects.extend(found.into_iter().map(|it| (it.name.clone(), it)));
+        subjects.extend(found.into_iter().map(|subject| (subject.name.clone(), subject)));
     }
     // The instances were read after the events and may have changed owner in between.
     let later = if subjects.is_empty() {
@@ -244,14 +256,15 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
     }
     let later = later.events.into_iter().flat_map(described).collect();
     let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
-    let items = is_cut.then_some(gap).into_iter().chain(addressed(all, later, subjects)).collect();
+    let items =
+        is_cut.then_some(gap).into_iter().chain(addressed(api_events, later, subjects)).collect();
     Ok(Batch { items, cursor })
 }
 
 /// Assigns an audience to each event. `subjects` holds the instances as they were at some point
 /// before the end of `later`.
 fn addressed(
-    all: Vec<(&'static str, Value)>,
+    events: Vec<(&'static str, Value)>,
     later: Vec<(&'static str, Value)>,
     mut subjects: BTreeMap<String, Subject>,
 ) -> Vec<Item> {
@@ -268,16 +281,20 @@ fn addressed(
             }
             _ => {
                 // Before this event, any instance may have been in another group.
-                let regroups = |it: &Value| it["field"] == "group" || it["field"] == "name";
-                if tables::items(&data["changes"]).iter().any(regroups) {
-                    subjects.values_mut().for_each(|subject| subject.group.clear());
+                let changes_groups =
+                    |change: &Value| change["field"] == "group" || change["field"] == "name";
+                if tables::items(&data["changes"]).iter().any(changes_groups) {
+                    for subject in subjects.values_mut() {
+                        subject.group.clear();
+                    }
                 }
                 Audience::Nobody
             }
         };
         Item { kind, audience, frame: frame(kind, &data) }
     };
-    let mut items = Vec::from_iter(all.into_iter().chain(later).rev().map(item)).split_off(n_later);
+    let mut items =
+        Vec::from_iter(events.into_iter().chain(later).rev().map(item)).split_off(n_later);
     items.reverse();
     items
 }
@@ -300,22 +317,25 @@ impl Hub {
         }
         let mut batch = batch(client, client.news(self.latest()).await?).await?;
         let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
-        let event = |it: &Value| if it["mtotal"].is_null() { "disconnected" } else { "connected" };
-        let nodes = BTreeMap::from_iter(rows.map(|it| (text(&it["name"]), event(&it))));
-        let mut kept = lock(&self.kept);
-        let differs =
-            |(name, now): &(&String, &&str)| kept.nodes.get(*name).is_some_and(|it| it != *now);
+        let event =
+            |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
+        let nodes = BTreeMap::from_iter(rows.map(|row| (text(&row["name"]), event(&row))));
+        let mut buffer = lock(&self.kept);
+        let differs = |(name, now): &(&String, &&str)| {
+            buffer.nodes.get(*name).is_some_and(|before| before != *now)
+        };
         batch.items.extend(nodes.iter().filter(differs).map(node_item));
-        kept.nodes = nodes;
-        if batch.items.is_empty() && kept.batches.back().is_some_and(|it| it.cursor == batch.cursor)
+        buffer.nodes = nodes;
+        if batch.items.is_empty()
+            && buffer.batches.back().is_some_and(|last| last.cursor == batch.cursor)
         {
             return Ok(stamp);
         }
-        kept.n_items += batch.items.len() + 1;
-        kept.batches.push_back(Arc::new(batch));
-        while kept.n_items > KEPT_MAX && kept.batches.len() > 1 {
-            kept.n_items -= kept.batches.pop_front().map_or(0, |it| it.items.len() + 1);
-            kept.first += 1;
+        buffer.n_items += batch.items.len() + 1;
+        buffer.batches.push_back(Arc::new(batch));
+        while buffer.n_items > KEPT_MAX && buffer.batches.len() > 1 {
+            buffer.n_items -= buffer.batches.pop_front().map_or(0, |oldest| oldest.items.len() + 1);
+            buffer.first += 1;
         }
         self.news.send_replace(());
         Ok(stamp)
@@ -332,7 +352,7 @@ impl Hub {
                     sleep(ASK_EVERY).await;
                     match gateway.events.ask(&gateway.client, Some(known)).await {
                         Ok(stamp) => known = stamp,
-                        Err(refusal) => tracing::debug!(why = refusal.text, "events are delayed"),
+                        Err(error) => tracing::debug!(reason = error.text, "events are delayed"),
                     }
                 }
             });
@@ -351,7 +371,7 @@ struct Reader {
     /// The sequence number of the next batch, once the stream has caught up with the hub.
     next: Option<u64>,
     news: watch::Receiver<()>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Reader {
@@ -359,32 +379,43 @@ impl Reader {
         let rights = &self.caller.rights;
         let author = self.caller.author();
         let may_read = |subject| rights.on(subject) >= Some(Level::Read);
-        let shown = |item: &'a Item| {
-            let is_chosen =
-                self.types.as_ref().is_none_or(|all| all.iter().any(|it| it == item.kind));
-            let is_wanted = match &item.audience {
+        let visible_frame = |item: &'a Item| {
+            let is_selected =
+                self.types.as_ref().is_none_or(|types| types.iter().any(|kind| kind == item.kind));
+            let is_visible = match &item.audience {
                 Audience::Everybody => true,
-                _ if !is_chosen || rights.has(Level::Read) => is_chosen,
+                _ if !is_selected || rights.has(Level::Read) => is_selected,
                 Audience::Author(user) => *user == author,
                 Audience::Instance(subject) => may_read(subject),
-                Audience::Handover(it) if may_read(&it.before) => may_read(&it.after),
-                Audience::Handover(it) => return may_read(&it.after).then_some(&*it.for_new_owner),
+                Audience::Handover(handover) if may_read(&handover.before) => {
+                    may_read(&handover.after)
+                }
+                Audience::Handover(handover) => {
+                    return may_read(&handover.after).then_some(&*handover.for_new_owner);
+                }
                 Audience::Nobody => false,
             };
-            is_wanted.then_some(&*item.frame)
+            is_visible.then_some(&*item.frame)
         };
-        let frames: String = items.filter_map(shown).collect();
+        let frames: String = items.filter_map(visible_frame).collect();
         format!("{frames}id: {}\n\n", id_of(&self.cursor)).into()
     }
 
     /// Takes the hub's next batch. Returns `Err` if the stream's cursor is not in the hub's buffer.
     fn take(&mut self) -> Result<Option<Arc<Batch>>, ()> {
-        let kept = lock(&self.gateway.events.kept);
-        let found = || kept.batches.iter().position(|it| it.cursor == self.cursor).map(|it| it + 1);
-        let known = self.next.and_then(|next| usize::try_from(next.checked_sub(kept.first)?).ok());
-        let place = known.or_else(found).ok_or(())?;
-        let batch = kept.batches.get(place).cloned();
-        self.next = Some(kept.first + place as u64 + u64::from(batch.is_some()));
+        let buffer = lock(&self.gateway.events.kept);
+        let find_by_cursor = || {
+            buffer
+                .batches
+                .iter()
+                .position(|batch| batch.cursor == self.cursor)
+                .map(|index| index + 1)
+        };
+        let by_number =
+            self.next.and_then(|next| usize::try_from(next.checked_sub(buffer.first)?).ok());
+        let index = by_number.or_else(find_by_cursor).ok_or(())?;
+        let batch = buffer.batches.get(index).cloned();
+        self.next = Some(buffer.first + index as u64 + u64::from(batch.is_some()));
         Ok(batch)
     }
 
@@ -392,9 +423,9 @@ impl Reader {
         let hub = &self.gateway.events;
         let client = &self.gateway.client;
         sleep(ASK_EVERY).await;
-        let _turn = hub.catching_up.acquire().await;
-        let news = client.news(Some(self.cursor.clone())).await.ok()?;
-        batch(client, news).await.ok().map(Arc::new)
+        let _permit = hub.catching_up.acquire().await;
+        let events = client.news(Some(self.cursor.clone())).await.ok()?;
+        batch(client, events).await.ok().map(Arc::new)
     }
 
     /// Returns the next chunk. `None` ends the stream; the client sees the error on reconnecting.
@@ -418,31 +449,32 @@ impl Reader {
 
 pub(crate) async fn follow(call: Call) -> Outcome {
     let types = call.words("types");
-    if let Some(kind) = types.iter().flatten().find(|it| !TYPES.contains(&it.as_str())) {
+    if let Some(kind) = types.iter().flatten().find(|kind| !TYPES.contains(&kind.as_str())) {
         return Err(Refusal::bad(format!("types: {kind:?} is not one of {}", TYPES.join(", "))));
     }
-    let given = call.header("last-event-id").or(call.text("after"));
-    let given =
-        given.map(|id| cursor_in(id).ok_or_else(|| Refusal::bad("that is no id of an event")));
-    let given = given.transpose()?;
-    let place = call.gateway.access.stream(&call.caller)?;
+    let resume_from = call.header("last-event-id").or(call.text("after"));
+    let resume_from = resume_from
+        .map(|id| cursor_in(id).ok_or_else(|| Refusal::bad("that is no id of an event")));
+    let resume_from = resume_from.transpose()?;
+    let permit = call.gateway.access.stream(&call.caller)?;
     Hub::start(&call.gateway).await?;
     let hub = &call.gateway.events;
     // The master's history omits node connections, so a resuming client gets every node's state.
     let (cursor, next, nodes) = {
-        let kept = lock(&hub.kept);
-        let latest = kept.batches.back().map(|it| it.cursor.clone()).unwrap_or_default();
-        match given {
-            Some(cursor) => (cursor, None, Vec::from_iter(kept.nodes.iter().map(node_item))),
-            None => (latest, Some(kept.first + kept.batches.len() as u64), Vec::new()),
+        let buffer = lock(&hub.kept);
+        let latest = buffer.batches.back().map(|batch| batch.cursor.clone()).unwrap_or_default();
+        match resume_from {
+            Some(cursor) => (cursor, None, Vec::from_iter(buffer.nodes.iter().map(node_item))),
+            None => (latest, Some(buffer.first + buffer.batches.len() as u64), Vec::new()),
         }
     };
     let news = hub.news.subscribe();
     let Call { gateway, caller, .. } = call;
-    let reader = Reader { gateway, caller, types, cursor, next, news, _place: place };
+    let reader = Reader { gateway, caller, types, cursor, next, news, _permit: permit };
     let first = futures_util::stream::iter([reader.write(nodes.iter())]);
-    let rest =
-        futures_util::stream::unfold(reader, |mut it| async { Some((it.piece().await?, it)) });
+    let rest = futures_util::stream::unfold(reader, |mut reader| async {
+        Some((reader.piece().await?, reader))
+    });
     Ok(answer::events(futures_util::StreamExt::chain(first, rest)))
 }
 
@@ -456,27 +488,27 @@ mod tests {
     }
 
     #[test]
-    fn an_id_gives_its_cursor_back() {
-        for own in [cursor([]), cursor([3, 4, 5, 9]), cursor(1..5_000)] {
-            assert_eq!(cursor_in(&id_of(&own)), Some(own));
+    fn cursor_round_trips_through_event_id() {
+        for original in [cursor([]), cursor([3, 4, 5, 9]), cursor(1..5_000)] {
+            assert_eq!(cursor_in(&id_of(&original)), Some(original));
         }
     }
 
     #[test]
-    fn a_short_id_forgets_no_unfinished_job() {
+    fn merged_ranges_include_all_unfinished_jobs() {
         let id = id_of(&cursor((1..=999).step_by(2)));
         assert_eq!((id.as_str(), cursor_in(&id)), ("7.9000.1-999", Some(cursor(1..=999))));
     }
 
     #[test]
-    fn no_id_makes_a_large_cursor() {
+    fn parsed_cursor_size_is_bounded() {
         let huge = cursor_in(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
         assert_eq!(huge.unfinished.len(), UNFINISHED_MAX);
         bolero::check!().with_type::<String>().for_each(|id| drop(cursor_in(id)));
     }
 
     #[test]
-    fn a_handover_after_the_last_event_does_not_reveal_it() {
+    fn later_owner_change_does_not_reveal_earlier_event() {
         let tags = |before: &[&str]| {
             let changes = json!([{ "field": "tags", "before": before }]);
             ("instance", json!({ "name": "db", "event": "changed", "changes": changes }))

@@ -31,19 +31,19 @@ const FOLLOWED_MAX: usize = 256;
 
 fn user_of(job: &JobRecord) -> Option<&str> {
     let trail = &job.ops.first()?.input.common.reason;
-    trail.iter().find(|it| it.source == USER_SOURCE).map(|it| it.text.as_str())
+    trail.iter().find(|entry| entry.source == USER_SOURCE).map(|entry| entry.text.as_str())
 }
 
 /// Returns the job in the path if the user has `level` or has submitted it.
 pub(crate) async fn visible(call: &Call, level: Level) -> Outcome<JobRecord> {
     let id = call.job_id()?;
-    let found = match call.client.jobs(vec![id]).await.map_err(Refusal::from) {
-        Err(refusal) if refusal.code == "unknown_entity" => None,
-        found => found?.pop(),
+    let record = match call.client.jobs(vec![id]).await.map_err(Refusal::from) {
+        Err(error) if error.code == "unknown_entity" => None,
+        record => record?.pop(),
     };
     let is_own = |job: &JobRecord| user_of(job) == Some(&call.caller.author());
-    let found = found.filter(|job| call.caller.rights.has(level) || is_own(job));
-    found.ok_or_else(|| Refusal::not_found(format!("job {id} does not exist")))
+    let record = record.filter(|job| call.caller.rights.has(level) || is_own(job));
+    record.ok_or_else(|| Refusal::not_found(format!("job {id} does not exist")))
 }
 
 fn step(record: &StepRecord) -> Value {
@@ -66,7 +66,7 @@ fn document(job: &JobRecord) -> Value {
         let error = op
             .fault
             .as_ref()
-            .map(|it| json!({ "code": it.code.as_str(), "detail": it.one_line() }));
+            .map(|fault| json!({ "code": fault.code.as_str(), "detail": fault.one_line() }));
         json!({
             "summary": op.input.op.summary(),
             "status": op.status,
@@ -91,9 +91,10 @@ fn document(job: &JobRecord) -> Value {
 
 pub(crate) fn plan(plan: JobPlan) -> Value {
     let mut document = json!({ "ops": plan.ops });
-    for (place, op) in plan.ops.iter().enumerate() {
-        let summaries = op.submits.iter().flat_map(|job| &job.ops).map(|it| it.op.summary());
-        document["ops"][place]["submits"] = summaries.collect();
+    for (index, op) in plan.ops.iter().enumerate() {
+        let summaries =
+            op.submits.iter().flat_map(|job| &job.ops).map(|request| request.op.summary());
+        document["ops"][index]["submits"] = summaries.collect();
     }
     document
 }
@@ -104,7 +105,7 @@ pub(crate) async fn one(call: Call) -> Outcome {
 
 /// Converts a row of the job table to a page item.
 fn item(row: &Value) -> Value {
-    let moment = |key: &str| {
+    let timestamp = |key: &str| {
         let seconds = row[key][0].as_u64()?;
         let micros = row[key][1].as_u64()?;
         Some(time(Timestamp(seconds * 1_000_000 + micros)))
@@ -115,9 +116,9 @@ fn item(row: &Value) -> Value {
         "status": row["status"],
         "summary": Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
         "user": user.map(|entry| &entry[1]),
-        "received": moment("received_ts"),
-        "started": moment("start_ts"),
-        "ended": moment("end_ts"),
+        "received": timestamp("received_ts"),
+        "started": timestamp("start_ts"),
+        "ended": timestamp("end_ts"),
     })
 }
 
@@ -127,29 +128,29 @@ pub(crate) async fn page(call: Call) -> Outcome {
     let after = call.text("after").map(str::parse::<u64>).transpose();
     let after = after.map_err(|_| Refusal::bad("after must be the number of a job"))?;
     let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
-    let asked =
+    let query =
         question(Resource::Job, fields, Vec::new(), super::lists::filter(&call, Resource::Job)?);
-    let own = json!(call.caller.author());
+    let author = json!(call.caller.author());
     let id = |row: Vec<Cell>| match &row[..] {
         [Cell::Value(id)] => id.as_u64(),
-        [Cell::Value(id), Cell::Value(ops)] if item(&json!({ "ops": ops }))["user"] == own => {
+        [Cell::Value(id), Cell::Value(ops)] if item(&json!({ "ops": ops }))["user"] == author => {
             id.as_u64()
         }
         _ => None,
     };
     let mut ids =
-        Vec::from_iter(call.client.table(&asked).await?.rows.into_iter().rev().filter_map(id));
+        Vec::from_iter(call.client.table(&query).await?.rows.into_iter().rev().filter_map(id));
     let total = ids.len();
     ids.retain(|id| after.is_none_or(|after| *id < after));
     let next = ids.get(limit).map(|_| ids[limit - 1].to_string());
     let names = Vec::from_iter(ids.iter().take(limit).map(u64::to_string));
-    let mut all = Vec::new();
+    let mut page_items = Vec::new();
     if !names.is_empty() {
         let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
         let rows = tables::objects(call.client.query(Resource::Job, &fields, &names).await?);
-        all.extend(rows.filter(|row| !row["status"].is_null()).map(|row| item(&row)));
+        page_items.extend(rows.filter(|row| !row["status"].is_null()).map(|row| item(&row)));
     }
-    Ok(super::json(&call, &json!({ "items": all, "total": total, "next": next })))
+    Ok(super::json(&call, &json!({ "items": page_items, "total": total, "next": next })))
 }
 
 pub(crate) async fn submit(call: Call) -> Outcome {
@@ -185,11 +186,11 @@ impl Followed {
         if job.status().is_final() {
             return Ok(watch::channel(event(&job)).1);
         }
-        let mut all = lock(&gateway.jobs.0);
-        if all.len() >= FOLLOWED_MAX && !all.contains_key(&job.id) {
+        let mut followed = lock(&gateway.jobs.0);
+        if followed.len() >= FOLLOWED_MAX && !followed.contains_key(&job.id) {
             return Err(Refusal::too_many("too many jobs are being followed; use /3/events"));
         }
-        let sender = all.entry(job.id).or_insert_with(|| {
+        let sender = followed.entry(job.id).or_insert_with(|| {
             let sender = watch::Sender::new(event(&job));
             tokio::spawn(read_while_followed(Arc::clone(gateway), job, sender.clone()));
             sender
@@ -204,18 +205,18 @@ async fn read_while_followed(
     sender: watch::Sender<Bytes>,
 ) {
     loop {
-        tables::await_job(&gateway.client, (job.id, job.status(), job.log_serial()), STEPS_EVERY)
+        tables::await_job(&gateway.client, job.id, job.status(), job.log_serial(), STEPS_EVERY)
             .await;
-        let read = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut all| all.pop());
-        let is_over = read.as_ref().is_none_or(|read| read.status().is_final());
-        if let Some(read) = read.filter(|read| *read != job) {
-            job = read;
+        let latest = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut jobs| jobs.pop());
+        let is_over = latest.as_ref().is_none_or(|latest| latest.status().is_final());
+        if let Some(latest) = latest.filter(|latest| *latest != job) {
+            job = latest;
             sender.send_replace(event(&job));
         }
         {
-            let mut all = lock(&gateway.jobs.0);
+            let mut followed = lock(&gateway.jobs.0);
             if is_over || sender.is_closed() {
-                all.remove(&job.id);
+                followed.remove(&job.id);
                 return;
             }
         }
@@ -232,18 +233,18 @@ pub(crate) async fn follow(call: Call) -> Outcome {
         return Ok(answer::empty(hyper::StatusCode::NO_CONTENT));
     }
     let is_own = user_of(&job) == Some(&call.caller.author());
-    let place = call.gateway.access.stream(&call.caller)?;
+    let permit = call.gateway.access.stream(&call.caller)?;
     let mut latest = Followed::subscribe(&call.gateway, job)?;
     let first = latest.borrow_and_update().clone();
-    let state = (latest, call.gateway, call.caller, place);
+    let state = (latest, call.gateway, call.caller, permit);
     let rest = futures_util::stream::unfold(state, move |mut state| async move {
         let (latest, gateway, caller, _) = &mut state;
-        let piece = match tokio::time::timeout(RECHECK, latest.changed()).await {
+        let chunk = match tokio::time::timeout(RECHECK, latest.changed()).await {
             Ok(changed) => changed.ok().map(|()| latest.borrow_and_update().clone())?,
             Err(_) => Bytes::from_static(KEEP_ALIVE),
         };
         let caller = gateway.access.again(caller).await.ok()?;
-        (is_own || caller.rights.has(Level::Read)).then_some((piece, state))
+        (is_own || caller.rights.has(Level::Read)).then_some((chunk, state))
     });
     Ok(answer::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
 }

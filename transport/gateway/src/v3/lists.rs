@@ -21,7 +21,7 @@ const WORDS_MAX: usize = 8;
 
 /// The fields that are returned if the request has no `fields` argument.
 pub(super) fn usual(resource: Resource) -> Vec<String> {
-    let own = match resource {
+    let specific = match resource {
         Resource::Instance => {
             "status admin_state pnode snodes pnode.group os hypervisor be/maxmem be/vcpus oper_ram \
              disk_template disk.sizes disk_health nic.ips nic.macs nic.links"
@@ -33,18 +33,19 @@ pub(super) fn usual(resource: Resource) -> Vec<String> {
         Resource::Group => "alloc_policy node_cnt node_list pinst_cnt",
         _ => "network gateway network6 gateway6 free_count reserved_count group_list inst_cnt",
     };
-    let all = format!("name uuid {own} tags serial_no ctime mtime");
-    all.split_whitespace().map(str::to_owned).collect()
+    let fields = format!("name uuid {specific} tags serial_no ctime mtime");
+    fields.split_whitespace().map(str::to_owned).collect()
 }
 
-fn objects(Table { fields, rows, unknown_fields, .. }: Table) -> Outcome<Vec<Value>> {
+fn objects(table: Table) -> Outcome<Vec<Value>> {
+    let Table { fields, rows, unknown_fields, .. } = table;
     if let Some(field) = unknown_fields.first() {
         return Err(Refusal::bad(format!("fields: there is no field {field:?}")));
     }
     let pair = |(cell, field): (Cell, &FieldDef)| {
         let value = match cell {
             Cell::Value(value) if field.kind == FieldKind::Timestamp => {
-                value.as_u64().map_or(Value::Null, |it| tables::time(Timestamp(it)))
+                value.as_u64().map_or(Value::Null, |micros| tables::time(Timestamp(micros)))
             }
             Cell::Value(value) => value,
             _ => Value::Null,
@@ -59,7 +60,7 @@ fn search(resource: Resource, word: &str) -> Outcome<Filter> {
         if c.is_ascii_punctuation() { format!("\\x{:02x}", u32::from(c)) } else { c.into() }
     };
     let pattern = Pattern::new(&format!("(?i){}", word.chars().map(escaped).collect::<String>()));
-    let pattern = pattern.map_err(|why| Refusal::bad(format!("search: {why}")))?;
+    let pattern = pattern.map_err(|error| Refusal::bad(format!("search: {error}")))?;
     let matches = |field: &str| Filter::Matches { field: field.into(), pattern: pattern.clone() };
     let has = |field: &str| Filter::Contains {
         field: field.into(),
@@ -76,10 +77,10 @@ fn search(resource: Resource, word: &str) -> Outcome<Filter> {
 /// hidden row would leak information about that row.
 fn cannot_fail(filter: &Value) -> bool {
     match tables::items(filter) {
-        [word, Value::String(field), Value::String(_)] if word == "==" => {
+        [operator, Value::String(field), Value::String(_)] if operator == "==" => {
             ["name", "pnode", "status"].contains(&field.as_str())
         }
-        [word, parts @ ..] if word == "&" || word == "|" || word == "!" => {
+        [operator, parts @ ..] if operator == "&" || operator == "|" || operator == "!" => {
             parts.iter().all(cannot_fail)
         }
         _ => false,
@@ -88,21 +89,23 @@ fn cannot_fail(filter: &Value) -> bool {
 
 /// Combines the arguments `filter` and `search` into one filter.
 pub(super) fn filter(call: &Call, resource: Resource) -> Outcome<Option<Filter>> {
-    let given = call.text("filter").map(serde_json::from_str).transpose();
-    let given = given.map_err(|why| Refusal::bad(format!("filter: {why}")))?;
-    if !call.caller.rights.has(Level::Read) && !given.iter().all(cannot_fail) {
+    let requested = call.text("filter").map(serde_json::from_str).transpose();
+    let requested = requested.map_err(|error| Refusal::bad(format!("filter: {error}")))?;
+    if !call.caller.rights.has(Level::Read) && !requested.iter().all(cannot_fail) {
         let text = "filter: without the right read for the cluster, it can only compare name, \
             pnode and status with a text";
         return Err(Refusal::forbidden(text));
     }
-    let given = tables::filter(&given.unwrap_or_default())?;
+    let requested = tables::filter(&requested.unwrap_or_default())?;
     let words = call.text("search").unwrap_or_default().split_whitespace();
     if words.clone().count() > WORDS_MAX {
         return Err(Refusal::bad(format!("search must not have more than {WORDS_MAX} words")));
     }
-    let all = words.map(|word| search(resource, word)).chain(given.map(Ok));
-    let all = all.collect::<Outcome<Vec<_>>>()?;
-    let filter = Some(all).filter(|all| !all.is_empty()).map(|all| lenient(Filter::All(all)));
+    let conditions = words.map(|word| search(resource, word)).chain(requested.map(Ok));
+    let conditions = conditions.collect::<Outcome<Vec<_>>>()?;
+    let filter = Some(conditions)
+        .filter(|conditions| !conditions.is_empty())
+        .map(|conditions| lenient(Filter::All(conditions)));
     // A filter's limits are checked only during deserialization, so round-trip it through JSON.
     tables::filter(&json!(filter))
 }
@@ -115,35 +118,38 @@ pub(super) fn limit(call: &Call) -> Outcome<usize> {
 }
 
 /// Returns the matching names that the user may see, in order.
-async fn names(call: &Call, asked: &QueryTable) -> Outcome<Vec<String>> {
+async fn names(call: &Call, query: &QueryTable) -> Outcome<Vec<String>> {
     let rights = &call.caller.rights;
     if rights.has(Level::Read) {
-        let rows = call.client.table(asked).await?.rows.into_iter().flatten();
+        let rows = call.client.table(query).await?.rows.into_iter().flatten();
         return Ok(rows
             .filter_map(|cell| if let Cell::Value(name) = cell { Some(text(&name)) } else { None })
             .collect());
     }
-    let all = tables::subjects_in(&call.client, asked).await?.into_iter();
-    Ok(all.filter(|it| rights.on(it) >= Some(Level::Read)).map(|it| it.name).collect())
+    let subjects = tables::subjects_in(&call.client, query).await?.into_iter();
+    Ok(subjects
+        .filter(|subject| rights.on(subject) >= Some(Level::Read))
+        .map(|subject| subject.name)
+        .collect())
 }
 
 pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
     let limit = limit(&call)?;
     let fields = call.words("fields").unwrap_or_else(|| usual(resource));
-    let asked = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
-    let mut all = names(&call, &asked).await?;
-    let total = all.len();
+    let query = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
+    let mut matching = names(&call, &query).await?;
+    let total = matching.len();
     if let Some(after) = call.text("after") {
         let from = Some(TablePlace::After(after.to_owned()));
-        all = match all.iter().position(|name| name == after) {
-            Some(place) => all.split_off(place + 1),
+        matching = match matching.iter().position(|name| name == after) {
+            Some(index) => matching.split_off(index + 1),
             // The object was removed since the previous page.
-            None => names(&call, &QueryTable { from, ..asked }).await?,
+            None => names(&call, &QueryTable { from, ..query }).await?,
         };
     }
-    let next = all.get(limit).map(|_| all[limit - 1].clone());
-    all.truncate(limit);
-    let items = rows(&call, resource, &fields, all).await?;
+    let next = matching.get(limit).map(|_| matching[limit - 1].clone());
+    matching.truncate(limit);
+    let items = rows(&call, resource, &fields, matching).await?;
     Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
 }
 
@@ -155,30 +161,34 @@ async fn rows(
     names: Vec<String>,
 ) -> Outcome<Vec<Value>> {
     let is_limited = !call.caller.rights.has(Level::Read);
-    let more =
-        tables::SUBJECT_FIELDS.iter().filter(|it| is_limited && !fields.contains(&it.to_string()));
-    let all = Vec::from_iter(fields.iter().map(String::as_str).chain(more.clone().copied()));
-    let ask = async |names, filter| {
-        Ok::<_, Refusal>(call.client.table(&question(resource, &all, names, filter)).await?)
+    let extra_fields = tables::SUBJECT_FIELDS
+        .iter()
+        .filter(|field| is_limited && !fields.contains(&field.to_string()));
+    let all_fields =
+        Vec::from_iter(fields.iter().map(String::as_str).chain(extra_fields.clone().copied()));
+    let query = async |names, filter| {
+        Ok::<_, Refusal>(call.client.table(&question(resource, &all_fields, names, filter)).await?)
     };
-    let nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
-    let mut found = match ask(names.clone(), nothing).await {
+    let match_nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
+    let mut found = match query(names.clone(), match_nothing).await {
         Ok(table) => objects(table)?,
-        Err(refusal) if refusal.status.is_client_error() => {
+        Err(error) if error.status.is_client_error() => {
             let mut found = Vec::new();
-            for part in names.chunks(gantry_model::query::FILTER_NODES_MAX / 2) {
-                let any = Filter::Any(part.iter().map(|name| equals("name", name)).collect());
-                found.extend(objects(ask(Vec::new(), Some(lenient(any))).await?)?);
+            for chunk in names.chunks(gantry_model::query::FILTER_NODES_MAX / 2) {
+                let any = Filter::Any(chunk.iter().map(|name| equals("name", name)).collect());
+                found.extend(objects(query(Vec::new(), Some(lenient(any))).await?)?);
             }
             found
         }
-        Err(refusal) => return Err(refusal),
+        Err(error) => return Err(error),
     };
-    found.retain(|it| {
-        !is_limited || call.caller.rights.on(&tables::subject(it)) >= Some(Level::Read)
+    found.retain(|object| {
+        !is_limited || call.caller.rights.on(&tables::subject(object)) >= Some(Level::Read)
     });
     for object in found.iter_mut().filter_map(Value::as_object_mut) {
-        more.clone().for_each(|field| drop(object.remove(*field)));
+        for field in extra_fields.clone() {
+            object.remove(*field);
+        }
     }
     Ok(found)
 }
@@ -186,8 +196,8 @@ async fn rows(
 pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
     let mut fields = call.words("fields").unwrap_or_else(|| usual(resource));
     fields.extend(["uuid", "serial_no"].map(str::to_owned));
-    let asked = question(resource, &fields, vec![call.key().to_owned()], None);
-    let object = objects(call.client.table(&asked).await?)?.pop().unwrap_or_default();
+    let query = question(resource, &fields, vec![call.key().to_owned()], None);
+    let object = objects(call.client.table(&query).await?)?.pop().unwrap_or_default();
     let version = format!("{}.{}.", text(&object["uuid"]), object["serial_no"]);
     Ok(super::tagged(&call, &version, &object))
 }

@@ -36,12 +36,13 @@ fn tagged(call: &Call, prefix: &str, value: &Value) -> Answer {
 pub(crate) fn unless_known(
     headers: &HeaderMap,
     tag: &str,
-    answer: impl FnOnce() -> Answer,
+    respond: impl FnOnce() -> Answer,
 ) -> Answer {
-    let known = headers.get(IF_NONE_MATCH).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    if known.split(',').any(|it| it.trim().trim_start_matches("W/") == tag) {
+    let client_tags =
+        headers.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if client_tags.split(',').any(|value| value.trim().trim_start_matches("W/") == tag) {
         answer::empty(StatusCode::NOT_MODIFIED).with(ETAG, tag)
     } else {
-        answer().with(ETAG, tag)
+        respond().with(ETAG, tag)
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::shapes::{self, Shape, of_type};
 use crate::answer::{JSON, Outcome};
 use crate::call::Call;
-use crate::routes::{Action, JobForm, Kind, Need, ROUTES, Route};
+use crate::routes::{Action, ArgumentKind, JobForm, Need, ROUTES, Route};
 
 fn of_sample(sample: &Value) -> Value {
     match sample {
@@ -26,11 +26,12 @@ fn of_sample(sample: &Value) -> Value {
 }
 
 /// Returns the schema of the opcode fields that the route does not set itself.
-fn of_opcode(route: &Route, form: &JobForm) -> Value {
-    let renamed = |name| form.renames.iter().find(|it| it.0 == name).map_or(name, |it| it.1);
-    let constants = form.constants.iter().map(|it| it.0);
+fn of_opcode(route: &Route, template: &JobForm) -> Value {
+    let renamed =
+        |name| template.renames.iter().find(|pair| pair.0 == name).map_or(name, |pair| pair.1);
+    let constants = template.constants.iter().map(|pair| pair.0);
     let fixed = Vec::from_iter(route.parameters().map(renamed).chain(constants));
-    let mut fields = OpCode::described(form.op_id);
+    let mut fields = OpCode::describe_fields(template.op_id);
     fields.retain(|field| !fixed.contains(&field.name));
     let property = |field: &FieldDescription| {
         let mut schema = of_sample(&field.sample);
@@ -45,13 +46,16 @@ fn of_opcode(route: &Route, form: &JobForm) -> Value {
     properties["comment"] = of_type("string");
     properties["depends"] =
         json!({ "type": "array", "items": {}, "description": "[job, [states]]" });
-    for (name, text) in form.defaults {
+    for (name, text) in template.defaults {
         properties[name]["default"] = json!(text);
     }
-    let is_required =
-        |it: &&FieldDescription| it.is_required && properties[it.name]["default"].is_null();
-    let required = Value::from_iter(fields.iter().filter(is_required).map(|it| it.name));
-    json!({ "type": "object", "title": form.op_id, "properties": properties, "required": required })
+    let is_required = |field: &&FieldDescription| {
+        field.is_required && properties[field.name]["default"].is_null()
+    };
+    let required = Value::from_iter(fields.iter().filter(is_required).map(|field| field.name));
+    json!({
+        "type": "object", "title": template.op_id, "properties": properties, "required": required,
+    })
 }
 
 fn content(description: &str, media_type: &str, schema: &Value) -> Value {
@@ -60,7 +64,7 @@ fn content(description: &str, media_type: &str, schema: &Value) -> Value {
 
 fn responses(route: &Route) -> Value {
     let text = of_type("string");
-    let mut all = match (route.answer, route.answer.schema()) {
+    let mut responses = match (route.response, route.response.schema()) {
         (Shape::Submitted, Some(schema)) => json!({
             "202": content("The job is stored.", JSON, &schema),
             "200": content("With `plan`: what the job would do.", JSON, &of_type("@Plan")),
@@ -77,51 +81,54 @@ fn responses(route: &Route) -> Value {
         _ => json!({ "204": { "description": "Done." } }),
     };
     if route.is_version_3() {
-        all["default"] = content("Refused.", "application/problem+json", &of_type("@Problem"));
-        if route.method == "GET" && route.answer.schema().is_some() {
-            all["304"] = json!({ "description": "It has the ETag in `If-None-Match`." });
+        responses["default"] =
+            content("Refused.", "application/problem+json", &of_type("@Problem"));
+        if route.method == "GET" && route.response.schema().is_some() {
+            responses["304"] = json!({ "description": "It has the ETag in `If-None-Match`." });
         }
     }
-    all
+    responses
 }
 
 fn parameters(route: &Route) -> Value {
-    let one = |place: &str, name: &str, kind: &str, doc: &str| {
+    let parameter = |location: &str, name: &str, kind: &str, doc: &str| {
         json!({
-            "in": place, "name": name, "required": place == "path", "schema": of_type(kind),
+            "in": location, "name": name, "required": location == "path", "schema": of_type(kind),
             "description": doc,
         })
     };
-    let mut all = Vec::from_iter(route.parameters().map(|name| one("path", name, "string", "")));
-    all.extend(route.arguments.iter().map(|it| {
-        let kind = match it.kind {
-            Kind::Flag if route.is_version_3() => "boolean",
-            Kind::Flag | Kind::Number => "integer",
-            Kind::Text => "string",
-            Kind::Texts => "[]string",
+    let mut parameters =
+        Vec::from_iter(route.parameters().map(|name| parameter("path", name, "string", "")));
+    parameters.extend(route.arguments.iter().map(|argument| {
+        let kind = match argument.kind {
+            ArgumentKind::Flag if route.is_version_3() => "boolean",
+            ArgumentKind::Flag | ArgumentKind::Number => "integer",
+            ArgumentKind::Text => "string",
+            ArgumentKind::Texts => "[]string",
         };
-        one("query", it.name, kind, it.doc)
+        parameter("query", argument.name, kind, argument.doc)
     }));
-    if route.answer == Shape::Submitted {
+    if route.response == Shape::Submitted {
         let doc = "The same request with the same key gets the same job.";
-        all.push(one("header", "Idempotency-Key", "string", doc));
+        parameters.push(parameter("header", "Idempotency-Key", "string", doc));
         if route.path.contains("{instance_name}") {
             let doc = "An ETag of the instance; the job fails if its configuration has changed.";
-            all.push(one("header", "If-Match", "string", doc));
+            parameters.push(parameter("header", "If-Match", "string", doc));
         }
     }
-    all.into()
+    parameters.into()
 }
 
 fn operation(route: &Route) -> Value {
-    let right = match route.need {
+    let right = match route.permission {
         Need::Nothing => "none".to_owned(),
         Need::Login => "login".to_owned(),
         Need::Cluster(level) => level.as_str().to_owned(),
         Need::Instance(level) => format!("{}:instance", level.as_str()),
         Need::SomeInstances(level) => format!("{}:some", level.as_str()),
     };
-    let words = route.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+    let words =
+        route.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let id = Vec::from_iter([route.method].into_iter().chain(words)).join("_").to_lowercase();
     let mut operation = json!({
         "operationId": id,
@@ -131,14 +138,14 @@ fn operation(route: &Route) -> Value {
         "parameters": parameters(route),
         "responses": responses(route),
     });
-    if route.need == Need::Nothing {
+    if route.permission == Need::Nothing {
         operation["security"] = json!([]);
     }
     let body = match &route.action {
-        Action::Job(form) if route.is_version_3() => Some(of_opcode(route, form)),
-        Action::Job(form) => {
+        Action::Job(template) if route.is_version_3() => Some(of_opcode(route, template)),
+        Action::Job(template) => {
             operation["description"] =
-                json!(format!("Submits {}; see rapi(7) of Ganeti.", form.op_id));
+                json!(format!("Submits {}; see rapi(7) of Ganeti.", template.op_id));
             None
         }
         Action::Handle(_) => route.body.and_then(Shape::schema),
@@ -164,10 +171,10 @@ fn of_table(resource: Resource, fields: &[FieldDef]) -> Value {
         schema["description"] = json!(format!("{}{unit}", field.doc));
         (field.name.clone(), schema)
     };
-    let usual = super::lists::usual(resource).join(", ");
+    let default_fields = super::lists::usual(resource).join(", ");
     json!({
         "type": "object",
-        "description": format!("Without the argument `fields`, it has: {usual}."),
+        "description": format!("Without the argument `fields`, it has: {default_fields}."),
         "properties": Value::from_iter(fields.iter().map(property)),
     })
 }
@@ -182,7 +189,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
     for route in ROUTES.iter() {
         paths[route.path][route.method.to_lowercase()] = operation(route);
     }
-    let logins = json!({
+    let security_schemes = json!({
         "password": { "type": "http", "scheme": "basic" },
         "token": { "type": "http", "scheme": "bearer", "description": "From the OIDC provider." },
         "session": { "type": "apiKey", "in": "cookie", "name": crate::auth::SESSION_COOKIE },
@@ -192,7 +199,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
         "info": { "title": "Gantry", "version": env!("CARGO_PKG_VERSION") },
         "security": [{ "password": [] }, { "token": [] }, { "session": [] }],
         "paths": paths,
-        "components": { "schemas": schemas, "securitySchemes": logins },
+        "components": { "schemas": schemas, "securitySchemes": security_schemes },
     });
     Ok(super::json(&call, &document))
 }

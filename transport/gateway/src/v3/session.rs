@@ -16,11 +16,12 @@ const LOGIN_COOKIE: &str = "__Host-gantry-login";
 const LOGIN_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 
 fn described(call: &Call, caller: Option<&Caller>) -> Answer {
-    let level = |of: fn(&Caller) -> Option<Level>| caller.and_then(of).map(Level::as_str);
+    let level =
+        |get_level: fn(&Caller) -> Option<Level>| caller.and_then(get_level).map(Level::as_str);
     let document = json!({
-        "user": caller.map(|it| &it.name),
-        "cluster": level(|it| it.rights.everywhere),
-        "instances": level(|it| it.rights.highest()),
+        "user": caller.map(|caller| &caller.name),
+        "cluster": level(|caller| caller.rights.everywhere),
+        "instances": level(|caller| caller.rights.highest()),
         "has_oidc": call.gateway.access.oidc.is_some(),
     });
     answer::bytes(answer::JSON, format!("{document}\n"))
@@ -28,12 +29,12 @@ fn described(call: &Call, caller: Option<&Caller>) -> Answer {
 
 pub(crate) async fn show(call: Call) -> Outcome {
     let caller = match call.gateway.access.identify(&call.headers, call.from).await {
-        Ok(caller) => Some(caller).filter(|it| !it.is_anonymous()),
-        Err(refusal) if matches!(refusal.code, "unauthorized" | "forbidden") => {
-            crate::dispatch::recorded(&call, refusal).await;
+        Ok(caller) => Some(caller).filter(|caller| !caller.is_anonymous()),
+        Err(error) if matches!(error.code, "unauthorized" | "forbidden") => {
+            crate::dispatch::recorded(&call, error).await;
             None
         }
-        Err(refusal) => return Err(refusal),
+        Err(error) => return Err(error),
     };
     Ok(described(&call, caller.as_ref()))
 }
@@ -42,7 +43,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
 async fn log_in(call: &mut Call, caller: Outcome<Caller>) -> Outcome<String> {
     call.caller = match caller {
         Ok(caller) => caller,
-        Err(refusal) => return Err(crate::dispatch::recorded(call, refusal).await),
+        Err(error) => return Err(crate::dispatch::recorded(call, error).await),
     };
     // Logins are rate-limited too, so that they cannot push changes out of the audit log.
     call.gateway.access.count_change(&call.caller)?;
@@ -67,12 +68,12 @@ pub(crate) async fn close(call: Call) -> Outcome {
 }
 
 fn provider(call: &Call) -> Outcome<&Oidc> {
-    let absent = || Refusal::not_found("this gateway has no OIDC provider");
-    call.gateway.access.oidc.as_ref().ok_or_else(absent)
+    let no_provider = || Refusal::not_found("this gateway has no OIDC provider");
+    call.gateway.access.oidc.as_ref().ok_or_else(no_provider)
 }
 
-fn redirect(to: &str) -> Answer {
-    answer::empty(StatusCode::SEE_OTHER).with(LOCATION, to)
+fn redirect(location: &str) -> Answer {
+    answer::empty(StatusCode::SEE_OTHER).with(LOCATION, location)
 }
 
 pub(crate) async fn start(call: Call) -> Outcome {
@@ -85,15 +86,16 @@ pub(crate) async fn start(call: Call) -> Outcome {
 /// cannot inject text into it.
 pub(crate) async fn callback(mut call: Call) -> Outcome {
     let secret = cookie(&call.headers, LOGIN_COOKIE).unwrap_or_default();
-    let [state, code] = ["state", "code"].map(|name| call.text(name).unwrap_or_default());
+    let state = call.text("state").unwrap_or_default();
+    let code = call.text("code").unwrap_or_default();
     let grant = provider(&call)?.redeem(secret, state, code);
     let caller = call.gateway.access.by_code(grant, call.from).await;
-    let answer = match log_in(&mut call, caller).await {
+    let response = match log_in(&mut call, caller).await {
         Ok(cookie) => redirect("/ui/").with(SET_COOKIE, &cookie),
-        Err(refusal) => {
-            tracing::warn!(address = %call.from, why = refusal.text, "an OIDC login has failed");
-            redirect(&format!("/ui/?failed={}", refusal.code))
+        Err(error) => {
+            tracing::warn!(address = %call.from, reason = error.text, "an OIDC login has failed");
+            redirect(&format!("/ui/?failed={}", error.code))
         }
     };
-    Ok(answer.with(SET_COOKIE, &format!("{LOGIN_COOKIE}=; {LOGIN_ATTRIBUTES}; Max-Age=0")))
+    Ok(response.with(SET_COOKIE, &format!("{LOGIN_COOKIE}=; {LOGIN_ATTRIBUTES}; Max-Age=0")))
 }

@@ -93,8 +93,8 @@ const NAMED: [(&str, &str); 14] = [
 /// The schemas that other schemas refer to, except for the query tables.
 pub(super) fn named() -> impl Iterator<Item = (String, Value)> {
     let status = of_type("queued|waiting|canceling|running|canceled|success|error");
-    let all = NAMED.into_iter().map(|(name, fields)| (name, object(fields)));
-    all.chain([("Status", status)]).map(|(name, schema)| (name.to_owned(), schema))
+    let schemas = NAMED.into_iter().map(|(name, fields)| (name, object(fields)));
+    schemas.chain([("Status", status)]).map(|(name, schema)| (name.to_owned(), schema))
 }
 
 pub(super) fn name_of(resource: Resource) -> String {

@@ -26,13 +26,13 @@ pub(crate) type OfNode = (Value, Option<NodeUsage>);
 
 pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
     let client = call.client.clone();
-    let asking = async move {
+    let fetch_all = async move {
         let fields = [
             "name", "uuid", "group", "offline", "drained", "mtotal", "mfree", "dtotal", "dfree",
             "ctotal",
         ];
         let nodes = tables::objects(client.query(Resource::Node, &fields, &[]).await?);
-        let ask = |node: Value| {
+        let fetch = |node: Value| {
             let client = client.clone();
             async move {
                 let connected =
@@ -41,10 +41,10 @@ pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
                 (node, client.usage(uuid).await.ok())
             }
         };
-        let asked = Vec::from_iter(nodes.map(ask));
-        Ok(Arc::new(futures_util::stream::iter(asked).buffered(NODES_AT_ONCE).collect().await))
+        let requests = Vec::from_iter(nodes.map(fetch));
+        Ok(Arc::new(futures_util::stream::iter(requests).buffered(NODES_AT_ONCE).collect().await))
     };
-    call.gateway.caches.usage.get(AGE_MAX, asking).await
+    call.gateway.caches.usage.get(AGE_MAX, fetch_all).await
 }
 
 /// Rounds to three decimals, which hides the noise from widening an `f32`.
@@ -54,11 +54,11 @@ fn rounded(value: f32) -> f64 {
 
 pub(crate) async fn of_nodes(call: Call) -> Outcome {
     let load = |(node, usage): &OfNode| {
-        let cpus = usage.as_ref().and_then(|it| it.machine?.cpus);
+        let cpus = usage.as_ref().and_then(|usage| usage.machine?.cpus);
         json!({ "node": node["name"], "cpus": cpus.map(rounded) })
     };
-    let all = Value::from_iter(of_all(&call).await?.iter().map(load));
-    Ok(super::json(&call, &json!({ "items": all })))
+    let loads = Value::from_iter(of_all(&call).await?.iter().map(load));
+    Ok(super::json(&call, &json!({ "items": loads })))
 }
 
 fn period(call: &Call) -> Outcome<Period> {
@@ -68,35 +68,36 @@ fn period(call: &Call) -> Outcome<Period> {
 
 fn shown(call: &Call, mut points: Vec<UsagePoint>) -> Outcome {
     points.sort_by_key(|point| point.at);
-    let point = |it: &UsagePoint| {
+    let to_json = |point: &UsagePoint| {
         json!({
-            "time": time(it.at),
-            "cpus": rounded(it.cpus),
-            "memory_bytes": it.memory_bytes as u64,
-            "read_bytes_per_s": it.disk[0] as u64,
-            "written_bytes_per_s": it.disk[1] as u64,
-            "received_bytes_per_s": it.network[0] as u64,
-            "sent_bytes_per_s": it.network[1] as u64,
+            "time": time(point.at),
+            "cpus": rounded(point.cpus),
+            "memory_bytes": point.memory_bytes as u64,
+            "read_bytes_per_s": point.disk[0] as u64,
+            "written_bytes_per_s": point.disk[1] as u64,
+            "received_bytes_per_s": point.network[0] as u64,
+            "sent_bytes_per_s": point.network[1] as u64,
         })
     };
-    Ok(super::json(call, &json!({ "points": Value::from_iter(points.iter().map(point)) })))
+    Ok(super::json(call, &json!({ "points": Value::from_iter(points.iter().map(to_json)) })))
 }
 
 pub(crate) async fn of_node(call: Call) -> Outcome {
-    let wanted = QueryUsageHistory { instance: None, period: period(&call)? };
+    let query = QueryUsageHistory { instance: None, period: period(&call)? };
     let node = call.client.node_uuid(call.name()).await?;
-    shown(&call, call.client.usage_history(node, &wanted).await?)
+    shown(&call, call.client.usage_history(node, &query).await?)
 }
 
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
 pub(crate) async fn of_instance(call: Call) -> Outcome {
     let instance = call.object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
     let uuid = text(&instance["uuid"]).parse().map_err(Refusal::internal)?;
-    let wanted = QueryUsageHistory { instance: Some(uuid), period: period(&call)? };
-    let earlier = items(&instance["events"]).iter().map(|event| &event["node"]);
-    let nodes = BTreeSet::from_iter(earlier.chain([&instance["pnode"]]).filter_map(Value::as_str));
-    let ask =
-        async |name| call.client.usage_history(call.client.node_uuid(name).await?, &wanted).await;
-    let answers = join_all(nodes.into_iter().map(ask)).await;
-    shown(&call, answers.into_iter().flatten().flatten().collect())
+    let query = QueryUsageHistory { instance: Some(uuid), period: period(&call)? };
+    let earlier_nodes = items(&instance["events"]).iter().map(|event| &event["node"]);
+    let nodes =
+        BTreeSet::from_iter(earlier_nodes.chain([&instance["pnode"]]).filter_map(Value::as_str));
+    let fetch =
+        async |name| call.client.usage_history(call.client.node_uuid(name).await?, &query).await;
+    let histories = join_all(nodes.into_iter().map(fetch)).await;
+    shown(&call, histories.into_iter().flatten().flatten().collect())
 }
