@@ -1,9 +1,9 @@
-//! The way back of an ask that came over a link.
+//! The reply path of an ask that arrived over a link.
 //!
-//! An [`Answer`] is given to the [`Inbound`](crate::Inbound) beside the message. It knows how far
-//! the message has come, so that whoever ends the conversation first (the handler, the link at the
-//! deadline, a stop) says truthfully which outcome it is. No task and no timer belongs to one ask:
-//! the link looks at all of them together.
+//! The [`Inbound`](crate::Inbound) receives an [`Answer`] together with the message. It tracks how
+//! far the message has progressed, so the reported outcome is correct no matter what ends the ask
+//! first: the handler, the deadline or a shutdown. Asks have no task or timer of their own; the
+//! link checks all deadlines together.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +18,7 @@ const QUEUED: u8 = 0;
 const STARTED: u8 = 1;
 const ENDED: u8 = 2;
 
-/// How far an ask has come. Shared by the answer and the link.
+/// The progress of an ask, shared by the responder and the link.
 #[derive(Debug, Default)]
 pub(crate) struct Stage(AtomicU8);
 
@@ -27,31 +27,31 @@ impl Stage {
         self.0.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
-    /// Ends it; `false` when it had ended.
+    /// Marks the ask as ended. Returns `false` if it had already ended.
     fn end(&self) -> bool {
         self.0.swap(ENDED, Ordering::AcqRel) != ENDED
     }
 }
 
-/// The link's side of an answer.
+/// The link's side of a responder.
 pub(crate) trait WayBack: Send + Sync {
     fn stage(&self) -> &Stage;
 
-    /// Sends what became of the ask. Called once at most.
+    /// Sends the outcome of the ask. Called at most once.
     fn put(&self, result: AskResult);
 
-    /// It will not be answered. Called once at most, instead of `put`.
+    /// Discards the ask without a reply. Called at most once, instead of `put`.
     fn forget(&self);
 }
 
-/// The deadline of an ask has passed: one that has not started never will.
+/// Handles the deadline of an ask: if the ask has not started, it never will.
 pub(crate) fn expire(way: &dyn WayBack) {
     if way.stage().advance(QUEUED, ENDED) {
         way.put(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
     }
 }
 
-/// Nobody can be waiting for the answer any more.
+/// Ends an ask whose sender can no longer be waiting for the reply.
 pub(crate) fn give_up(way: &dyn WayBack) {
     expire(way);
     if way.stage().end() {
@@ -59,10 +59,10 @@ pub(crate) fn give_up(way: &dyn WayBack) {
     }
 }
 
-/// The right to answer one ask, once.
+/// A handle for replying to one ask, once.
 ///
-/// Dropped before its message has [started](Answer::begin), the asker learns that nothing has
-/// happened; dropped afterwards, that the outcome is unknown.
+/// If it is dropped before the message has [started](Answer::begin), the sender gets
+/// [`AskError::NotStarted`]. If it is dropped later, the sender gets [`AskError::Unknown`].
 #[must_use = "dropping an answer tells the asker that there is none"]
 pub struct Answer(Option<Arc<dyn WayBack>>);
 
@@ -71,7 +71,7 @@ impl Answer {
         Self(Some(way))
     }
 
-    /// An answer and what becomes of it: for links in one process.
+    /// Creates a responder and the future of its result, for links within one process.
     pub fn channel() -> (Self, impl Future<Output = Result<Bytes, AskError>> + Send + 'static) {
         let (tell, told) = oneshot::channel();
         let way = Channel { stage: Stage::default(), tell: Mutex::new(Some(tell)) };
@@ -81,36 +81,36 @@ impl Answer {
         (Self::new(Arc::new(way)), outcome)
     }
 
-    /// The message's turn has come: whether it may start. It may not when its deadline has passed
-    /// and its asker was told so.
+    /// Marks the message as started. Returns `false` if it must not start because its deadline has
+    /// passed and the sender has been notified.
     #[must_use]
     pub fn begin(&self) -> bool {
         self.0.as_ref().is_some_and(|way| way.stage().advance(QUEUED, STARTED))
     }
 
-    /// Whether its message has started and is not answered.
+    /// Whether the message has started and has no reply yet.
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.0.as_ref().is_some_and(|way| way.stage().0.load(Ordering::Acquire) == STARTED)
     }
 
-    /// Whether somebody still waits for it.
+    /// Whether the sender is still waiting for the reply.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.0.as_ref().is_some_and(|way| way.stage().0.load(Ordering::Acquire) != ENDED)
     }
 
-    /// Answers.
+    /// Sends the reply.
     pub fn send(mut self, result: Result<Bytes, AskError>) {
         self.put(result);
     }
 
-    /// Answers that no mailbox took the message.
+    /// Replies that no mailbox accepted the message.
     pub fn refuse(self, why: NotDelivered) {
         self.send(Err(why.into()));
     }
 
-    /// Says nothing, ever: the process that would answer has died.
+    /// Drops the ask without any reply, as if the receiving process had died.
     pub fn silence(mut self) {
         if let Some(way) = self.0.take()
             && way.stage().end()
@@ -145,7 +145,7 @@ impl std::fmt::Debug for Answer {
     }
 }
 
-/// The way back of [`Answer::channel`].
+/// The reply sink of [`Answer::channel`].
 struct Channel {
     stage: Stage,
     tell: Mutex<Option<oneshot::Sender<AskResult>>>,
@@ -164,7 +164,7 @@ impl WayBack for Channel {
 
     fn put(&self, result: AskResult) {
         if let Some(tell) = self.take() {
-            // Who asked may have gone.
+            // The caller may have stopped waiting.
             drop(tell.send(result));
         }
     }

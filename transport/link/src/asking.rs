@@ -1,4 +1,4 @@
-//! Waiting for the outcome of an ask, the same on every link.
+//! Waits for the outcome of an ask. All link implementations share this code.
 
 use std::sync::Arc;
 
@@ -11,24 +11,24 @@ use crate::limits::ASK_GRACE;
 
 pub(crate) type AskResult = Result<Bytes, AskError>;
 
-/// What an ask has come to at its deadline.
+/// The state of an ask when its deadline passes.
 pub(crate) enum AtDeadline {
-    /// No byte of it has left.
+    /// No bytes have been sent.
     NotSent(AskError),
-    /// Bytes may have left.
+    /// Bytes may have been sent.
     Sent,
 }
 
-/// Where a link keeps asks without an answer.
+/// A link's table of unanswered asks.
 pub(crate) trait AskBook: Send + Sync {
-    /// The deadline of an ask passed. One that was not sent is withdrawn.
+    /// Called when the deadline of an ask passes. Withdraws the ask if it has not been sent.
     fn at_deadline(&self, id: u64) -> AtDeadline;
 
-    /// The caller stopped waiting. A message that was only queued is still sent.
+    /// Called when the caller stops waiting. A queued message is still sent.
     fn abandon(&self, id: u64);
 }
 
-/// An ask whose caller waits.
+/// An ask whose caller is waiting for the reply.
 pub(crate) struct WaitingAsk {
     pub(crate) book: Arc<dyn AskBook>,
     pub(crate) id: u64,
@@ -37,8 +37,8 @@ pub(crate) struct WaitingAsk {
 }
 
 impl WaitingAsk {
-    /// Ends at the deadline, or a grace after it when the message had left: the receiver's own word
-    /// ("dropped in the queue") says more than ours ("unknown").
+    /// Waits until the deadline, plus a grace period if the message was sent: the receiver's report
+    /// ("dropped in the queue") is more useful than our "unknown".
     pub(crate) async fn outcome(mut self) -> AskResult {
         let ended = |_| Err(AskError::Unknown("the link ended".to_owned()));
         if let Ok(outcome) = timeout_at(self.deadline, &mut self.outcome).await {
@@ -60,13 +60,13 @@ impl Drop for WaitingAsk {
     }
 }
 
-/// When the sender of this message stops waiting.
+/// Returns when the sender of this message stops waiting.
 pub(crate) fn deadline_of(envelope: &Envelope, now: Instant) -> Instant {
     now + std::time::Duration::from_millis(u64::from(envelope.deadline_ms))
 }
 
-/// What is left until then. Rounded up, so that an ask does not arrive with no time left while its
-/// sender still waits.
+/// Returns the time until `deadline`, rounded up so that an ask does not arrive already expired
+/// while its sender is still waiting.
 pub(crate) fn remaining_ms(deadline: Instant, now: Instant) -> u32 {
     let left = deadline.saturating_duration_since(now).as_micros().div_ceil(1000);
     u32::try_from(left).unwrap_or(u32::MAX)

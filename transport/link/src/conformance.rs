@@ -1,9 +1,9 @@
-//! What every [`Link`] must do, as a suite that each implementation passes.
+//! The conformance suite that every [`Link`] implementation must pass.
 //!
-//! [`check`] panics with a sentence at the first broken promise. An implementation brings a [`Rig`]
-//! that starts and kills nodes; the suite brings the traffic. It uses tokio's time only, so it runs
-//! in real time and in a paused runtime alike. How soon something happens is checked only where
-//! time is simulated: in real time that depends on what else the machine has to do.
+//! [`check`] panics at the first violated guarantee. An implementation supplies a [`Rig`] that
+//! starts and kills nodes, and the suite generates the traffic. The suite uses only tokio's clock,
+//! so it runs both in real time and in a paused runtime. Time limits are checked only with
+//! simulated time, because in real time they depend on the machine's load.
 
 mod bulk;
 
@@ -23,44 +23,44 @@ use crate::answer::Answer;
 use crate::contract::{Certainty, Inbound, Link, Peer, PeerEvent};
 use crate::hello::{FEATURES, protocol_version};
 
-/// How long anything in the suite may take that should take a moment. Only a failure takes as long.
+/// The timeout for anything that should finish quickly. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The deadline of asks that are meant to succeed.
+/// The deadline of asks that are expected to succeed.
 const ASK_DEADLINE_MS: u32 = 60_000;
 
-/// The deadline of asks that are meant to run into it.
+/// The deadline of asks that are expected to time out.
 const SHORT_DEADLINE_MS: u32 = 400;
 
-/// How late anything may be where time is simulated.
+/// The tolerance for time limits under simulated time.
 const GRACE: Duration = Duration::from_millis(1500);
 
-/// Starts and kills nodes for the suite. Nodes are numbered; each has one id and one address for
-/// ever, and a new boot at each start.
+/// Starts and kills nodes for the suite. Nodes are numbered. Each keeps its ID and address, and
+/// gets a new boot ID at every start.
 pub trait Rig: Sync {
-    /// Starts a node, or starts it again after it ended.
+    /// Starts or restarts a node.
     fn start(&self, node: usize, inbound: Arc<dyn Inbound>) -> BoxFuture<'_, Arc<dyn Link>>;
 
-    /// Kills it without a goodbye; ends when it is dead.
+    /// Kills a node without a goodbye and waits until it is dead.
     fn crash(&self, node: usize) -> BoxFuture<'_, ()>;
 
-    /// Its id.
+    /// The node's ID.
     fn id(&self, node: usize) -> NodeId;
 
-    /// Its address, known once it was started.
+    /// The node's address. It is known once the node has been started.
     fn addr(&self, node: usize) -> SocketAddr;
 
-    /// An address at which nothing answers.
+    /// An address at which nothing responds.
     fn dead_addr(&self) -> SocketAddr;
 
-    /// How long after a kill a peer is silent at the latest.
+    /// The longest time until a killed peer is reported as silent.
     fn silence(&self) -> Duration;
 
-    /// Whether time is simulated, so that nothing is late because the machine is busy.
+    /// Whether time is simulated, so that machine load cannot cause delays.
     fn is_punctual(&self) -> bool;
 }
 
-/// Checks every promise, one after the other, each with nodes of its own.
+/// Runs all checks in sequence, each with its own nodes.
 pub async fn check(rig: &dyn Rig) {
     order_and_at_most_once(&Pair::start(rig, 0).await).await;
     asks_and_replies(&Pair::start(rig, 2).await).await;
@@ -75,18 +75,23 @@ pub async fn check(rig: &dyn Rig) {
     bulk::check(rig, 20).await;
 }
 
-/// An inbound that records tells and answers asks by the first segment of their path: `echo` gives
-/// the body back, `never` begins and does not answer, `queued` does not even begin, `dropped` gives
-/// its answer up, `huge` answers with more than a frame, `absent` refuses.
+/// An [`Inbound`] that records messages and handles asks by the first segment of their path:
+///
+/// - `echo` returns the body.
+/// - `never` starts the ask and never replies.
+/// - `queued` never starts the ask.
+/// - `dropped` drops the responder.
+/// - `huge` replies with more than a frame can hold.
+/// - Any other path, such as `absent`, is refused.
 pub struct Recorder {
     told: watch::Sender<Vec<Bytes>>,
     asked: Mutex<Vec<Bytes>>,
-    /// Kept for as long as it lives, so that nobody hears that they are gone.
+    /// Kept alive with the recorder, because dropping a responder would notify the sender.
     unanswered: Mutex<Vec<Answer>>,
 }
 
 impl Recorder {
-    /// One that has seen nothing yet.
+    /// Creates an empty recorder.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
@@ -96,19 +101,19 @@ impl Recorder {
         })
     }
 
-    /// The bodies of all tells so far, in the order in which they came.
+    /// The bodies of all tells so far, in order of arrival.
     #[must_use]
     pub fn told(&self) -> Vec<Bytes> {
         self.told.borrow().clone()
     }
 
-    /// The bodies of all asks so far, in the order in which they came.
+    /// The bodies of all asks so far, in order of arrival.
     #[must_use]
     pub fn asked(&self) -> Vec<Bytes> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until so many tells have come.
+    /// Waits until `n_tells` tells have arrived.
     pub async fn wait_for_tells(&self, n_tells: usize) {
         let mut told = self.told.subscribe();
         let came = told.wait_for(|told| told.len() >= n_tells);
@@ -128,7 +133,7 @@ impl Inbound for Recorder {
             "echo" => answer.send(Ok(envelope.body)),
             "huge" => answer.send(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX + 1]))),
             kind @ ("never" | "queued") => {
-                // What has started is another outcome than what only waits.
+                // A started ask has a different outcome than a queued one.
                 let _started = kind == "never" && answer.begin();
                 self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
             }
@@ -138,14 +143,14 @@ impl Inbound for Recorder {
     }
 }
 
-/// A message for the suite's recorder.
+/// Builds a message for a [`Recorder`].
 #[must_use]
 pub fn envelope(path: &str, body: impl Into<Bytes>, deadline_ms: u32) -> Envelope {
     let to = ActorPath::new(path).expect("the suite's paths are valid");
     Envelope::new(to, "conformance".into(), body.into(), deadline_ms)
 }
 
-/// Waits for the event that `wanted` accepts, and gives back all that came, it last.
+/// Waits for an event that matches `predicate`. Returns all events up to and including it.
 pub async fn await_event(
     events: &mut broadcast::Receiver<PeerEvent>,
     what: &str,
@@ -209,8 +214,8 @@ impl<'a> Pair<'a> {
         within("an echo", ask).await
     }
 
-    /// Asks with a short deadline for an outcome that `wanted` accepts. A busy machine may not send
-    /// the ask before that, or not the answer; then it is asked again.
+    /// Asks with a short deadline and expects an error that matches `predicate`. Retries in real
+    /// time, because a busy machine may not send the ask or the reply before the deadline.
     async fn outcome_at_deadline(&self, path: &str, wanted: impl Fn(&AskError) -> bool) {
         let asked = async {
             loop {
@@ -226,7 +231,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// That no more time has passed than is allowed, where that says something of the link.
+/// Asserts that at most `limit` has passed since `start`. Does nothing unless time is simulated.
 fn assert_within(rig: &dyn Rig, start: Instant, limit: Duration) {
     assert!(!rig.is_punctual() || start.elapsed() <= limit, "{:?}", start.elapsed());
 }
@@ -352,11 +357,11 @@ fn is_down(event: &PeerEvent, of: BootId, with: Certainty) -> bool {
     matches!(event, PeerEvent::Down { boot, certainty, .. } if *boot == of && *certainty == with)
 }
 
-/// An ask that has reached its handler and is not answered.
+/// Returns an ask that has reached its handler and has no reply.
 async fn ask_in_flight(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskError>> {
     let before = pair.at_b.asked().len();
     let ask = pair.a.ask(pair.b_id(), envelope("/never", "", 60_000));
-    // A later echo on the same lane proves that the one before it has arrived.
+    // A later echo on the same lane proves that the ask has arrived.
     pair.echo(b"after it").await.expect("echo");
     assert_eq!(pair.at_b.asked().len(), before + 2);
     ask
@@ -396,7 +401,7 @@ async fn forgetting(pair: &Pair<'_>) {
     };
     await_event(&mut events, "a to be down at b, not gone", ended).await;
     let told = pair.a.tell(pair.b_id(), envelope("/echo", "", ASK_DEADLINE_MS));
-    // b may have come back to see whether a lives; then it is connected, and not unknown.
+    // b may have reconnected to check whether a is alive, in which case the tell is accepted.
     let refused = matches!(told, Err(NotDelivered::Unreachable { .. }));
     assert!(refused || !pair.a.peers().is_empty(), "{told:?}");
 }
@@ -428,7 +433,7 @@ async fn restart(pair: &Pair<'_>) {
     let at_b = Recorder::new();
     let b = pair.rig.start(pair.b_number, at_b.clone()).await;
     assert_ne!(b.boot(), old);
-    // Nothing is asked of it: a must find out by itself, or by b's first message.
+    // a sends nothing to b, so it must detect the restart itself or from b's first message.
     b.know(pair.a_id(), vec![pair.rig.addr(pair.b_number - 1)]);
     b.tell(pair.a_id(), envelope("/echo", "again", ASK_DEADLINE_MS)).expect("accepted");
     let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());

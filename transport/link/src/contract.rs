@@ -1,10 +1,10 @@
-//! What every link promises; the conformance suite checks it of each.
+//! The [`Link`] trait and its guarantees, which the conformance suite checks.
 //!
-//! - Order: tells and asks from one node to one other, in one lane, arrive in the order sent.
+//! - Ordering: tells and asks from one node to another on the same lane arrive in the order sent.
 //! - At most once: an envelope is handed to [`Inbound`] at most once.
-//! - Honesty: `NotDelivered` is said only when the envelope certainly did not reach `Inbound`; once
-//!   bytes may have left, a lost connection or a passed deadline is `Unknown`.
-//! - Every ask ends, at the latest a grace after its deadline.
+//! - Accurate errors: `NotDelivered` means that the envelope certainly did not reach `Inbound`.
+//!   Once bytes may have been sent, a lost connection or a missed deadline gives `Unknown`.
+//! - Termination: every ask ends no later than a grace period after its deadline.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,81 +21,81 @@ use uuid::Uuid;
 use crate::answer::Answer;
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 
-/// Who is at the other end, as proven by its certificate and told in its hello.
+/// The other end of a connection, as identified by its certificate and its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The id in its certificate; for a joiner, one made for this connection.
+    /// The ID in the peer's certificate. A joiner gets an ID for this connection only.
     pub node: NodeId,
-    /// The role in its certificate.
+    /// The role in the peer's certificate.
     pub role: Role,
-    /// Which run of it.
+    /// Identifies the current run of the peer's process.
     pub boot: BootId,
-    /// Where its packets come from.
+    /// The source address of the peer's packets.
     pub addr: SocketAddr,
-    /// The version of the protocol that the hellos agreed on.
+    /// The protocol version negotiated in the hellos.
     pub version: u16,
-    /// What both ends can do beyond that version.
+    /// The optional features that both ends support.
     pub features: Features,
-    /// Which certificate it has shown.
+    /// The certificate that the peer presented.
     pub certificate: ShownCertificate,
-    /// The user of a process of this machine that came through the daemon's socket, so that the
-    /// kernel says who it is, and no certificate.
+    /// The UID of a local process that connected through the daemon's socket. Such a peer is
+    /// authenticated by the kernel instead of a certificate.
     pub local_user: Option<u32>,
 }
 
-/// What identifies a certificate when it is revoked.
+/// Identifies a certificate for revocation checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShownCertificate {
-    /// The id in it: of a node, or of an operator.
+    /// The ID of the node or operator that the certificate was issued to.
     pub holder: Uuid,
-    /// The revision of the cluster's state at which it was issued.
+    /// The revision of the cluster state at which the certificate was issued.
     pub revision: u64,
 }
 
 impl ShownCertificate {
-    /// For peers that need none: nothing can revoke it.
+    /// Stands in for peers that need no certificate. It cannot be revoked.
     pub const NONE: Self = Self { holder: Uuid::nil(), revision: u64::MAX };
 }
 
-/// A connected peer, and what has gone over the connection.
+/// A connected peer and the traffic statistics of its connection.
 #[derive(Clone, Debug)]
 pub struct PeerTraffic {
-    /// Who.
+    /// The connected peer.
     pub peer: Peer,
-    /// What has gone, where the link counts.
+    /// `None` if the link keeps no statistics.
     pub counts: Option<TrafficCounts>,
 }
 
-/// What has gone over a connection since it was made.
+/// Traffic statistics of a connection since it was established.
 #[derive(Clone, Copy, Debug)]
 pub struct TrafficCounts {
-    /// When it was made.
+    /// When the connection was established.
     pub since: Instant,
-    /// The time to the peer and back, smoothed.
+    /// The smoothed round-trip time.
     pub rtt: Duration,
-    /// Bytes sent, headers of UDP left out.
+    /// Bytes sent, excluding UDP headers.
     pub sent_bytes: u64,
     /// Bytes received.
     pub received_bytes: u64,
-    /// Packets of ours that were lost.
+    /// Outgoing packets that were lost.
     pub lost_packets: u64,
-    /// Streams that lanes have used; more than two mean that some broke.
+    /// The number of streams that the lanes have used. More than two means that some have failed.
     pub streams: u64,
 }
 
-/// What both ends of a connection can do beyond the version of its protocol, as their hellos
-/// agreed. Cloning is cheap.
+/// The optional protocol features that both ends of a connection named in their hellos. Cloning is
+/// cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Features(Arc<BTreeSet<String>>);
 
 impl Features {
-    /// Whether both ends have it.
+    /// Whether both ends support `feature`.
     #[must_use]
     pub fn has(&self, feature: &str) -> bool {
         self.0.contains(feature)
     }
 
-    /// Their names, in order.
+    /// The feature names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
@@ -107,81 +107,82 @@ impl FromIterator<String> for Features {
     }
 }
 
-/// How sure it is that a peer's actors are gone. Only [`Certainty::Fenced`] permits taking over
-/// what they held.
+/// How certain it is that a peer's actors are gone. Only [`Certainty::Fenced`] permits taking over
+/// their resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Certainty {
-    /// A timer said so: it may be slow, paused, or behind a cut cable.
+    /// A timeout expired. The peer may be slow, paused or partitioned.
     Silent,
-    /// It said goodbye, or a new boot of it appeared: that process is gone. Its guests may live.
+    /// The process has ended: it sent a goodbye, or a new boot appeared. Its guests may still run.
     Gone,
-    /// Proven powerless: power cut confirmed, watchdog fired, storage fenced.
+    /// The peer is provably stopped, by a confirmed power cut, its watchdog or storage fencing.
     Fenced,
 }
 
-/// A change in the life of a peer.
+/// A change in a peer's connection state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// A hello was exchanged with this peer.
     Up(Peer),
-    /// The connection to this boot of it ended. Told again, with a higher certainty, when more is
-    /// learnt: a silent boot is gone once a newer one says hello.
+    /// The connection to this boot of the peer ended. The event is repeated if the certainty rises:
+    /// a silent boot is gone once a newer boot sends a hello.
     Down {
-        /// Which node.
+        /// The peer's node ID.
         node: NodeId,
-        /// Which run of it.
+        /// The boot whose connection ended.
         boot: BootId,
-        /// How sure that is.
+        /// How certain it is that this boot is gone.
         certainty: Certainty,
-        /// For people: what ended it.
+        /// A human-readable cause.
         reason: String,
     },
 }
 
 /// The receiving side, implemented by the runtime.
 pub trait Inbound: Send + Sync + 'static {
-    /// Takes a one-way message.
+    /// Delivers a one-way message.
     ///
     /// # Errors
-    /// When no mailbox accepted it; nothing has happened then.
+    /// [`NotDelivered`] if no mailbox accepted the message, which then had no effect.
     fn tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered>;
 
-    /// Takes a message that is to be answered through `answer`, now or later. The link keeps its
-    /// deadline: once that has passed, the message may not start any more, and the answer is not
-    /// wanted.
+    /// Delivers a message that expects a reply through `responder`, now or later. The link enforces
+    /// the deadline: after it, the message may no longer start and the reply is no longer awaited.
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer);
 }
 
 /// The sending side.
 pub trait Link: Send + Sync + 'static {
-    /// This node.
+    /// The ID of this node.
     fn this_node(&self) -> NodeId;
 
-    /// This run of it.
+    /// The ID of this run of the process.
     fn boot(&self) -> BootId;
 
-    /// Makes a peer known: where it can be reached. Connections are made when first needed and made
-    /// again when lost. Told again, it replaces the addresses.
+    /// Registers a peer's addresses, replacing any earlier ones. The link connects on first use and
+    /// reconnects when the connection is lost.
     fn know(&self, node: NodeId, addrs: Vec<SocketAddr>);
 
-    /// Forgets a peer and closes its connections. The peer is told that it was forgotten, which is
-    /// no proof of death: it sees [`Certainty::Silent`].
+    /// Removes a peer and closes its connections. The peer is notified, but because this is no
+    /// proof of death, it sees [`Certainty::Silent`].
     fn forget(&self, node: NodeId);
 
     /// Queues a one-way message.
     ///
     /// # Errors
-    /// When the peer is unknown, its send queue is full, or the link is closed.
+    /// [`NotDelivered`] if the peer is unknown, the message is too large, the send queue is full or
+    /// the link is closed.
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered>;
 
-    /// Sends a message and waits for the encoded reply, at most until the envelope's deadline (and,
-    /// once it was sent, a short grace for the receiver's own word on the deadline). The message is
-    /// queued by this call, not by the first poll; dropping the future does not take it back. The
-    /// future must be polled on a tokio runtime with time.
+    /// Sends a message and waits for the encoded reply until the envelope's deadline. If the
+    /// message was sent, a short grace period follows in which the receiver can report the timeout.
+    ///
+    /// This call queues the message, not the first poll, and dropping the future does not cancel
+    /// it. The future must be polled on a tokio runtime with the time driver enabled.
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, Result<Bytes, AskError>>;
 
-    /// Changes in the life of peers from now on. A receiver that lags misses the oldest; it must
-    /// then ask [`Link::peers`].
+    /// Subscribes to future peer events. A lagging receiver misses the oldest events and must then
+    /// call [`Link::peers`].
     fn events(&self) -> broadcast::Receiver<PeerEvent>;
 
     /// The peers that are connected now.
@@ -192,23 +193,22 @@ pub trait Link: Send + Sync + 'static {
         self.peers().iter().any(|peer| peer.node == to)
     }
 
-    /// The same peers, and what has gone over their connections. For people: nothing is decided by
-    /// it.
+    /// The connected peers with their traffic statistics. Used for diagnostics only.
     fn traffic(&self) -> Vec<PeerTraffic>;
 
-    /// Opens a bulk transfer to a peer, on a connection of its own.
+    /// Opens a bulk transfer to a peer on a separate connection.
     fn open_bulk(
         &self,
         to: NodeId,
         open: BulkOpen,
     ) -> BoxFuture<'static, Result<BulkStream, BulkError>>;
 
-    /// Takes bulk transfers of `kind` from now on; told again, it replaces the acceptor.
+    /// Registers the acceptor for bulk transfers of `kind`, replacing any earlier one.
     fn accept_bulk(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>);
 
-    /// How fast all bulk transfers together may send from here.
+    /// Sets the total send rate for all bulk transfers of this link.
     fn set_bulk_rate(&self, rate: BulkRate);
 
-    /// Says goodbye to everybody and waits until that is sent, at most `grace`.
+    /// Sends a goodbye to all peers and waits at most `grace` for it to be sent.
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()>;
 }

@@ -1,8 +1,8 @@
-//! The hello: what two peers tell each other before they count as connected.
+//! The hello handshake that two peers exchange before they count as connected.
 //!
-//! Who dialed sends [`Hello`]; who accepted checks it against the certificate and answers with
-//! [`HelloReply`], or closes the connection with a reason. Which versions exist is said here and
-//! nowhere else.
+//! The dialer sends a [`Hello`]. The acceptor checks it against the certificate and replies with a
+//! [`HelloReply`], or closes the connection with a reason. This module is the only place that lists
+//! the protocol versions.
 
 use bytes::Bytes;
 use gantry_wire::{BootId, NodeId, WireName};
@@ -12,101 +12,93 @@ use crate::bulk::BulkRefusal;
 use crate::contract::Features;
 use crate::identity::ClusterUuid;
 
-/// The versions of the protocol that this build speaks, oldest first. A version goes when no
-/// supported release needs it any more. Version 1 had every frame in the codec's named form; no
-/// release has spoken it.
+/// The protocol versions that this build supports, oldest first. A version is removed once no
+/// supported release needs it. Version 1 encoded every frame with named fields and was never
+/// released.
 pub(crate) const PROTOCOL_VERSIONS: &[u16] = &[2];
 
-/// The newest of them, for people.
+/// The newest protocol version that this build supports, for display.
 #[must_use]
 pub fn protocol_version() -> u16 {
     PROTOCOL_VERSIONS.iter().copied().max().unwrap_or_default()
 }
 
-/// What this build can do beyond its protocol version. A name is sent only after the other side
-/// has named it too.
+/// The optional features of this build. A feature is used only if the other side has named it too.
 pub(crate) const FEATURES: &[&str] = &[crate::bulk::BULK_FEATURE];
 
-/// What the dialing side says of itself.
+/// The dialer's first message, in which it identifies itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// Protocol versions offered; the newest that both have is taken.
+    /// The offered protocol versions. The newest common version is used.
     pub(crate) versions: Vec<u16>,
-    /// The cluster it belongs to; a joiner does not know yet.
+    /// The dialer's cluster. `None` for a joiner, which does not know it yet.
     pub(crate) cluster: Option<ClusterUuid>,
-    /// Its node id. Must be the one in the certificate where that is a node's.
+    /// The dialer's node ID. With a node certificate, it must match the certificate.
     pub(crate) node: NodeId,
-    /// Which run of it.
     pub(crate) boot: BootId,
     /// See [`FEATURES`].
     pub(crate) features: Vec<String>,
-    /// Counts the connections that this boot has dialed to this peer.
+    /// A counter of the connections that this boot has dialed to this peer.
     pub(crate) dial: u64,
-    /// The newest connection dialed by the other side that this one has accepted.
+    /// The newest connection that the dialer has accepted from the other side.
     pub(crate) accepted: Option<AcceptedDial>,
 }
 
-/// Names one accepted connection.
+/// Identifies an accepted connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AcceptedDial {
-    /// Which run of the side that dialed.
+    /// The boot of the side that dialed.
     pub(crate) boot: BootId,
-    /// Its count, [`Hello::dial`].
+    /// The connection's [`Hello::dial`].
     pub(crate) dial: u64,
 }
 
-/// What the accepting side answers.
+/// The acceptor's reply, in which it identifies itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HelloReply {
-    /// The version that both will speak.
+    /// The negotiated protocol version.
     pub(crate) version: u16,
-    /// Its cluster.
     pub(crate) cluster: ClusterUuid,
-    /// Its node id.
     pub(crate) node: NodeId,
-    /// Which run of it.
     pub(crate) boot: BootId,
-    /// The features that both have.
+    /// The features that both sides support.
     pub(crate) features: Vec<String>,
 }
 
-/// What the accepting side answers on a local connection, where no close carries a reason, to whom
-/// it does not take.
+/// The acceptor's refusal on a local connection, where closing cannot carry a reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HelloRefused {
-    /// For people: why, and how that is changed.
+    /// A human-readable reason, including how to fix the problem.
     pub(crate) reason: String,
 }
 
-/// What whoever opens a bulk transfer says, instead of a hello.
+/// The message that opens a bulk transfer, sent instead of a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BulkHello {
     /// As in [`Hello::versions`].
     pub(crate) versions: Vec<u16>,
-    /// Its cluster.
     pub(crate) cluster: Option<ClusterUuid>,
     /// As in [`Hello::node`].
     pub(crate) node: NodeId,
-    /// Which run of it.
     pub(crate) boot: BootId,
     /// See [`FEATURES`].
     pub(crate) features: Vec<String>,
-    /// What kind of data it is.
+    /// Selects the acceptor.
     pub(crate) kind: WireName,
-    /// For the acceptor of that kind.
+    /// Encoded data for the acceptor.
     pub(crate) header: Bytes,
 }
 
-/// The answer to a bulk hello.
+/// The reply to a [`BulkHello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BulkReply {
-    /// The version that both will speak.
+    /// The negotiated protocol version.
     pub(crate) version: u16,
-    /// Why the transfer is not taken; it is, without.
+    /// `None` if the transfer is accepted.
     pub(crate) refusal: Option<BulkRefusal>,
 }
 
-/// The features of ours that the other side has named too.
+/// Returns the features that both sides support.
 pub(crate) fn common_features(theirs: &[String]) -> Features {
     FEATURES
         .iter()
@@ -120,9 +112,9 @@ pub(crate) fn newest_common(ours: &[u16], theirs: &[u16]) -> Option<u16> {
     ours.iter().copied().filter(|version| theirs.contains(version)).max()
 }
 
-/// The node id of a peer that is not a node: made from its certificate and its boot by both sides
-/// alike. A command cannot choose it, so it cannot pose as a node, and two commands that use one
-/// certificate at the same time do not meet.
+/// Derives the node ID of a peer that is not a node from its certificate and boot ID. Both sides
+/// compute the same value. A client cannot choose the ID to pose as a node, and concurrent clients
+/// with the same certificate get different IDs.
 pub(crate) fn derived_node_id(certificate_der: Option<&[u8]>, boot: BootId) -> NodeId {
     use sha2::{Digest, Sha256};
     let mut hash = Sha256::new();

@@ -1,10 +1,10 @@
-//! Links between nodes: QUIC with mutual TLS, and a simulated one with the same meaning; and the
-//! local link, by which commands on a node's own machine reach it.
+//! Message links: QUIC with mutual TLS between nodes, a simulated link with the same semantics, and
+//! a local link for commands that run on a node's own machine.
 //!
-//! A link moves [`Envelope`](gantry_wire::Envelope)s between processes that have identities. It
-//! owns connections, the hello, frames, bulk streams, identities (keys and certificates) and what
-//! is known about the life of peers. It knows no message type and no opcode: what an envelope means
-//! is decided by the [`Inbound`] that the runtime gives it.
+//! A link carries [`Envelope`](gantry_wire::Envelope)s between authenticated processes. It handles
+//! connections, the hello exchange, framing, bulk streams, identities (keys and certificates) and
+//! peer liveness. It knows nothing about message types or opcodes: the [`Inbound`] handler that the
+//! runtime provides interprets the envelopes.
 //!
 
 #![warn(missing_docs)]

@@ -1,139 +1,143 @@
-//! Every limit of a link, and what breaks when it is lower or higher.
+//! Limits and timeouts of a link, each with the trade-off behind its value.
 
 use std::time::Duration;
 
-/// The constant of liveness: a peer from which nothing came for so long is silent. The
-/// keep-alive interval derives from it. Lower than a second and a loaded machine (load 15 on two
-/// cores was measured) is called silent while it works; higher and asks to a dead host hang longer.
-/// A dead *process* whose host lives is noticed much sooner, when it is started again.
+/// How long a peer may send nothing before it counts as silent. The keep-alive interval derives
+/// from this value.
+///
+/// Below one second, a busy machine (measured at load 15 on two cores) is wrongly reported as
+/// silent. A higher value makes asks to a dead host hang longer. If only the process dies, peers
+/// notice much sooner, when it restarts.
 pub const PEER_SILENCE: Duration = Duration::from_millis(2000);
 
-/// Keep-alives per [`PEER_SILENCE`]. Four may be lost or late before anybody is called silent.
-/// Fewer make false alarms, more cost packets for every idle pair of nodes.
+/// Keep-alives per [`PEER_SILENCE`]. Four may be lost or late before a peer counts as silent.
+/// Fewer cause false alarms; more cost packets for every idle pair of nodes.
 const KEEP_ALIVES_PER_SILENCE: u32 = 5;
 
-/// How often an idle connection says that it lives.
+/// Interval between keep-alives on an idle connection.
 pub(crate) const KEEP_ALIVE: Duration =
     Duration::from_millis(PEER_SILENCE.as_millis() as u64 / KEEP_ALIVES_PER_SILENCE as u64);
 
-/// Time for one address to answer, hello included. A handshake takes 3 ms on a quiet LAN and three
-/// round trips elsewhere. Lower fails over slow lines, higher delays the next address.
+/// Timeout for dialing one address, including the hello. A handshake takes 3 ms on a quiet LAN and
+/// three round trips elsewhere. A lower value fails on slow networks; a higher one delays trying
+/// the next address.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for a peer that reached us to finish handshake and hello. Lower refuses slow lines, higher
-/// lets strangers hold half-open connections.
+/// Timeout for the handshake and the hello of an incoming connection. A lower value fails on slow
+/// networks; a higher one lets unauthenticated peers hold half-open connections longer.
 pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// First pause between failed dials, doubled up to [`BACKOFF_MAX`]. Lower burns CPU on handshakes,
-/// higher delays the first message after a restart.
+/// Initial delay between failed dials, doubled up to [`BACKOFF_MAX`]. A lower value wastes CPU on
+/// handshakes; a higher one delays the first message after a restart.
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 
-/// Longest pause between failed dials. Higher delays what waits for a node that came back; lower
-/// makes a hundred nodes knock on a dead one all the time.
+/// Maximum delay between failed dials. A higher value delays messages to a node that is back up;
+/// with a lower one, a hundred nodes redial a dead node constantly.
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Round-trip time assumed before the first measurement: how long a lost first packet costs (about
-/// three of these). Nodes of a cluster are near; a longer guess delays the first contact with a
-/// node that is just starting, a shorter one sends needless repeats over slow lines.
+/// Round-trip time assumed before the first measurement. A lost first packet costs about three
+/// times this value. Cluster nodes are close to each other: a higher value delays the first contact
+/// with a starting node, and a lower one causes needless retransmissions on slow networks.
 pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// How long after its deadline a sent ask still waits for a typed outcome of the receiver ("dropped
-/// in the queue" says more than "unknown"). Lower loses such answers, higher makes callers wait.
+/// How long a sent ask waits past its deadline for the receiver to report an outcome, because
+/// "dropped in the queue" is more useful than "unknown". A lower value loses such reports; a higher
+/// one makes callers wait.
 pub(crate) const ASK_GRACE: Duration = Duration::from_millis(200);
 
-/// How often the deadlines of asks that are worked on here are looked at. An asker waits
-/// [`ASK_GRACE`] for the word, so this has to be well below. Lower looks for nothing, higher turns
-/// "not started" into "unknown".
+/// Interval between deadline checks of inbound asks. It must be well below [`ASK_GRACE`], which is
+/// how long the caller waits for the outcome. A lower value wastes checks; a higher one turns "not
+/// started" into "unknown".
 pub(crate) const DEADLINE_TICK: Duration = Duration::from_millis(50);
 
-/// Looks at an empty table before nobody looks any more until the next ask. Fewer would start and
-/// stop the looking with every ask of a slow conversation, more wake an idle process.
+/// Number of consecutive deadline checks without inbound asks after which checking stops until the
+/// next ask. With fewer, every ask of a slow conversation restarts it; more wake an idle process.
 pub(crate) const DEADLINE_TICKS_IDLE: u32 = 20;
 
-/// Messages of one connection without a certificate. It needs one to join, and more when that is
-/// tried again. Lower breaks that off; higher lets anybody keep a node busy.
+/// Maximum number of messages on a connection without a certificate. Joining takes one, plus
+/// retries. A lower limit breaks retries; a higher one lets anyone keep a node busy.
 pub(crate) const STRANGERS_MESSAGES_MAX: u32 = 16;
 
-/// Refused messages of one connection with a certificate, after which it is closed. Higher lets a
-/// node that was removed keep others busy; lower disconnects programs that ask for too much.
+/// Number of forbidden messages after which an authenticated connection is closed. A higher limit
+/// lets a removed node keep others busy; a lower one disconnects clients that exceed their rights.
 pub(crate) const REFUSED_MESSAGES_MAX: u32 = 1_000;
 
-/// Largest UDP payload. Segmentation offload sends up to ten at once and 64 KiB is the most that
-/// UDP takes, so beyond 6400 sends fail and path discovery falls back to 1200 bytes.
+/// Largest UDP payload. Segmentation offload sends up to ten at once and UDP allows 64 KiB, so
+/// above 6400 bytes sends fail and path MTU discovery falls back to 1200 bytes.
 pub(crate) const UDP_PAYLOAD_BYTES_MAX: u16 = 6400;
 
-/// Socket buffers asked for. The system's default of 208 KiB holds 250 small packets and loses
-/// hundreds per 60 MiB even on loopback; more than the usual system maximum is not granted.
+/// Requested size of the socket buffers. The system default of 208 KiB holds 250 small packets and
+/// drops hundreds per 60 MiB even on loopback. The kernel does not grant more than its maximum.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
-/// Streams that a peer may have open: two lanes, the hello, and one being replaced. Lower stalls
-/// the replacement of a bad stream, higher is of no use to an honest peer.
+/// Maximum number of open streams per peer: two lanes, the hello, and one being replaced. A lower
+/// limit stalls the replacement of a broken stream; a well-behaved peer never needs more.
 pub(crate) const STREAMS_PER_PEER_MAX: u32 = 4;
 
-/// Unread bytes per stream. A lane must hold the product of bandwidth and delay: 10 Gbit/s at 1 ms
-/// is 1.25 MB. Lower throttles, higher lets a peer make us hold more.
+/// Unread bytes per stream. A lane must hold the bandwidth-delay product: 10 Gbit/s at 1 ms is
+/// 1.25 MB. A lower value limits throughput; a higher one lets a peer use more of our memory.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 /// Unread bytes per connection: both lanes.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 
-/// Bytes written at once where so many are ready. Lower makes more system calls, higher delays what
-/// gets ready meanwhile.
+/// Target size of a write batch. A lower value needs more system calls; a higher one delays
+/// messages that become ready during the write.
 pub(crate) const WRITE_BATCH_BYTES: usize = 64 * 1024;
 
 /// Bytes read at once from a stream.
 pub(crate) const READ_CHUNK_BYTES: usize = 64 * 1024;
 
-/// Messages waiting for one peer, both lanes. Beyond it `tell` and `ask` refuse, which is how a
-/// slow peer slows its senders. Lower refuses bursts (a job fan-out to 1,000 instances of a node),
-/// higher only makes the wait longer.
+/// Maximum number of queued messages per peer, over both lanes. Beyond it, `tell` and `ask` fail,
+/// which applies backpressure to senders. A lower limit rejects bursts (a job that fans out to
+/// 1,000 instances of a node); a higher one only increases latency.
 pub(crate) const SEND_QUEUE_MESSAGES_MAX: usize = 8192;
 
-/// Bytes waiting for one peer, both lanes. At least two of the largest frames. Higher lets one dead
-/// peer take that much memory from us.
+/// Maximum number of queued bytes per peer, over both lanes. Must hold two frames of maximum size.
+/// Each dead peer can tie up this much memory.
 pub(crate) const SEND_QUEUE_BYTES_MAX: usize = 48 * 1024 * 1024;
 
-/// Asks to one peer without an answer. Lower stalls pipelining (256 in flight saturate a link),
-/// higher holds more callers when a peer dies.
+/// Maximum number of unanswered asks per peer. A lower limit stalls pipelining (256 in flight
+/// saturate a link); a higher one blocks more callers when a peer dies.
 pub(crate) const ASKS_PER_PEER_MAX: usize = 8192;
 
-/// Asks of one peer that are being worked on here. The same number: what an honest peer may send,
-/// we take. Beyond it they are refused as not delivered.
+/// Maximum number of inbound asks in progress per peer. It equals the sender's limit, so a
+/// well-behaved peer stays within it. Further asks fail as not delivered.
 pub(crate) const INBOUND_ASKS_PER_PEER_MAX: usize = ASKS_PER_PEER_MAX;
 
-/// Bytes of replies waiting to be written to one peer. Beyond it a reply is replaced by "unknown":
-/// a peer that asks and does not read must not fill our memory. At least two of the largest frames.
+/// Maximum number of queued reply bytes per peer, so that a peer that never reads cannot fill our
+/// memory. Further replies are replaced by "unknown". Must hold two frames of maximum size.
 pub(crate) const REPLY_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Handshakes and hellos in progress, of known nodes and as many of all others. One address gets a
-/// third. Lower makes scripts wait that start more commands at once than that, higher holds more
-/// memory for strangers (some 20 KiB each).
+/// Maximum number of handshakes and hellos in progress, counted separately for known nodes and for
+/// all other peers. One address can use a third. A lower limit delays scripts that start many
+/// commands at once; a higher one lets unauthenticated peers use more memory (about 20 KiB each).
 const HANDSHAKES_MAX: usize = 384;
 
-/// How long a handshake by which nobody with a certificate has come in keeps its place at least.
-/// One costs 1.5 ms of CPU, so this bounds strangers to 0.4 cores, and one address to a third of
-/// that. Lower lets a flood starve the work, higher makes others wait longer for the place.
+/// Minimum time that a handshake holds its slot if it does not admit an authenticated peer. A
+/// handshake costs 1.5 ms of CPU, so this limits unauthenticated peers to 0.4 cores, and one
+/// address to a third of that. A lower value lets a flood starve real work; a higher one makes
+/// other peers wait longer for a slot.
 pub(crate) const HANDSHAKE_PLACE_MIN: Duration = Duration::from_millis(1500);
 
-/// The part of [`HANDSHAKES_MAX`] that those may take who have not shown that they are at the
-/// address that they send from: one of so many. A higher number costs ordinary connections a round
-/// trip more, a lower one gives more places to invented addresses.
+/// Peers whose source address is not validated may use 1/N of [`HANDSHAKES_MAX`]. A higher N costs
+/// more ordinary connections an extra round trip; a lower N gives more slots to spoofed addresses.
 pub(crate) const UNPROVEN_ONE_OF: usize = 4;
 
-/// Connected commands of administrators, and as many of those who may only look. A command at work
-/// holds one. Lower refuses scripts that start hundreds at once, higher lets a leaked certificate
-/// take more memory.
+/// Maximum number of connected clients, counted separately for administrators and for read-only
+/// users. Each running command is one client. A lower limit rejects scripts that start hundreds at
+/// once; a higher one lets a leaked certificate use more memory.
 const CLIENTS_MAX: usize = 1024;
 
-/// Connected joiners, which have proven nothing. Lower refuses machines that are added together
-/// (half as many where all are in one network), higher lets strangers take more memory.
+/// Maximum number of connected joiners, which are unauthenticated. One network can use about half.
+/// A lower limit rejects machines that are added together; a higher one costs more memory.
 const JOINERS_MAX: usize = 128;
 
-/// How many peers that are no nodes a link takes at once. Nobody gets all of it: who holds as many
-/// places as are left gets no more.
+/// Limits on concurrent handshakes and on connected peers other than nodes. No peer can exhaust a
+/// limit: it gets another slot only while it holds fewer than remain free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerLimits {
-    /// Handshakes in progress, of known nodes and as many of all others.
+    /// Handshakes in progress, counted separately for known nodes and for all other peers.
     pub handshakes: usize,
     /// Connected administrators.
     pub admins: usize,
@@ -154,53 +158,53 @@ impl Default for PeerLimits {
     }
 }
 
-/// How long a joiner may stay connected. Joining waits for running jobs, two minutes at most. Lower
-/// ends the connection meanwhile, higher lets strangers occupy [`JOINERS_MAX`] longer.
+/// How long a joiner may stay connected. Joining waits up to two minutes for running jobs. A lower
+/// value interrupts that wait; a higher one lets unauthenticated peers hold their slots longer.
 pub(crate) const JOINER_SESSION_MAX: Duration = Duration::from_secs(150);
 
-/// Changes in the life of peers that a subscriber may lag behind before it misses some. A thousand
-/// nodes going down at once fit.
+/// Number of peer events that a subscriber may lag behind before it misses some. Enough for a
+/// thousand nodes going down at once.
 pub(crate) const EVENTS_BUFFERED: usize = 4096;
 
-/// How often what nobody waits for any more is thrown away. Only memory depends on it.
+/// Interval at which expired messages and asks are discarded. It affects only memory use.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Pause before a lane whose stream broke gets another one. A peer that breaks every stream at once
-/// costs twenty streams a second; longer delays honest traffic after a mishap.
+/// Delay before a lane reopens its broken stream. A peer that breaks every stream immediately costs
+/// twenty streams per second; a longer delay holds up normal traffic after a stream error.
 pub(crate) const LANE_REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
-/// Bytes of bulk data taken from a writer at once. Lower costs a call and a look at the rate more
-/// often, higher makes the rate bumpy.
+/// Size of the chunks in which bulk data is written. Smaller chunks need more calls and rate
+/// checks; larger ones make the rate bursty.
 pub(crate) const BULK_CHUNK_BYTES: usize = 64 * 1024;
 
-/// How long nothing may move in a bulk transfer. A disk that syncs for long stops it for a while;
-/// lower would cut such copies, higher holds the places of dead ones.
+/// How long a bulk transfer may make no progress. A slow disk sync stalls a transfer for a while,
+/// so a lower value would abort such copies; a higher one lets dead transfers hold their permits.
 pub(crate) const BULK_IDLE: Duration = Duration::from_secs(30);
 
-/// How long nothing may be received on the connection of a transfer. Messages are sent again over
-/// a new connection, but a transfer is lost with its own. Lower ends a copy of hours when a switch
-/// or a busy node pauses; higher keeps a job, and perhaps a paused guest, waiting for a dead node.
+/// Idle timeout of a bulk transfer's connection. Messaging resumes on a new connection, but a
+/// transfer is lost with its connection. A lower value aborts hours of copying when a switch or a
+/// busy node pauses; a higher one keeps a job, and perhaps a paused guest, waiting for a dead node.
 pub(crate) const BULK_SILENCE: Duration = Duration::from_secs(20);
 
-/// Time for a peer to take or refuse a transfer, per address.
+/// Timeout, per address, for a peer to accept or refuse a transfer.
 pub(crate) const BULK_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Transfers that peers may have open here. A node takes part in a few migrations at once; lower
-/// would refuse a drained node's guests, higher lets peers hold that many windows of
-/// [`CONNECTION_WINDOW_BYTES`].
+/// Maximum number of concurrent inbound transfers. A node takes part in a few migrations at once. A
+/// lower limit would reject the guests of a drained node; each transfer can use
+/// [`CONNECTION_WINDOW_BYTES`] of memory.
 pub(crate) const BULK_OPEN_MAX: usize = 32;
 
-/// Largest header of a transfer. It travels in one frame with the hello; more is data.
+/// Maximum size of a transfer's header, which shares a frame with the hello.
 pub(crate) const BULK_HEADER_BYTES_MAX: usize = 32 * 1024;
 
-/// How long the receiving side of a transfer waits for the opener to close the connection. Less may
-/// lose its last words on a slow line, more holds dead connections.
+/// How long the acceptor of a transfer waits for the opener to close the connection. A lower value
+/// can lose the acceptor's final bytes on a slow network; a higher one keeps dead connections open.
 pub(crate) const BULK_LINGER: Duration = Duration::from_secs(5);
 
-/// Chunks under way in a simulated transfer, per direction: the window of a real one.
+/// Chunks in flight per direction of a simulated transfer. Matches the window of a real transfer.
 pub(crate) const SIM_BULK_CHUNKS_MAX: usize = STREAM_WINDOW_BYTES as usize / BULK_CHUNK_BYTES;
 
-/// Room for everything in a frame but its body. Path and name of the greatest length, an id and all
+/// Space reserved in a frame for everything but the body. The longest path and name, an id and all
 /// tokens take less than 400 bytes.
 pub(crate) const FRAME_OVERHEAD_BYTES_MAX: usize = 512;
 

@@ -1,13 +1,13 @@
-//! Counts what happens too often to be logged each time: whoever is refused may come again at once.
+//! Throttles the logging of frequent events, such as refusals of a peer that retries immediately.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often it is said.
+/// Minimum interval between log messages.
 pub(crate) const SAID_EVERY: Duration = Duration::from_secs(60);
 
-/// How often it has happened since it was said last.
+/// Counts the occurrences of an event since it was last logged.
 #[derive(Debug, Default)]
 pub struct Tally {
     count: u64,
@@ -15,7 +15,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts one more; gives how many there were when it is time to say so.
+    /// Counts an occurrence. Returns the number of unlogged occurrences when it is time to log
+    /// them: the first time, and then at most once a minute.
     pub fn add(&mut self) -> Option<u64> {
         self.count += 1;
         if self.said.is_some_and(|said| said.elapsed() < SAID_EVERY) {

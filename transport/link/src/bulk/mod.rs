@@ -1,9 +1,11 @@
-//! Bulk data: byte streams beside the messages, so that a disk image delays no lock.
+//! Bulk transfers: byte streams separate from messages, so that a disk image never delays a lock.
 //!
-//! Each transfer has a connection of its own, and so its own flow control. Whoever opens it names a
-//! kind and gives a header; the receiver has an [`BulkAcceptor`] per kind, which says what role may
-//! open it. What a link sends as bulk data is held to a [`BulkRate`]. Deliberately absent: resuming
-//! (who opens again says in the header from where), and any meaning of the bytes.
+//! Each transfer has its own connection and therefore its own flow control. The opener sends a kind
+//! and a header. The receiver has one [`BulkAcceptor`] per kind, which decides which roles may open
+//! it. A link's outgoing bulk data is limited to a [`BulkRate`].
+//!
+//! This layer does not interpret the bytes or resume transfers. To resume, open a new transfer and
+//! put the offset in its header.
 
 mod rate;
 mod stream;
@@ -21,116 +23,116 @@ pub(crate) use stream::{BulkSink, BulkSource};
 use crate::contract::Peer;
 use crate::limits::BULK_HEADER_BYTES_MAX;
 
-/// The name under which ends that can do this say so in their hellos.
+/// The feature name by which peers advertise bulk transfers in their hellos.
 pub const BULK_FEATURE: &str = "bulk-1";
 
-/// What a transfer is for.
+/// A request to open a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BulkOpen {
-    /// Which acceptor is meant.
+    /// Selects the acceptor.
     pub kind: WireName,
-    /// What the acceptor is told, encoded.
+    /// Encoded data for the acceptor.
     pub header: Bytes,
 }
 
-/// Why a receiver does not take a transfer.
+/// The reason why a receiver refuses a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum BulkRefusal {
-    /// Nobody there takes that kind.
+    /// The receiver has no acceptor for this kind.
     #[error("it does not accept bulk data of kind {kind}")]
     UnknownKind {
-        /// The kind.
+        /// The requested kind.
         kind: String,
     },
-    /// The opener's role may not.
+    /// The opener's role may not open this kind.
     #[error("role {role} may not open bulk data of kind {kind}")]
     Forbidden {
         /// The role in the opener's certificate.
         role: String,
-        /// The kind.
+        /// The requested kind.
         kind: String,
     },
-    /// As many as may be are open there.
+    /// The receiver has reached its limit of open transfers.
     #[error("it has {open} transfers open, which is its limit")]
     Busy {
-        /// How many.
+        /// The number of open transfers.
         open: usize,
     },
-    /// The acceptor does not want this one.
+    /// The acceptor declined this transfer.
     #[error("{reason}")]
     Declined {
-        /// Its words.
+        /// The acceptor's explanation.
         reason: String,
     },
 }
 
 impl BulkRefusal {
-    /// Declines a transfer because of this error. The opener reads its message and its causes.
+    /// Declines a transfer because of `error`. The opener receives its message and its causes.
     #[must_use]
     pub fn declined(error: &dyn std::error::Error) -> Self {
         Self::Declined { reason: ErrorChain(error).to_string() }
     }
 }
 
-/// Why a transfer was not opened, or ended before its end.
+/// The reason why a transfer could not be opened or ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BulkError {
     /// The receiver was not reached; nothing was opened.
     #[error("cannot reach node {node} for bulk data: {reason}")]
     Unreachable {
-        /// The node meant.
+        /// The destination node.
         node: String,
-        /// What the link said.
+        /// The link's error message.
         reason: String,
     },
     /// The receiver was reached and refused.
     #[error("node {node} refused bulk data")]
     Refused {
-        /// The node meant.
+        /// The destination node.
         node: String,
-        /// Why.
+        /// The receiver's reason.
         #[source]
         why: BulkRefusal,
     },
-    /// The header is larger than headers may be.
+    /// The header exceeds the size limit.
     #[error("header of {bytes} bytes exceeds the limit of {BULK_HEADER_BYTES_MAX}")]
     HeaderTooLarge {
-        /// Its size.
+        /// The size of the header.
         bytes: usize,
     },
-    /// The connection was lost, or the other end gave the transfer up. Of what was written last it
-    /// is not known whether it arrived.
+    /// The connection was lost, or the other end aborted the transfer. The most recently written
+    /// data may or may not have arrived.
     #[error("the transfer was interrupted: {reason}")]
     Cut {
-        /// What ended it.
+        /// The cause of the interruption.
         reason: String,
     },
-    /// Nothing moved for too long.
+    /// No data was transferred for too long.
     #[error("no data was transferred for {ms} ms")]
     Idle {
-        /// The limit.
+        /// The timeout in milliseconds.
         ms: u64,
     },
-    /// The stream was finished before.
+    /// The stream has already been finished.
     #[error("the stream is finished")]
     Finished,
 }
 
-/// Takes transfers of one kind.
+/// Accepts transfers of one kind.
 pub trait BulkAcceptor: Send + Sync + 'static {
-    /// Who may open them: checked before [`BulkAcceptor::accept`] is called.
+    /// The access that the opener needs. It is checked before [`BulkAcceptor::accept`] is called.
     fn access(&self) -> Access;
 
-    /// Whether a transfer with that header is taken. Called on the network thread, before there is
-    /// a stream: it decides from memory.
+    /// Decides whether to accept a transfer with this header. Runs on the network thread before the
+    /// stream exists, so it must not block.
     ///
     /// # Errors
     /// The refusal that the opener gets, usually [`BulkRefusal::declined`].
     fn check(&self, from: &Peer, header: &Bytes) -> Result<(), BulkRefusal>;
 
-    /// Takes a transfer that was found good. Called on the network thread: it hands the stream on
-    /// and returns.
+    /// Receives a transfer that passed the check. Runs on the network thread, so it must hand the
+    /// stream off and return.
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream);
 }
 
@@ -144,7 +146,7 @@ impl Acceptors {
         all.insert(kind.to_owned(), acceptor);
     }
 
-    /// The one place where the right to open a transfer is checked.
+    /// Returns the acceptor for a transfer. This is the only place that checks the opener's access.
     pub(crate) fn admit(
         &self,
         from: &Peer,
@@ -162,7 +164,7 @@ impl Acceptors {
     }
 }
 
-/// Whether a header may travel.
+/// Checks the size of a transfer's header.
 pub(crate) fn check_header(open: &BulkOpen) -> Result<(), BulkError> {
     match open.header.len() {
         bytes if bytes > BULK_HEADER_BYTES_MAX => Err(BulkError::HeaderTooLarge { bytes }),

@@ -1,4 +1,4 @@
-//! How fast a link sends bulk data: a token bucket that all its transfers share.
+//! Rate limit for bulk data: a token bucket that all of a link's transfers share.
 
 use std::num::NonZeroU64;
 use std::sync::{Mutex, PoisonError};
@@ -8,40 +8,40 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{BULK_CHUNK_BYTES, BULK_IDLE};
 
-/// Bytes per second of bulk data, unless somebody says otherwise: a quarter of what one core
-/// encrypts here. Lower leaves a fast network idle in a migration, higher lets copies take the core
-/// that the network thread needs for messages.
+/// The default bulk rate, about a quarter of what one core can encrypt. A lower rate leaves a fast
+/// network idle during a migration. A higher rate lets copies use up the core that the network
+/// thread needs for messages.
 pub const BULK_RATE_DEFAULT: BulkRate =
     BulkRate(NonZeroU64::new(256 * 1024 * 1024).expect("a constant above zero"));
 
-/// Slowest rate. Below it one chunk of each of [`crate::limits::BULK_OPEN_MAX`] transfers takes
-/// longer than a transfer may be idle.
+/// The lowest rate. Below it, sending one chunk for each of [`crate::limits::BULK_OPEN_MAX`]
+/// transfers would come too close to the stall timeout.
 const RATE_MIN: u64 =
     (crate::limits::BULK_OPEN_MAX * BULK_CHUNK_BYTES) as u64 / (BULK_IDLE.as_secs() / 2);
 
-/// What may go at once after a pause. Lower costs a timer for every chunk, higher lets a burst fill
-/// the socket's buffers and with them the way of messages.
+/// The credit that builds up during a pause. A lower value needs a timer for every chunk. A higher
+/// value lets a burst fill the socket buffers and delay messages.
 const BURST: Duration = Duration::from_millis(2);
 
 /// A rate in bytes per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BulkRate(NonZeroU64);
 
-/// A rate that cannot be kept.
+/// The requested rate is too low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{bytes_per_s} bytes per second are too slow for bulk data, at least {RATE_MIN} are needed"
 )]
 pub struct BulkRateError {
-    /// What was asked for.
+    /// The requested rate.
     pub bytes_per_s: u64,
 }
 
 impl BulkRate {
-    /// So many bytes per second.
+    /// Creates a rate from bytes per second.
     ///
     /// # Errors
-    /// When transfers would time out at that rate.
+    /// [`BulkRateError`] if the rate is so low that transfers would time out.
     pub fn new(bytes_per_s: u64) -> Result<Self, BulkRateError> {
         match NonZeroU64::new(bytes_per_s) {
             Some(rate) if bytes_per_s >= RATE_MIN => Ok(Self(rate)),
@@ -49,7 +49,7 @@ impl BulkRate {
         }
     }
 
-    /// Bytes per second.
+    /// The rate in bytes per second.
     #[must_use]
     pub fn bytes_per_s(self) -> u64 {
         self.0.get()
@@ -61,16 +61,16 @@ impl BulkRate {
     }
 }
 
-/// The bucket, without a clock.
+/// The token bucket. Callers pass in the current time.
 #[derive(Debug)]
 struct Bucket {
     rate: BulkRate,
-    /// Until when what was sent has used up the rate.
+    /// The time until which earlier data has used up the rate.
     paid_until: Instant,
 }
 
 impl Bucket {
-    /// When the next `bytes` may go.
+    /// Reserves `bytes` and returns when they may be sent.
     fn reserve(&mut self, bytes: usize, now: Instant) -> Instant {
         let earliest = now.checked_sub(BURST).unwrap_or(now);
         let start = self.paid_until.max(earliest);
@@ -79,7 +79,7 @@ impl Bucket {
     }
 }
 
-/// The bucket of one link.
+/// The rate limiter of one link.
 #[derive(Debug)]
 pub(crate) struct RateLimiter(Mutex<Bucket>);
 
@@ -92,7 +92,7 @@ impl RateLimiter {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).rate = rate;
     }
 
-    /// Waits until `bytes` may go.
+    /// Waits until `bytes` may be sent.
     pub(crate) async fn take(&self, bytes: usize) {
         let now = Instant::now();
         let at = self.0.lock().unwrap_or_else(PoisonError::into_inner).reserve(bytes, now);

@@ -1,4 +1,4 @@
-//! The two halves of a transfer, the same on every link.
+//! The reader and writer of a bulk transfer, shared by all link implementations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use tokio::time::timeout;
 use super::{BulkError, RateLimiter};
 use crate::limits::{BULK_CHUNK_BYTES, BULK_IDLE};
 
-/// What a link gives for writing. Dropped without [`BulkSink::finish`], the other end hears that
-/// the transfer was given up.
+/// A link's write half. If it is dropped without [`BulkSink::finish`], the other end sees an
+/// aborted transfer.
 pub(crate) trait BulkSink: Send {
-    /// Takes a chunk when the other end has room for it.
+    /// Writes a chunk as soon as the other end has capacity for it.
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), BulkError>>;
 
-    /// Says that nothing follows, and waits until everything has arrived.
+    /// Signals the end of the stream and waits until all data has arrived.
     fn finish(&mut self) -> BoxFuture<'_, Result<(), BulkError>>;
 }
 
-/// What a link gives for reading.
+/// A link's read half.
 pub(crate) trait BulkSource: Send {
-    /// The next bytes; `None` at the end that the other side has put.
+    /// Returns the next bytes, or `None` once the other end has finished the stream.
     fn read(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, BulkError>>;
 }
 
-/// A transfer: bytes in both directions. The futures of its halves must be polled on a tokio
-/// runtime with time.
+/// A bidirectional byte stream. The futures of both halves must be polled on a tokio runtime with
+/// the time driver enabled.
 #[derive(Debug)]
 pub struct BulkStream {
-    /// What goes to the other end.
+    /// The half that sends to the other end.
     pub writer: BulkWriter,
-    /// What comes from it.
+    /// The half that receives from the other end.
     pub reader: BulkReader,
 }
 
@@ -47,7 +47,7 @@ impl BulkStream {
     }
 }
 
-/// The half that sends.
+/// The sending half of a [`BulkStream`].
 pub struct BulkWriter {
     sink: Box<dyn BulkSink>,
     limiter: Arc<RateLimiter>,
@@ -64,7 +64,8 @@ impl BulkWriter {
     /// Sends bytes, as fast as the link's rate and the other end allow.
     ///
     /// # Errors
-    /// When the transfer was cut, or the other end takes nothing for too long.
+    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if the other end
+    /// stops reading, [`BulkError::Finished`] after [`BulkWriter::finish`].
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), BulkError> {
         if self.is_finished {
             return Err(BulkError::Finished);
@@ -77,11 +78,12 @@ impl BulkWriter {
         Ok(())
     }
 
-    /// Says that nothing follows, and waits until the other end has received everything. A writer
-    /// that is dropped instead gives the transfer up: the other end's reader fails.
+    /// Ends the stream and waits until the other end has received everything. Dropping the writer
+    /// instead aborts the transfer, and the other end's reader fails.
     ///
     /// # Errors
-    /// When the transfer was cut, or not all of it arrives for too long.
+    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if the data does not
+    /// arrive in time, [`BulkError::Finished`] on a second call.
     pub async fn finish(&mut self) -> Result<(), BulkError> {
         if std::mem::replace(&mut self.is_finished, true) {
             return Err(BulkError::Finished);
@@ -90,7 +92,7 @@ impl BulkWriter {
     }
 }
 
-/// The half that receives.
+/// The receiving half of a [`BulkStream`].
 pub struct BulkReader {
     source: Box<dyn BulkSource>,
     is_finished: bool,
@@ -103,18 +105,20 @@ impl std::fmt::Debug for BulkReader {
 }
 
 impl BulkReader {
-    /// The next bytes; `None` when the other end has finished and everything was read.
+    /// Returns the next bytes, or `None` once the other end has finished and everything is read.
     ///
     /// # Errors
-    /// When the transfer was cut, or nothing comes for too long.
+    /// [`BulkError::Cut`] if the transfer was interrupted, [`BulkError::Idle`] if no data arrives
+    /// in time.
     pub async fn read(&mut self) -> Result<Option<Bytes>, BulkError> {
         in_time(self.wait()).await
     }
 
-    /// The same for a conversation that may pause for any time. A peer that is lost still ends it.
+    /// Like [`BulkReader::read`], but for streams that may pause indefinitely. A lost peer still
+    /// ends the stream.
     ///
     /// # Errors
-    /// When the transfer was cut.
+    /// [`BulkError::Cut`] if the transfer was interrupted.
     pub async fn wait(&mut self) -> Result<Option<Bytes>, BulkError> {
         if self.is_finished {
             return Ok(None);
@@ -126,7 +130,6 @@ impl BulkReader {
 }
 
 async fn in_time<T>(moving: impl Future<Output = Result<T, BulkError>>) -> Result<T, BulkError> {
-    /// In the form of the error.
     const MS: u64 = Duration::as_millis(&BULK_IDLE) as u64;
     timeout(BULK_IDLE, moving).await.unwrap_or(Err(BulkError::Idle { ms: MS }))
 }

@@ -1,4 +1,4 @@
-//! What every link promises of bulk data.
+//! Conformance checks for bulk transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::limits::{BULK_OPEN_MAX, BULK_SILENCE};
 
 const MIB: usize = 1024 * 1024;
 
-/// Slow enough that a transfer lasts while other things happen.
+/// A rate, in bytes per second, that keeps a transfer running while the test does other things.
 const SLOW: u64 = 4 * MIB as u64;
 
-/// Checks every promise with nodes of its own, from number `first`.
+/// Runs all bulk checks, each with its own nodes, numbered from `first`.
 pub(super) async fn check(rig: &dyn Rig, first: usize) {
     bytes_arrive_in_both_directions(&Pair::start(rig, first).await).await;
     refusals(&Pair::start(rig, first + 2).await).await;
@@ -28,7 +28,7 @@ pub(super) async fn check(rig: &dyn Rig, first: usize) {
     no_more_than_so_many(&Pair::start(rig, first + 10).await).await;
 }
 
-/// Hands every transfer to the test, but those with the header `no`.
+/// Passes each transfer to the test, and declines those with the header `no`.
 struct Taker {
     access: Access,
     taken: mpsc::UnboundedSender<(NodeId, Bytes, BulkStream)>,
@@ -47,15 +47,15 @@ impl BulkAcceptor for Taker {
     }
 
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream) {
-        // A test that has ended wants none.
+        // The test may have ended already.
         drop(self.taken.send((from.node, header, stream)));
     }
 }
 
-/// Transfers as they come: from whom, with which header.
+/// Receives each accepted transfer with its opener and header.
 pub type Taken = mpsc::UnboundedReceiver<(NodeId, Bytes, BulkStream)>;
 
-/// Takes every transfer of a kind but those with the header `no`.
+/// Accepts all transfers of `kind`, except those with the header `no`.
 pub fn take_transfers(link: &dyn Link, kind: &str, access: Access) -> Taken {
     let (taken, all) = mpsc::unbounded_channel();
     link.accept_bulk(kind, Arc::new(Taker { access, taken }));
@@ -69,7 +69,7 @@ async fn open(pair: &Pair<'_>, kind: &'static str, header: &'static str) -> Open
 
 type Opened = Result<BulkStream, BulkError>;
 
-/// A transfer from a to b, both ends.
+/// Opens a transfer from a to b and returns both ends.
 async fn opened(pair: &Pair<'_>, header: &'static str) -> (BulkStream, BulkStream) {
     let mut taken = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let ours = open(pair, "volume", header).await.expect("it is taken");
@@ -145,7 +145,7 @@ async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     };
     let at_rate = Duration::from_millis(BYTES as u64 * 1000 / SLOW);
     let receive = async {
-        // Nobody reads the bulk data, so whatever waits behind it waits for ever.
+        // The bulk data is not read yet, so a message queued behind it would never arrive.
         for _ in 0..10 {
             let asked = Instant::now();
             pair.echo(b"meanwhile").await.expect("an echo");
@@ -157,7 +157,7 @@ async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     sent.expect("sent");
     assert_eq!(came.expect("read").len(), BYTES);
     let took = start.elapsed();
-    // One chunk and a burst are free.
+    // The first chunk and one burst are sent without delay.
     assert!(took >= at_rate * 9 / 10, "faster than its rate: {took:?} for {at_rate:?}");
 }
 

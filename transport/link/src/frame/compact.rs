@@ -1,8 +1,9 @@
-//! The form of frames on a lane: kinds and numbers instead of names and maps.
+//! The compact encoding of frames on a lane, which uses tags and numbers instead of named fields.
 //!
-//! Bodies stay in the one codec with named fields; this is only what stands around them, and it is
-//! versioned as a whole by the hello. Paths and wire names travel once per stream: the sender puts
-//! a text into a numbered slot and names the slot afterwards. Numbers are LEB128, at most 64 bits.
+//! Message bodies still use the codec with named fields. This module encodes only the framing
+//! around them, whose version the hello negotiates. Paths and wire names are sent once per stream:
+//! the sender stores a string in a numbered slot and later refers to the slot. Numbers are LEB128
+//! with at most 64 bits.
 //!
 //! ```text
 //! frame    := kind:u8 ...
@@ -10,12 +11,12 @@
 //!   tell     := envelope
 //!   ask      := id:num envelope
 //!   reply    := id:num body...
-//!   failure  := id:num outcome...            (the codec's)
+//!   failure  := id:num outcome...            (encoded with the codec)
 //!   goodbye  :=
 //! envelope := flags:u8 path name deadline_ms:num [extras] body...
-//!   path, name := slot:num                   (as put there before)
-//!               | slot:num length:num text   (its flag is set: puts it there)
-//!   extras   := bits:u8 [trace:16 parent:8] [request:16] [reign:num attempt:num]
+//!   path, name := slot:num                   (refers to a stored string)
+//!               | slot:num length:num text   (if its flag is set: stores the string)
+//!   extras   := bits:u8 [trace:16 parent:8] [request:16] [term:num attempt:num]
 //!               [incarnation:num] [origin:u8] [hops:u8]
 //! ```
 
@@ -28,8 +29,8 @@ use gantry_wire::{
 };
 use uuid::Uuid;
 
-/// Slots for paths, and for names, of one stream. As many hot receivers cost a few bytes a message;
-/// more only cost their text again. Higher lets a hostile peer make us hold that many texts of
+/// Slots per stream, for paths and for names. Up to this many active receivers cost a few bytes per
+/// message; beyond that, strings are resent. A hostile peer can make us hold this many strings of
 /// [`gantry_wire::PATH_BYTES_MAX`] bytes per stream.
 const SLOTS_MAX: usize = 1024;
 
@@ -47,31 +48,31 @@ const HAS_HOPS: u8 = 32;
 const KNOWN_EXTRAS: u8 =
     HAS_TRACE | HAS_REQUEST | HAS_FENCE | HAS_INCARNATION | HAS_ORIGIN | HAS_HOPS;
 
-/// What is wrong with the bytes of a frame.
+/// An error in the compact encoding of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CompactError {
     /// The bytes end inside a field.
     #[error("truncated in its {0}")]
     Truncated(&'static str),
-    /// A number of more than 64 bits, or beyond its field.
+    /// A number has more than 64 bits or is out of range for its field.
     #[error("its {0} is out of range")]
     OutOfRange(&'static str),
-    /// A bit or a kind that this version does not know.
+    /// A flag or frame kind that this version does not know.
     #[error("unknown {0}")]
     Unknown(&'static str),
-    /// A path or a name that breaks the rules of paths or names.
+    /// An invalid path or name.
     #[error("its {0} is not valid")]
     BadText(&'static str),
 }
 
-/// The texts that the sending side has put into slots.
+/// The sender's table of interned strings.
 #[derive(Debug)]
 struct Slots<T> {
     by_text: BTreeMap<T, u64>,
     in_order: Vec<T>,
-    /// The slot that is given away next, once all are taken.
+    /// The slot to reuse next once all slots are taken.
     oldest: usize,
-    /// The one used last: messages come in runs.
+    /// The most recently used entry, cached because messages come in runs.
     last: Option<(T, u64)>,
 }
 
@@ -80,7 +81,7 @@ impl<T: Ord + Clone> Slots<T> {
         Self { by_text: BTreeMap::new(), in_order: Vec::new(), oldest: 0, last: None }
     }
 
-    /// The slot of a text, and whether it has to be put there now.
+    /// Returns the slot of `text`, and whether the slot was newly assigned.
     fn slot(&mut self, text: &T) -> (u64, bool) {
         if let Some((last, slot)) = &self.last
             && last == text
@@ -192,7 +193,7 @@ pub(super) struct EnvelopeReader {
 }
 
 impl EnvelopeReader {
-    /// The envelope that fills the rest of a frame.
+    /// Decodes the envelope that fills the rest of a frame.
     pub(super) fn take(&mut self, mut frame: Bytes) -> Result<Envelope, CompactError> {
         let flags = take_u8(&mut frame, "flags")?;
         if flags & !KNOWN_FLAGS != 0 {
@@ -228,7 +229,7 @@ fn take_text<T: Clone>(
     if !puts {
         return slots.get(slot).cloned().ok_or(CompactError::OutOfRange(what));
     }
-    // Slots are filled in order, so a claim of a far one reserves nothing.
+    // Slots are filled in order, so a peer cannot force an allocation with a high slot number.
     if slot > slots.len() || slot >= SLOTS_MAX {
         return Err(CompactError::OutOfRange(what));
     }
@@ -333,7 +334,7 @@ mod tests {
         let envelope = envelope("/instance/7", "instance.stop");
         let first = written(&mut writer, &envelope).len();
         let second = written(&mut writer, &envelope).len();
-        // Both lengths and both texts.
+        // Only the first envelope contains the two strings and their lengths.
         assert_eq!(first - second, 2 + "/instance/7".len() + "instance.stop".len());
         assert!(second <= envelope.body.len() + 8, "{second}");
     }

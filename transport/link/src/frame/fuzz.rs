@@ -1,8 +1,8 @@
-//! Whatever a peer sends: nothing panics, nothing is taken for something else.
+//! Fuzz tests for the frame reader: no input may cause a panic or be misinterpreted.
 
 use super::*;
 
-/// What a reader makes of bytes that come in these pieces: frames, and whether it went out of step.
+/// Feeds `pieces` to a reader. Returns the frames and whether the reader failed.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Frame>, bool) {
     let mut reader = FrameReader::new(FRAME_BYTES_MAX);
     let mut frames = Vec::new();
@@ -23,7 +23,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Frame>, bool) {
     (frames, false)
 }
 
-/// A first byte that says how long the pieces are, then the stream.
+/// The first byte sets the chunk size, and the rest is the stream.
 #[test]
 fn any_bytes_are_the_same_frames_in_any_pieces() {
     bolero::check!().for_each(|bytes: &[u8]| {
@@ -34,7 +34,7 @@ fn any_bytes_are_the_same_frames_in_any_pieces() {
     });
 }
 
-/// The length is right, so that what is in the frame is read more often.
+/// Adds a correct length prefix, so that more inputs reach the frame decoder.
 #[test]
 fn any_frame_that_is_read_is_the_same_when_written_again() {
     bolero::check!().for_each(|bytes: &[u8]| {

@@ -1,10 +1,9 @@
-//! Frames on a stream: a length, then one [`Frame`].
+//! Length-prefixed framing on a stream.
 //!
-//! The length is four bytes, big-endian, and counts what follows it. [`FrameReader`] is fed bytes
-//! as they come and knows no stream, so any split of any bytes can be tried against it. Hellos are
-//! in the codec's named form, which every version of every build can read; all other frames are in
-//! the [`compact`] form of the version that the hellos agreed on. What is in a body is not looked
-//! at here.
+//! Each [`Frame`] is preceded by its length as four big-endian bytes, not counting the prefix.
+//! [`FrameReader`] does no I/O, so tests can feed it any bytes in any split. Hellos use the codec's
+//! named encoding, which every version can read. All other frames use the [`compact`] encoding of
+//! the negotiated version. This module does not inspect message bodies.
 
 mod compact;
 
@@ -17,28 +16,29 @@ use serde::{Deserialize, Serialize};
 use crate::hello::{BulkHello, BulkReply, Hello, HelloRefused, HelloReply};
 use crate::limits::FRAME_OVERHEAD_BYTES_MAX;
 
-/// Largest frame once the hello is done: the codec's own limit. See there.
+/// The frame size limit after the hello, which is the codec's own limit.
 pub(crate) const FRAME_BYTES_MAX: usize = gantry_wire::FRAME_BYTES_MAX;
 
-/// Largest frame of a peer that has shown no certificate, and of the hello. A joiner sends a token
-/// and a certificate request, together under 2 KiB. Lower would cut long feature lists of a later
-/// version, higher would let anybody who reaches the port make us hold that much per connection.
+/// The frame size limit for hellos and for peers without a certificate. A joiner sends a token and
+/// a certificate request, together under 2 KiB. A lower limit could cut off a later version's
+/// feature list. A higher limit lets anyone who reaches the port use more memory per connection.
 pub(crate) const UNPROVEN_FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes reserved ahead of what has arrived. A claimed length is not believed: memory grows with
-/// the bytes that came. Lower means more copies of a large frame, higher gives a liar more memory.
+/// Bytes reserved ahead of the received data. The length prefix is not trusted, so memory grows
+/// only as data arrives. A lower value copies large frames more often; a higher value lets a false
+/// length waste more memory.
 const RESERVE_BYTES: usize = 64 * 1024;
 
-/// Bytes by which a buffer of frames grows at least. Lower allocates for every few frames, higher
-/// costs that much for each of the lanes of an idle peer.
+/// The minimum growth of a frame buffer. A lower value allocates every few frames; a higher value
+/// costs more memory for each lane of an idle peer.
 const BUFFER_BLOCK_BYTES: usize = 8 * 1024;
 
 const LENGTH_BYTES: usize = 4;
 
-/// Which of the streams between two peers a message takes.
+/// One of the message streams between two peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Locks, jobs, consensus: small, and others wait for them.
+    /// Small messages that others wait for: locks, jobs and consensus.
     Control,
     /// Everything else.
     User,
@@ -47,8 +47,8 @@ pub(crate) enum Lane {
 impl Lane {
     pub(crate) const ALL: [Self; 2] = [Self::Control, Self::User];
 
-    /// The one for a message. What is passed on for somebody who may change nothing does not delay
-    /// what the cluster needs.
+    /// Chooses the lane for a message. Messages forwarded for read-only users take the user lane,
+    /// so that they cannot delay the cluster's own traffic.
     pub(crate) fn of(envelope: &Envelope, control_kinds: &[String]) -> Self {
         let is_control = control_kinds.iter().any(|kind| kind == envelope.to.kind());
         let is_trusted = envelope.origin.is_none_or(|origin| origin.may(Access::Operate));
@@ -63,76 +63,75 @@ impl Lane {
     }
 }
 
-/// Everything that travels on a stream.
+/// A frame on a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Frame {
-    /// First on the first stream, from who dialed.
+    /// The dialer's first frame on the first stream.
     Hello(Hello),
-    /// The answer to a hello that was accepted. A refusal closes the connection with its reason.
+    /// The reply to an accepted hello. A refusal instead closes the connection with its reason.
     HelloReply(HelloReply),
-    /// The answer to a hello that was not, on a local connection.
+    /// The reply to a refused hello on a local connection.
     HelloRefused(HelloRefused),
-    /// First and only on the stream of a bulk connection, from who dialed.
+    /// The dialer's only frame on a bulk connection.
     Bulk(BulkHello),
-    /// The answer to it; plain bytes follow when it was taken.
+    /// The reply to a bulk hello. If the transfer is accepted, raw bytes follow.
     BulkReply(BulkReply),
-    /// First on every later stream, from who dialed: what the stream is for.
+    /// The dialer's first frame on every later stream, which names the stream's lane.
     Lane(Lane),
     /// A message without a reply.
     Tell(Envelope),
     /// A message whose reply carries the same id.
     Ask {
-        /// Unique among the asks of one side of one connection.
+        /// Unique among the asks that one side sends on one connection.
         id: u64,
-        /// The message.
         envelope: Envelope,
     },
-    /// What became of an ask.
+    /// The outcome of an ask.
     Reply {
-        /// The ask.
+        /// The ID of the ask.
         id: u64,
-        /// The encoded reply, or the outcome.
+        /// The encoded reply, or the error.
         result: Result<Bytes, AskError>,
     },
-    /// Last on a lane: the process is ending.
+    /// The last frame on a lane, sent when the process shuts down.
     Goodbye,
 }
 
-/// Why bytes on a stream are not frames. The stream is closed, nothing else suffers.
+/// A framing error. It closes the stream and affects nothing else.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
-    /// The claimed length is beyond the limit.
+    /// The length prefix exceeds the limit.
     #[error("frame of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// The claim.
+        /// The length from the prefix.
         bytes: usize,
         /// The limit of this stream.
         bytes_max: usize,
     },
-    /// The bytes of a frame are not one.
+    /// The codec cannot decode the frame.
     #[error("bytes are not a frame")]
     Garbage(#[source] CodecError),
-    /// The bytes of a frame are not one of this version.
+    /// The frame is not valid in this version's compact encoding.
     #[error("bytes are not a frame of this version")]
     BadForm(#[source] CompactError),
     /// The stream ended inside a frame.
     #[error("stream ended {bytes} bytes into a frame")]
     Truncated {
-        /// Bytes of the frame that had come, its length included.
+        /// The bytes received of the frame, including its length prefix.
         bytes: usize,
     },
-    /// The frame is well-formed but has no place there.
+    /// The frame is well-formed but not allowed at this point.
     #[error("unexpected {frame} frame")]
     Unexpected {
-        /// Its kind.
+        /// The kind of the frame.
         frame: &'static str,
     },
-    /// An earlier frame was bad, so where the next one begins is not known.
+    /// An earlier frame was invalid, so the start of the next frame is unknown.
     #[error("stream is out of step since an earlier bad frame")]
     OutOfStep,
 }
 
-/// The hellos, in the form that never changes.
+/// The handshake frames, whose encoding never changes.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Greeting {
@@ -143,7 +142,7 @@ enum Greeting {
     BulkReply(BulkReply),
 }
 
-/// The first byte of an encoded [`Greeting`]: a map of one entry. No kind of frame has it.
+/// The first byte of an encoded [`Greeting`], a map with one entry. No other frame starts with it.
 const GREETING: u8 = 0x81;
 
 const LANE: u8 = 1;
@@ -153,14 +152,14 @@ const REPLY: u8 = 4;
 const FAILURE: u8 = 5;
 const GOODBYE: u8 = 6;
 
-/// Makes room for a frame; buffers grow by blocks, so that small frames share one.
+/// Reserves space for a frame. Buffers grow in blocks, so that small frames share an allocation.
 fn make_room(out: &mut BytesMut, bytes: usize) {
     if out.capacity() - out.len() < bytes {
         out.reserve(bytes.max(BUFFER_BLOCK_BYTES).max(out.len()));
     }
 }
 
-/// Appends a frame whose content `put` appends; takes it back when it is too large or fails.
+/// Appends a frame whose content `put` writes. Removes it again if it is too large or `put` fails.
 fn append(
     out: &mut BytesMut,
     put: impl FnOnce(&mut BytesMut) -> Result<(), CodecError>,
@@ -194,7 +193,7 @@ fn append_greeting(greeting: &Greeting, out: &mut BytesMut) -> Result<(), CodecE
     })
 }
 
-/// Appends what became of an ask. Needs no writer: any thread may do it.
+/// Appends the outcome of an ask. This needs no [`FrameWriter`], so any thread may call it.
 pub(crate) fn append_reply(
     id: u64,
     result: &Result<Bytes, AskError>,
@@ -224,8 +223,8 @@ pub(crate) fn append_reply(
     })
 }
 
-/// As [`append_reply`] to replies that wait to be written, at most `bytes_max` of them. What cannot
-/// be sent is replaced by "unknown": a peer that asks and does not read must not fill our memory.
+/// Like [`append_reply`], but limits the pending replies to `bytes_max` bytes, so that a peer that
+/// asks without reading cannot fill our memory. A reply that cannot be sent becomes `Unknown`.
 pub(crate) fn append_reply_bounded(
     id: u64,
     result: Result<Bytes, AskError>,
@@ -245,22 +244,21 @@ pub(crate) fn append_reply_bounded(
     }
 }
 
-/// Kind and id of a reply.
+/// The size of a reply's kind and ID.
 const REPLY_OVERHEAD_BYTES_MAX: usize = 11;
 
-/// Makes bytes out of the frames of one stream.
+/// Encodes the frames of one stream.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     envelopes: EnvelopeWriter,
 }
 
 impl FrameWriter {
-    /// The writer of a new stream.
     pub(crate) fn new() -> Self {
         Self { envelopes: EnvelopeWriter::new() }
     }
 
-    /// Appends the frame with its length.
+    /// Appends the frame with its length prefix.
     pub(crate) fn append(&mut self, frame: &Frame, out: &mut BytesMut) -> Result<(), CodecError> {
         match frame {
             Frame::Reply { id, result } => append_reply(*id, result, out),
@@ -282,14 +280,14 @@ impl FrameWriter {
         }
     }
 
-    /// Appends a tell, or the ask of that id.
+    /// Appends an ask if there is an `id`, and a tell otherwise.
     pub(crate) fn append_envelope(
         &mut self,
         id: Option<u64>,
         envelope: &Envelope,
         out: &mut BytesMut,
     ) -> Result<(), CodecError> {
-        // Before any text takes a slot that the other side would not hear of.
+        // Check the size first. Otherwise a string could take a slot that the peer never learns of.
         let bytes = envelope.body.len() + FRAME_OVERHEAD_BYTES_MAX;
         if bytes > FRAME_BYTES_MAX {
             return Err(CodecError::TooLarge { bytes });
@@ -310,14 +308,14 @@ impl FrameWriter {
 }
 
 impl Frame {
-    /// The frame with its length, as the first of a stream.
+    /// Encodes the frame with its length prefix, as the first frame of a stream.
     pub(crate) fn to_bytes(&self) -> Result<Bytes, CodecError> {
         let mut out = BytesMut::new();
         FrameWriter::new().append(self, &mut out)?;
         Ok(out.freeze())
     }
 
-    /// The kind, for messages.
+    /// The name of the frame's kind, for error messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Hello(_) => "hello",
@@ -334,7 +332,7 @@ impl Frame {
     }
 }
 
-/// Makes frames out of bytes as they come.
+/// Decodes frames incrementally.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     buffer: BytesMut,
@@ -344,13 +342,13 @@ pub(crate) struct FrameReader {
 }
 
 impl FrameReader {
-    /// A reader that refuses frames above `bytes_max`.
+    /// Creates a reader that rejects frames larger than `bytes_max`.
     pub(crate) fn new(bytes_max: usize) -> Self {
         let envelopes = EnvelopeReader::default();
         Self { buffer: BytesMut::new(), bytes_max, out_of_step: false, envelopes }
     }
 
-    /// Takes the next bytes of the stream.
+    /// Buffers the next bytes of the stream.
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
         if !self.out_of_step {
             make_room(&mut self.buffer, bytes.len());
@@ -358,7 +356,7 @@ impl FrameReader {
         }
     }
 
-    /// The next frame, or `None` until more bytes come.
+    /// Returns the next frame, or `None` if more bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         if self.out_of_step {
             return Err(FrameError::OutOfStep);
@@ -371,17 +369,17 @@ impl FrameReader {
         read
     }
 
-    /// How many bytes have come of a frame that is not whole.
+    /// The number of buffered bytes of an incomplete frame.
     pub(crate) fn n_waiting(&self) -> usize {
         self.buffer.len()
     }
 
-    /// What has come after the last frame: the rest of the stream is no frames.
+    /// Returns the bytes after the last frame, for streams that continue with raw data.
     pub(crate) fn into_rest(self) -> Bytes {
         self.buffer.freeze()
     }
 
-    /// Checks that a stream that ended did so between two frames.
+    /// Checks that the stream ended on a frame boundary.
     pub(crate) fn finish(&self) -> Result<(), FrameError> {
         match self.buffer.len() {
             0 => Ok(()),
@@ -450,7 +448,7 @@ impl FrameReader {
     }
 }
 
-/// What can be wrong with the content of a frame.
+/// An error in the content of a frame.
 enum Either {
     Form(CompactError),
     Codec(CodecError),

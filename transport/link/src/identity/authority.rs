@@ -1,7 +1,7 @@
 //! The cluster's certificate authority.
 //!
-//! One self-signed ECDSA P-256 certificate signs every other directly; there are no intermediates.
-//! The leader holds the key (sealed in the replicated log); this type only uses it.
+//! One self-signed ECDSA P-256 certificate signs all others directly, without intermediates. The
+//! leader holds the key, which is sealed in the replicated log; this module only uses it.
 
 use std::time::Duration;
 
@@ -20,33 +20,33 @@ use super::credentials::is_certified;
 use super::pem_text::PemText;
 use super::{ClusterUuid, Credentials, Fingerprint, IdentityError, NodeKey, PeerName, Trust};
 
-/// How long an authority is valid. Rotation is an opcode that somebody has to run; ten years is
-/// longer than most clusters live. Shorter would stop clusters whose operator forgot, longer would
-/// keep a leaked key useful.
+/// The validity of a CA certificate. Rotation is an opcode that an operator has to run, and ten
+/// years is longer than most clusters live. A shorter time would stop clusters whose operator
+/// forgot to rotate; a longer time would keep a leaked key useful.
 pub const AUTHORITY_LIFETIME_DAYS: u64 = 3650;
 
-/// How long any other certificate is valid. They renew themselves after two thirds, so this bounds
-/// how long a node may be switched off and still come back by itself (four months at least).
-/// Shorter would force such nodes to join again, longer keeps a stolen key useful.
+/// The validity of all other certificates. They are renewed automatically after two thirds of it,
+/// so a node can be off for at least four months and still rejoin automatically. A shorter time
+/// would force such nodes to join again; a longer time would keep a stolen key useful.
 pub const LEAF_LIFETIME_DAYS: u64 = 365;
 
-/// How far back validity begins. Nodes compare with their own clock, which may be behind the
-/// leader's until time synchronisation has run. Less would refuse such nodes, more gains nothing.
+/// How far a certificate's validity is backdated. A node's clock may be behind the leader's until
+/// it has synchronized. A lower value would reject such nodes; a higher value gains nothing.
 pub const NOT_BEFORE_BACKDATE_HOURS: u64 = 24;
 
 const SERIAL_BYTES: usize = 16;
 
-/// First byte of a serial number that has a revision behind it. Keeps the number positive.
+/// The first byte of a serial number that contains a revision. It keeps the number positive.
 const SERIAL_MARK: u8 = 0x40;
 const REVISION_BYTES: usize = size_of::<u64>();
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// From when to when a certificate is valid, in seconds since 1970.
+/// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateLifetime {
-    /// First second.
+    /// The first second of validity.
     pub not_before_unix_s: u64,
-    /// Last second.
+    /// The last second of validity.
     pub not_after_unix_s: u64,
 }
 
@@ -67,13 +67,13 @@ impl CertificateLifetime {
         }
     }
 
-    /// When it was made: validity begins a little earlier.
+    /// When the certificate was issued. This is later than the start of its backdated validity.
     #[must_use]
     pub fn issued_unix_s(&self) -> u64 {
         self.not_before_unix_s.saturating_add(NOT_BEFORE_BACKDATE_HOURS * 3600)
     }
 
-    /// Whether two thirds of it are over.
+    /// Whether two thirds of the validity period have passed.
     #[must_use]
     pub fn is_renewal_due(&self, now_unix_s: u64) -> bool {
         let whole = self.not_after_unix_s.saturating_sub(self.not_before_unix_s);
@@ -81,13 +81,13 @@ impl CertificateLifetime {
     }
 }
 
-/// Until when a certificate in PEM is valid, in seconds since 1970; nothing if it cannot be read.
+/// Returns when a PEM certificate expires, in Unix seconds, or `None` if it cannot be parsed.
 #[must_use]
 pub fn valid_until(certificate_pem: &str) -> Option<u64> {
     lifetime_of(certificate_pem).map(|lifetime| lifetime.not_after_unix_s)
 }
 
-/// The lifetime of a certificate in PEM; nothing if it cannot be read.
+/// Returns the validity period of a PEM certificate, or `None` if it cannot be parsed.
 #[must_use]
 pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
     let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
@@ -95,14 +95,14 @@ pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
     Some(CertificateLifetime::of(&read))
 }
 
-/// From when on a certificate is valid, in seconds since 1970; nothing if it cannot be read.
+/// Returns when a DER certificate becomes valid, in Unix seconds, or `None` if it cannot be parsed.
 pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
     let (_, read) = X509Certificate::from_der(certificate_der).ok()?;
     Some(CertificateLifetime::of(&read).not_before_unix_s)
 }
 
-/// The revision of the cluster's state at which a certificate was issued, so that it can be revoked
-/// by a later one whatever clocks say. 0 where the certificate does not say.
+/// Returns the revision of the cluster state at which a certificate was issued, or 0 if it has
+/// none. Revocation compares revisions, so it does not depend on clocks.
 #[must_use]
 pub fn revision_of(certificate_der: &[u8]) -> u64 {
     let Ok((_, read)) = X509Certificate::from_der(certificate_der) else { return 0 };
@@ -115,7 +115,7 @@ pub fn revision_of(certificate_der: &[u8]) -> u64 {
     }
 }
 
-/// Signs certificates of one cluster.
+/// Signs the certificates of one cluster.
 pub struct CertificateAuthority {
     cluster: ClusterUuid,
     certificate: CertificateDer<'static>,
@@ -124,10 +124,10 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Makes a new authority, at the creation of a cluster or to rotate.
+    /// Creates a new CA, for a new cluster or for a rotation.
     ///
     /// # Errors
-    /// When there is no randomness.
+    /// [`IdentityError::Create`] if key generation or signing fails.
     pub fn create(cluster: ClusterUuid, now_unix_s: u64) -> Result<Self, IdentityError> {
         let create = |source| IdentityError::Create { what: "the cluster's authority", source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create)?;
@@ -137,19 +137,19 @@ impl CertificateAuthority {
         Ok(Self { cluster, certificate: certificate.der().clone(), key, revision: 0 })
     }
 
-    /// The same authority; what it issues says that it knows the cluster's state up to `revision`.
+    /// Sets the revision of the cluster state that is recorded in issued certificates.
     #[must_use]
     pub fn at_revision(self, revision: u64) -> Self {
         Self { revision, ..self }
     }
 
-    /// The cluster it speaks for.
+    /// The cluster that this CA belongs to.
     #[must_use]
     pub fn cluster(&self) -> ClusterUuid {
         self.cluster
     }
 
-    /// Its certificate in DER form.
+    /// The CA certificate in DER format.
     #[must_use]
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
@@ -161,18 +161,20 @@ impl CertificateAuthority {
         Fingerprint::of(&self.certificate)
     }
 
-    /// Trust in this authority alone.
+    /// Returns a trust store that contains only this CA.
     #[must_use]
     pub fn trust(&self) -> Trust {
         Trust { cluster: self.cluster, authorities: vec![self.certificate.clone()], retiring: None }
     }
 
-    /// Certifies the key of a request as `role` and `id` of this cluster. Nothing but the key is
-    /// taken from the request. Returns the chain, own certificate first.
+    /// Issues a certificate for `role` and `id` in this cluster. Only the key is taken from the
+    /// request. Returns the chain, leaf certificate first.
     ///
     /// # Errors
-    /// When the request is malformed, not signed by its key, for another kind of key, or the role
-    /// is none that certificates carry.
+    /// - [`IdentityError::Role`] if certificates cannot carry `role`.
+    /// - [`IdentityError::Request`] if the request is malformed or not signed by its key.
+    /// - [`IdentityError::RequestKey`] if the key is not ECDSA P-256.
+    /// - [`IdentityError::Create`] if signing fails.
     pub fn issue(
         &self,
         request_der: &[u8],
@@ -209,11 +211,11 @@ impl CertificateAuthority {
         Ok(vec![leaf.der().to_vec(), self.certificate.to_vec()])
     }
 
-    /// Certifies the key of another authority of the cluster, its successor. Who believes this one
-    /// believes the other's certificates through it.
+    /// Certifies the key of this CA's successor, so that peers that trust this CA also accept the
+    /// successor's certificates.
     ///
     /// # Errors
-    /// When signing fails.
+    /// [`IdentityError::Create`] if signing fails.
     pub fn cross_certify(
         &self,
         successor: &Self,
@@ -228,10 +230,10 @@ impl CertificateAuthority {
         Ok(cross.der().clone())
     }
 
-    /// Makes a key and certifies it at once: the first node, admins, readers.
+    /// Generates a key and issues its certificate, for the first node, admins and readers.
     ///
     /// # Errors
-    /// As [`NodeKey::generate`] and [`CertificateAuthority::issue`].
+    /// See [`NodeKey::generate`] and [`CertificateAuthority::issue`].
     pub fn issue_new(
         &self,
         role: Role,
@@ -242,17 +244,19 @@ impl CertificateAuthority {
         key.certified(self.issue(&key.request()?, role, id, now_unix_s)?)
     }
 
-    /// Certificate and key as text. It is the cluster's greatest secret.
+    /// Encodes the certificate and private key as PEM. This is the cluster's most sensitive secret.
     #[must_use]
     pub fn to_pem(&self) -> String {
         let key = PrivatePkcs8KeyDer::from(self.key.serialize_der());
         PemText { certificates: vec![self.certificate.clone()], key: Some(key) }.to_text()
     }
 
-    /// Reads what [`CertificateAuthority::to_pem`] wrote.
+    /// Parses the output of [`CertificateAuthority::to_pem`].
     ///
     /// # Errors
-    /// When the text lacks a part or is no authority of `cluster`.
+    /// - [`IdentityError::Certificate`] if a part is missing or it is not a CA of `cluster`.
+    /// - [`IdentityError::Create`] if the key is unusable.
+    /// - [`IdentityError::KeyMismatch`] if the key does not match the certificate.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason: String| IdentityError::Certificate { reason };
         let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
@@ -276,7 +280,7 @@ impl std::fmt::Debug for CertificateAuthority {
     }
 }
 
-/// Reads a certificate and checks that it says it is the authority of `cluster`.
+/// Parses a certificate and checks that it claims to be a CA of `cluster`.
 pub(super) fn check_authority(
     cluster: ClusterUuid,
     certificate_der: &[u8],
@@ -323,8 +327,8 @@ fn parameters(
     params
 }
 
-/// The revision, and a part from key and time, so that a renewed certificate of the same key has
-/// another number.
+/// Builds a serial number from the revision and a hash of key and time, so that a renewed
+/// certificate for the same key gets a different number.
 fn serial(key: &impl PublicKeyData, now_unix_s: u64, revision: u64) -> SerialNumber {
     let mut hash = Sha256::new();
     hash.update(key.der_bytes());

@@ -1,4 +1,4 @@
-//! A process's own side of an identity: its key, its certificate, and whom it trusts.
+//! A process's own identity: its key, its certificate and the CAs that it trusts.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +11,25 @@ use super::authority::{check_authority, revision_of};
 use super::pem_text::PemText;
 use super::{CertificateLifetime, ClusterUuid, Fingerprint, IdentityError, PeerName, peer_name_of};
 
-/// A fresh key without a certificate: what a joining node has before it is admitted.
+/// A new key without a certificate, which a joining node has before it is admitted.
 pub struct NodeKey(KeyPair);
 
 impl NodeKey {
-    /// Makes an ECDSA P-256 key from the operating system's randomness.
+    /// Generates an ECDSA P-256 key from the operating system's random source.
     ///
     /// # Errors
-    /// When there is no randomness.
+    /// [`IdentityError::Create`] if the random source fails.
     pub fn generate() -> Result<Self, IdentityError> {
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map(Self)
             .map_err(|source| IdentityError::Create { what: "a key", source })
     }
 
-    /// The certificate request (DER, PKCS#10). It carries the public key and proof of having the
-    /// private one; who the holder will be is decided by the issuer alone.
+    /// Creates a certificate request (DER, PKCS#10). It contains only the public key and proof of
+    /// possession of the private key; the issuer alone decides the subject.
     ///
     /// # Errors
-    /// When signing fails.
+    /// [`IdentityError::Create`] if signing fails.
     pub fn request(&self) -> Result<Vec<u8>, IdentityError> {
         CertificateParams::default()
             .serialize_request(&self.0)
@@ -37,10 +37,12 @@ impl NodeKey {
             .map_err(|source| IdentityError::Create { what: "a certificate request", source })
     }
 
-    /// Joins the key with the chain that the authority issued for it.
+    /// Combines the key with the chain that the CA issued for it.
     ///
     /// # Errors
-    /// When the chain is empty, names nobody, or is for another key.
+    /// - [`IdentityError::Certificate`] if the chain is empty or unreadable.
+    /// - [`IdentityError::Name`] if the certificate has no valid peer name.
+    /// - [`IdentityError::KeyMismatch`] if the certificate is for another key.
     pub fn certified(&self, chain: Vec<Vec<u8>>) -> Result<Credentials, IdentityError> {
         let chain = chain.into_iter().map(CertificateDer::from).collect();
         Credentials::new(chain, self.0.serialize_der().into())
@@ -53,7 +55,7 @@ impl std::fmt::Debug for NodeKey {
     }
 }
 
-/// A key with its certificate chain, the authority's certificate last.
+/// A private key with its certificate chain. The CA certificate comes last.
 pub struct Credentials {
     name: PeerName,
     lifetime: CertificateLifetime,
@@ -79,25 +81,25 @@ impl Credentials {
         Ok(Self { name, lifetime, chain, key })
     }
 
-    /// Who they say the holder is.
+    /// The identity that the certificate names.
     #[must_use]
     pub fn name(&self) -> PeerName {
         self.name
     }
 
-    /// From when to when they are valid, and when to renew them.
+    /// The validity period, which also determines when to renew.
     #[must_use]
     pub fn lifetime(&self) -> CertificateLifetime {
         self.lifetime
     }
 
-    /// The revision of the cluster's state at which they were issued.
+    /// The revision of the cluster state at which the certificate was issued.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.chain.first().map_or(0, |own| revision_of(own))
     }
 
-    /// The chain in DER form, own certificate first, the authority's last.
+    /// The chain in DER format, from the leaf to the CA certificate.
     #[must_use]
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
@@ -107,16 +109,17 @@ impl Credentials {
         self.key.clone_key()
     }
 
-    /// Certificates and key as one text, so that they are always replaced together.
+    /// Encodes the certificates and key as one PEM text, so that they are always replaced together.
     #[must_use]
     pub fn to_pem(&self) -> String {
         PemText { certificates: self.chain.clone(), key: Some(self.key()) }.to_text()
     }
 
-    /// Reads what [`Credentials::to_pem`] wrote.
+    /// Parses the output of [`Credentials::to_pem`].
     ///
     /// # Errors
-    /// When the text lacks a part, or the parts do not belong together.
+    /// [`IdentityError::Certificate`] if a part is missing or malformed,
+    /// [`IdentityError::KeyMismatch`] if the key does not match the certificate.
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason| IdentityError::Certificate { reason };
         let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
@@ -142,32 +145,32 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// The cluster's authorities. More than one while they are being rotated.
+/// The trusted CAs of a cluster. There is more than one during a rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trust {
-    /// The cluster that they speak for.
+    /// The cluster that the CAs belong to.
     pub cluster: ClusterUuid,
-    /// Their certificates.
+    /// The CA certificates.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// An authority that is believed of some nodes, and only to renew. Not kept on disk: it is
-    /// known to whoever holds the log.
+    /// An old CA that is trusted only for certain nodes, and only for renewal. It is not stored on
+    /// disk, because Raft members know it from the log.
     pub retiring: Option<Retiring>,
 }
 
-/// An authority that was replaced while nodes were off.
+/// A CA that was replaced while some nodes were off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retiring {
-    /// Its certificate.
+    /// The old CA certificate.
     pub authority: CertificateDer<'static>,
-    /// The nodes whose certificates are still of it.
+    /// The nodes that still have certificates from this CA.
     pub nodes: BTreeSet<NodeId>,
 }
 
 impl Trust {
-    /// The same, and of these nodes also the authority with that certificate (PEM).
+    /// Additionally trusts the CA in `authority_pem`, but only for `nodes`.
     ///
     /// # Errors
-    /// When it is not one authority of the cluster.
+    /// [`IdentityError::Certificate`] if `authority_pem` is not a CA of the cluster.
     pub fn with_retiring(
         self,
         authority_pem: &str,
@@ -178,36 +181,37 @@ impl Trust {
         Ok(Self { retiring, ..self })
     }
 
-    /// Trust in that one of the authorities alone; `None` if it is not among them.
+    /// Keeps only the CA with this fingerprint. Returns `None` if that CA is not trusted.
     #[must_use]
     pub fn only(mut self, authority: Fingerprint) -> Option<Self> {
         self.authorities.retain(|der| Fingerprint::of(der) == authority);
         (!self.authorities.is_empty()).then_some(self)
     }
 
-    /// Fingerprints of the authorities, in order.
+    /// The fingerprints of the CAs, in order.
     #[must_use]
     pub fn fingerprints(&self) -> Vec<Fingerprint> {
         self.authorities.iter().map(|der| Fingerprint::of(der)).collect()
     }
 
-    /// Trust in the authority that `credentials` carry.
+    /// Trusts the CA at the end of the chain of `credentials`.
     #[must_use]
     pub fn of(credentials: &Credentials) -> Self {
         let authorities = credentials.chain.last().cloned().into_iter().collect();
         Self { cluster: credentials.name.cluster, authorities, retiring: None }
     }
 
-    /// The certificates as text.
+    /// Encodes the CA certificates as PEM.
     #[must_use]
     pub fn to_pem(&self) -> String {
         PemText { certificates: self.authorities.clone(), key: None }.to_text()
     }
 
-    /// Reads what [`Trust::to_pem`] wrote.
+    /// Parses the output of [`Trust::to_pem`].
     ///
     /// # Errors
-    /// When there is no certificate, or one is not an authority of `cluster`.
+    /// [`IdentityError::Certificate`] unless the text consists only of CA certificates of `cluster`
+    /// and has at least one.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason: String| IdentityError::Certificate { reason };
         let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
@@ -221,7 +225,7 @@ impl Trust {
     }
 }
 
-/// Roles that a certificate may carry.
+/// Whether a certificate may carry `role`.
 pub(super) fn is_certified(role: Role) -> bool {
     Role::from_certificate(role.as_str()).is_some()
 }

@@ -1,9 +1,9 @@
-//! Where identities live on disk.
+//! On-disk storage for keys and certificates.
 //!
-//! One directory (mode 0700, or 0711 where others reach a socket in it), one file per thing (mode
-//! 0600), each replaced as a whole: a reader after a crash finds the old file or the new one. A key
-//! and its certificate share a file, so they cannot part. The calls block for as long as the disk
-//! takes; async callers use a blocking pool.
+//! The directory has mode 0700, or 0711 if other users need to reach a socket in it. Each file has
+//! mode 0600 and is replaced atomically, so after a crash a reader finds either the old or the new
+//! version. A key shares its file with its certificate, so the two always match. All calls block on
+//! disk I/O; async callers use a blocking pool.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -20,8 +20,8 @@ use super::{CertificateAuthority, ClusterKey, ClusterUuid, Credentials, Identity
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 const GROUP_AND_OTHERS: u32 = 0o077;
-/// What others may not do with the directory. They may pass through it, to the daemon's socket:
-/// every file is closed to them by itself.
+/// The permission bits that the directory must not have. Other users may traverse it to reach the
+/// daemon's socket, because each file is protected by its own mode.
 const DIR_OPEN: u32 = 0o066;
 
 const AUTHORITY_FILE: &str = "authority.pem";
@@ -33,8 +33,8 @@ const TEMPORARY_SUFFIX: &str = ".new";
 const RESET_KEY_BYTES: usize = 64;
 const CONNECTION_ID_KEY_BYTES: usize = 8;
 
-/// The two secrets by which peers notice a restart at once: with the reset key alone, or the
-/// connection-id key alone, they wait for a timer instead. So both outlive the process.
+/// QUIC's stateless reset key and connection ID key. Peers detect a restart immediately only if
+/// both keys are unchanged, and otherwise wait for a timeout. Both are therefore stored on disk.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EndpointKeys {
     pub(crate) reset: [u8; RESET_KEY_BYTES],
@@ -42,10 +42,10 @@ pub struct EndpointKeys {
 }
 
 impl EndpointKeys {
-    /// Makes both from the operating system's randomness.
+    /// Generates both keys from the operating system's random source.
     ///
     /// # Errors
-    /// When there is none.
+    /// [`IdentityError::Randomness`] if the random source fails.
     pub fn generate() -> Result<Self, IdentityError> {
         let source = rustls::crypto::ring::default_provider().secure_random;
         let mut keys =
@@ -77,7 +77,7 @@ impl std::fmt::Debug for EndpointKeys {
     }
 }
 
-/// What is wrong with the text of a file of keys.
+/// An error in the content of a key file.
 #[derive(Debug, thiserror::Error)]
 enum KeyFileError {
     #[error("not lines of a generation and a key")]
@@ -96,15 +96,16 @@ fn parse_cluster_keys(text: &str) -> Result<BTreeMap<u64, ClusterKey>, KeyFileEr
     text.lines().map(|line| cluster_key_line(line).ok_or(KeyFileError::NotClusterKeys)).collect()
 }
 
-/// A directory of identities.
+/// A directory that stores keys and certificates.
 #[derive(Clone, Debug)]
 pub struct IdentityDir(PathBuf);
 
 impl IdentityDir {
-    /// Opens the directory and makes it where it is missing.
+    /// Opens the directory, and creates it if it does not exist.
     ///
     /// # Errors
-    /// When it cannot be made, or others may enter it.
+    /// [`IdentityError::File`] if it cannot be created, [`IdentityError::OpenToOthers`] if other
+    /// users can read or write it.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, IdentityError> {
         let path = path.into();
         let fail = |action, source| IdentityError::File { action, path: path.clone(), source };
@@ -118,58 +119,59 @@ impl IdentityDir {
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Stores credentials under their role; a node's and a candidate's share one place, because a
-    /// node is one or the other.
+    /// Stores credentials in the file for their role. Nodes and master candidates use the same
+    /// file, because a node has only one of these roles.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// [`IdentityError::File`] if the file cannot be written.
     pub fn save_credentials(&self, credentials: &Credentials) -> Result<(), IdentityError> {
         self.write(credentials_file(credentials.name().role), &credentials.to_pem())
     }
 
-    /// The stored credentials of a role, if there are any.
+    /// Loads the credentials for `role`, if there are any.
     ///
     /// # Errors
-    /// When the file cannot be read, is damaged, or is readable by others.
+    /// [`IdentityError::File`] if the file cannot be read, [`IdentityError::Damaged`] if it is
+    /// invalid, [`IdentityError::OpenToOthers`] if other users can access it.
     pub fn load_credentials(&self, role: Role) -> Result<Option<Credentials>, IdentityError> {
         let file = credentials_file(role);
         self.load(file, Credentials::from_pem)
     }
 
-    /// Stores whom to trust.
+    /// Stores the trusted CA certificates.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// [`IdentityError::File`] if the file cannot be written.
     pub fn save_trust(&self, trust: &Trust) -> Result<(), IdentityError> {
         self.write(TRUST_FILE, &trust.to_pem())
     }
 
-    /// The stored trust, if there is any.
+    /// Loads the trusted CA certificates, if there are any.
     ///
     /// # Errors
-    /// When the file cannot be read, is damaged, or speaks for another cluster.
+    /// As for [`Self::load_credentials`]. A file from another cluster counts as damaged.
     pub fn load_trust(&self, cluster: ClusterUuid) -> Result<Option<Trust>, IdentityError> {
         self.load(TRUST_FILE, |text| Trust::from_pem(cluster, text))
     }
 
-    /// Stores the authority with its key.
+    /// Stores the CA with its private key.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// [`IdentityError::File`] if the file cannot be written.
     pub fn save_authority(&self, authority: &CertificateAuthority) -> Result<(), IdentityError> {
         self.write(AUTHORITY_FILE, &authority.to_pem())
     }
 
-    /// The stored authority, if there is one.
+    /// Loads the CA, if there is one.
     ///
     /// # Errors
-    /// When the file cannot be read, is damaged, or speaks for another cluster.
+    /// As for [`Self::load_credentials`]. A file from another cluster counts as damaged.
     pub fn load_authority(
         &self,
         cluster: ClusterUuid,
@@ -177,18 +179,18 @@ impl IdentityDir {
         self.load(AUTHORITY_FILE, |text| CertificateAuthority::from_pem(cluster, text))
     }
 
-    /// Removes the authority: this node is no candidate any more.
+    /// Removes the CA, for a node that is no longer a master candidate.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// [`IdentityError::File`] if the file cannot be removed.
     pub fn remove_authority(&self) -> Result<(), IdentityError> {
         self.remove(AUTHORITY_FILE).and_then(|()| self.sync())
     }
 
-    /// Stores the cluster keys that this candidate holds, by generation.
+    /// Stores this master candidate's cluster keys, by generation.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// [`IdentityError::File`] if the file cannot be written.
     pub fn save_cluster_keys(&self, keys: &BTreeMap<u64, ClusterKey>) -> Result<(), IdentityError> {
         let line = |(generation, key): (&u64, &ClusterKey)| {
             format!("generation {generation} {}\n", key.to_hex())
@@ -196,10 +198,11 @@ impl IdentityDir {
         self.write(CLUSTER_KEY_FILE, &keys.iter().map(line).collect::<String>())
     }
 
-    /// Stores cluster keys that were read from a copy of their file.
+    /// Imports the cluster keys from a copy of their file.
     ///
     /// # Errors
-    /// When they are none, or the disk refuses.
+    /// [`IdentityError::Damaged`] if the copy is empty or invalid, [`IdentityError::File`] if
+    /// reading or writing fails.
     pub fn take_cluster_keys(&self, copy: &Path) -> Result<(), IdentityError> {
         let text = std::fs::read_to_string(copy).map_err(|source| IdentityError::File {
             action: "read",
@@ -213,19 +216,20 @@ impl IdentityDir {
         self.save_cluster_keys(&keys)
     }
 
-    /// The stored cluster keys; none if there is no file.
+    /// Loads the cluster keys. The map is empty if the file does not exist.
     ///
     /// # Errors
-    /// When the file cannot be read, is damaged, or is readable by others.
+    /// As for [`Self::load_credentials`].
     pub fn load_cluster_keys(&self) -> Result<BTreeMap<u64, ClusterKey>, IdentityError> {
         let keys = self.load(CLUSTER_KEY_FILE, parse_cluster_keys)?;
         Ok(keys.unwrap_or_default())
     }
 
-    /// The stored keys of the endpoint; made and stored at the first call.
+    /// Loads the endpoint keys. The first call generates and stores them.
     ///
     /// # Errors
-    /// When the file cannot be read or written, or is damaged.
+    /// As for [`Self::load_credentials`] and [`EndpointKeys::generate`], and
+    /// [`IdentityError::File`] if the file cannot be written.
     pub fn endpoint_keys(&self) -> Result<EndpointKeys, IdentityError> {
         let stored = self.load(ENDPOINT_KEYS_FILE, |text| {
             EndpointKeys::from_text(text).ok_or(KeyFileError::NotEndpointKeys)
@@ -262,7 +266,7 @@ impl IdentityDir {
         let path = self.0.join(file);
         let temporary = self.0.join(format!("{file}{TEMPORARY_SUFFIX}"));
         let fail = |action, source| IdentityError::File { action, path: path.clone(), source };
-        // A leftover of a crash may have other permissions; `mode` applies only to new files.
+        // A leftover from a crash may have other permissions, and `mode` only affects new files.
         match std::fs::remove_file(&temporary) {
             Ok(()) => {}
             Err(source) if source.kind() == ErrorKind::NotFound => {}
@@ -280,11 +284,11 @@ impl IdentityDir {
         self.sync()
     }
 
-    /// Removes every key: whoever has left a cluster must not speak for it any more. Done again, it
-    /// changes nothing.
+    /// Removes all keys, so that a node that has left the cluster can no longer authenticate as a
+    /// member. Idempotent.
     ///
     /// # Errors
-    /// When a file cannot be removed.
+    /// [`IdentityError::File`] if a file cannot be removed.
     pub fn destroy_keys(&self) -> Result<(), IdentityError> {
         let credentials =
             [Role::Node, Role::Admin, Role::Reader, Role::Console].map(credentials_file);
@@ -293,10 +297,10 @@ impl IdentityDir {
         self.sync()
     }
 
-    /// Removes a certificate and its key, if they are there.
+    /// Removes the certificate and key for `role`, if they exist.
     ///
     /// # Errors
-    /// When the file cannot be removed.
+    /// [`IdentityError::File`] if the file cannot be removed.
     pub fn remove_credentials(&self, role: Role) -> Result<(), IdentityError> {
         self.remove(credentials_file(role)).and_then(|()| self.sync())
     }
@@ -311,7 +315,7 @@ impl IdentityDir {
         }
     }
 
-    /// Makes a rename or removal last.
+    /// Makes a rename or removal durable.
     fn sync(&self) -> Result<(), IdentityError> {
         File::open(&self.0).and_then(|dir| dir.sync_all()).map_err(|source| IdentityError::File {
             action: "flush",

@@ -1,11 +1,12 @@
-//! Identities: who a process is, proven by a certificate of its cluster's authority.
+//! Process identities, proven by certificates from the cluster's certificate authority (CA).
 //!
-//! It owns the authority ([`CertificateAuthority`]), names in certificates ([`PeerName`]), a
-//! process's own keys ([`NodeKey`], [`Credentials`]), join tokens and their place on disk
-//! ([`IdentityDir`]). The link proves identities with it, the daemon creates and renews them.
-//! Deliberately absent: who may join and how long a token lives (the master decides), any clock
-//! (the caller passes the time), and revocation (a certificate says when it was issued; the
-//! configuration says what is revoked).
+//! This module contains the CA ([`CertificateAuthority`]), the names in certificates
+//! ([`PeerName`]), a process's own keys ([`NodeKey`], [`Credentials`]), join tokens, and the
+//! directory that stores keys and certificates ([`IdentityDir`]). The link uses identities to
+//! authenticate peers; the daemon creates and renews them.
+//!
+//! Policy lives elsewhere. The master decides who may join and how long a token is valid, and the
+//! cluster configuration lists revoked certificates. Callers pass in the current time.
 
 mod authority;
 mod credentials;
@@ -33,7 +34,7 @@ pub use token::{Door, JoinToken, JoinTokenError};
 pub struct Fingerprint(pub [u8; 32]);
 
 impl Fingerprint {
-    /// The fingerprint of a certificate.
+    /// Computes the fingerprint of a DER-encoded certificate.
     #[must_use]
     pub fn of(certificate_der: &[u8]) -> Self {
         use sha2::{Digest, Sha256};
@@ -44,7 +45,7 @@ impl Fingerprint {
 impl std::str::FromStr for Fingerprint {
     type Err = IdentityError;
 
-    /// Reads what `Display` writes.
+    /// Parses the hex string that `Display` writes.
     fn from_str(text: &str) -> Result<Self, IdentityError> {
         let bytes = token::from_hex(text).and_then(|bytes| bytes.try_into().ok());
         bytes.map(Self).ok_or_else(|| IdentityError::Certificate {
@@ -65,37 +66,37 @@ impl std::fmt::Debug for Fingerprint {
     }
 }
 
-/// What went wrong with a key, a certificate or its file.
+/// An error with a key, a certificate or one of their files.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// Keys or certificates could not be made.
+    /// A key or certificate could not be generated.
     #[error("cannot create {what}")]
     Create {
-        /// What was being made.
+        /// The object that was being created.
         what: &'static str,
-        /// What the library said.
+        /// The error from `rcgen`.
         #[source]
         source: rcgen::Error,
     },
-    /// The operating system gave no randomness.
+    /// The operating system's random number generator failed.
     #[error("no randomness from the operating system")]
     Randomness,
     /// A certificate request is malformed or not signed by its own key.
     #[error("certificate request is not valid")]
     Request(#[source] rcgen::Error),
-    /// A certificate request for another kind of key.
+    /// A certificate request is for an unsupported key type.
     #[error("certificate request is not for an ECDSA P-256 key")]
     RequestKey,
-    /// Certificates are not issued for that.
+    /// The role cannot appear in a certificate.
     #[error("no certificate can be issued for role {role}")]
     Role {
-        /// The role asked for.
+        /// The requested role.
         role: gantry_wire::Role,
     },
-    /// A certificate that is not one of ours.
+    /// The certificate is not a valid Gantry certificate.
     #[error("certificate is not valid: {reason}")]
     Certificate {
-        /// Which rule it breaks.
+        /// The rule that the certificate violates.
         reason: String,
     },
     /// A certificate that does not belong to the key.
@@ -104,37 +105,37 @@ pub enum IdentityError {
     /// A name that is not `gantry://<cluster>/<role>/<id>`.
     #[error("not a gantry name: {name:?}")]
     Name {
-        /// The text, cut.
+        /// The rejected name, truncated.
         name: String,
     },
     /// A file could not be read or written.
     #[error("cannot {action} {}", path.display())]
     File {
-        /// What was attempted.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A file or directory of keys that others can read.
+    /// Other users can read a key file or the key directory.
     #[error(
         "{} has mode {mode:04o}, which lets others read keys; it must be {wanted:04o}",
         path.display()
     )]
     OpenToOthers {
-        /// The path concerned.
+        /// The file or directory.
         path: PathBuf,
-        /// Its mode.
+        /// The actual permission bits.
         mode: u32,
-        /// What it should be.
+        /// The required permission bits.
         wanted: u32,
     },
-    /// A file does not contain what it should.
+    /// A file has invalid contents.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
-        /// Which file.
+        /// The damaged file.
         path: PathBuf,
         /// What is missing or wrong.
         reason: String,
@@ -142,7 +143,7 @@ pub enum IdentityError {
 }
 
 impl IdentityError {
-    /// Whether keys or certificates are gone, so that only new ones help.
+    /// Whether keys or certificates are missing or corrupt, so that they must be replaced.
     #[must_use]
     pub fn is_loss(&self) -> bool {
         match self {

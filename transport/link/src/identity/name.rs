@@ -9,10 +9,10 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::IdentityError;
 
-/// Longest piece of a bad name that is repeated in an error.
+/// Maximum number of characters of an invalid name that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 120;
 
-/// A cluster, for its whole life, whatever its name.
+/// Identifies a cluster. It never changes, even if the cluster is renamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterUuid(pub Uuid);
@@ -23,10 +23,10 @@ impl std::fmt::Display for ClusterUuid {
     }
 }
 
-/// Who a certificate says its holder is. `Display` and `FromStr` are the URI.
+/// The identity in a certificate. `Display` and `FromStr` use the URI form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerName {
-    /// The cluster that issued it.
+    /// The cluster that issued the certificate.
     pub cluster: ClusterUuid,
     /// What the holder may do. Never [`Role::Joiner`] or [`Role::Lapsed`].
     pub role: Role,
@@ -41,7 +41,7 @@ impl PeerName {
         matches!(self.role, Role::Node | Role::Candidate)
     }
 
-    /// The id as the transport names nodes.
+    /// The id as a [`NodeId`].
     #[must_use]
     pub fn node(&self) -> NodeId {
         NodeId(self.id)
@@ -70,14 +70,16 @@ fn parse(name: &str) -> Option<PeerName> {
     let role = Role::from_certificate(parts.next()?)?;
     let id = parts.next()?.parse().ok()?;
     let parsed = PeerName { cluster, role, id };
-    // One spelling only: two texts for one name would be two identities to whoever compares text.
+    // Accept only the canonical spelling: code that compares strings would treat two spellings of
+    // a name as two identities.
     (parts.next().is_none() && parsed.to_string() == name).then_some(parsed)
 }
 
-/// The name in a certificate. Says nothing about whether the certificate is genuine.
+/// Reads the name from a certificate, without verifying the certificate.
 ///
 /// # Errors
-/// When the certificate cannot be read, or its only alternative name is not one of ours.
+/// [`IdentityError::Certificate`] if the certificate cannot be parsed or does not have exactly one
+/// URI as its alternative name; [`IdentityError::Name`] if that URI is not a Gantry name.
 pub fn peer_name_of(certificate_der: &[u8]) -> Result<PeerName, IdentityError> {
     let refuse = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
     let (_, certificate) =

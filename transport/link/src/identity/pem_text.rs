@@ -1,11 +1,11 @@
-//! PEM: keys and certificates as text.
+//! PEM encoding of keys and certificates.
 
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 
-/// Why a text is not a [`PemText`].
+/// An error from [`PemText::parse`].
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PemError {
     #[error("not PEM")]
@@ -16,7 +16,7 @@ pub(super) enum PemError {
     UnexpectedBlock { tag: String },
 }
 
-/// What a PEM file of ours may hold.
+/// The contents of a PEM file: certificates and at most one private key.
 #[derive(Default)]
 pub(super) struct PemText {
     pub(super) certificates: Vec<CertificateDer<'static>>,
@@ -24,7 +24,7 @@ pub(super) struct PemText {
 }
 
 impl PemText {
-    /// Reads every block.
+    /// Parses all blocks. Blocks other than certificates and one private key are errors.
     pub(super) fn parse(text: &str) -> Result<Self, PemError> {
         let mut parsed = Self::default();
         for block in pem::parse_many(text).map_err(|_| PemError::NotPem)? {
@@ -38,7 +38,7 @@ impl PemText {
         Ok(parsed)
     }
 
-    /// The text: certificates first, as most tools expect.
+    /// Encodes the certificates and then the key, the order that most tools expect.
     pub(super) fn to_text(&self) -> String {
         let mut blocks: Vec<pem::Pem> =
             self.certificates.iter().map(|der| pem::Pem::new(CERTIFICATE, der.as_ref())).collect();

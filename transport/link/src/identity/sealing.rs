@@ -1,62 +1,64 @@
-//! The cluster key: what seals the secrets that the replicated log carries.
+//! The cluster key, which seals (encrypts) the secrets in the replicated log.
 //!
-//! Thirty-two random bytes with a generation number. They are in a file of each full candidate
-//! ([`IdentityDir`](super::IdentityDir)), never in the log and never in a view. This module seals
-//! and opens; what is sealed, where it is kept and when there is another key is decided elsewhere.
-//! ChaCha20-Poly1305: one key seals a few secrets, each with a random nonce of 96 bits.
+//! The key is 32 random bytes with a generation number. Each full candidate stores it in a file
+//! ([`IdentityDir`](super::IdentityDir)); it never appears in the log or in a view. This module
+//! only seals and opens. Callers decide what to seal, where to store it and when to rotate the key.
+//!
+//! The cipher is ChaCha20-Poly1305. A key seals few secrets, so random 96-bit nonces are safe.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use subtle::ConstantTimeEq;
 
 use super::token::from_hex;
 
-/// Bytes of a cluster key.
+/// Length of a cluster key in bytes.
 pub const CLUSTER_KEY_BYTES: usize = 32;
 
-/// Bytes of a nonce.
+/// Length of a nonce in bytes.
 pub const NONCE_BYTES: usize = 12;
 
-/// A cluster key. It prints as nothing.
+/// A cluster key. `Debug` hides the key material.
 #[derive(Clone)]
 pub struct ClusterKey([u8; CLUSTER_KEY_BYTES]);
 
 /// Why a secret could not be sealed or opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// The bytes are no key, or no nonce, of ours.
+    /// The key or nonce has the wrong length.
     #[error("not a key or nonce of the right length")]
     Length,
-    /// Sealed with another key, for another place, or damaged. AEAD does not say which.
+    /// The key or the associated data is wrong, or the ciphertext is corrupt. AEAD cannot tell
+    /// these cases apart.
     #[error("sealed with another key, for another purpose, or damaged")]
     Refused,
 }
 
 impl ClusterKey {
-    /// A key from random bytes, which must come from a source fit for keys.
+    /// Creates a key. `bytes` must come from a cryptographically secure source.
     #[must_use]
     pub fn new(bytes: [u8; CLUSTER_KEY_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// A key that was handed over.
+    /// Creates a key from a slice, such as one received from another node.
     ///
     /// # Errors
-    /// When there are more or fewer bytes than a key has.
+    /// [`SealError::Length`] if the slice is not [`CLUSTER_KEY_BYTES`] long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SealError> {
         bytes.try_into().map(Self).map_err(|_| SealError::Length)
     }
 
-    /// Its bytes: for its file, and for another full candidate.
+    /// The key material, for saving it to a file or sending it to another full candidate.
     #[must_use]
     pub fn bytes(&self) -> &[u8; CLUSTER_KEY_BYTES] {
         &self.0
     }
 
-    /// Seals. `place` says what it is and where it belongs; opening needs the same. A `nonce` must
-    /// never be used twice with one key.
+    /// Encrypts `secret`. `associated_data` identifies the secret and its purpose; opening requires
+    /// the same value. Never use a `nonce` twice with one key.
     ///
     /// # Errors
-    /// When the secret is longer than the algorithm can seal (256 GiB).
+    /// [`SealError::Refused`] if the secret exceeds the algorithm's limit of 256 GiB.
     pub fn seal(
         &self,
         nonce: [u8; NONCE_BYTES],
@@ -71,10 +73,11 @@ impl ClusterKey {
         Ok(sealed)
     }
 
-    /// Opens what [`ClusterKey::seal`] made for the same place.
+    /// Decrypts the output of [`ClusterKey::seal`].
     ///
     /// # Errors
-    /// When it is not that.
+    /// [`SealError::Length`] if the nonce has the wrong length; [`SealError::Refused`] if the key,
+    /// nonce or associated data differs, or the ciphertext is corrupt.
     pub fn open(&self, nonce: &[u8], place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Length)?;
         let mut opened = sealed.to_vec();

@@ -1,4 +1,4 @@
-//! Join tokens: what an operator carries from the cluster to a new node.
+//! Join tokens, which an operator copies from the cluster to a new node.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use super::Fingerprint;
 
-/// Most doors in a token: three nodes with two addresses each, and some more. Lower leaves out
-/// nodes that could help, higher only makes the text longer.
+/// Maximum number of endpoints in a token: three nodes with two addresses each, plus a margin. A
+/// lower limit omits usable nodes; a higher one only makes the token longer.
 const DOORS_MAX: usize = 8;
 
 const PREFIX: &str = "gantry-join-1.";
@@ -20,47 +20,47 @@ const CHECKSUM_BYTES: usize = 4;
 const V4: u8 = 4;
 const V6: u8 = 6;
 
-/// A master candidate that may be shown the secret of a token, and where it listens.
+/// A master candidate to which a joining node may present its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Door {
-    /// The candidate. The same address may belong to another node when the token is used.
+    /// The candidate's id. The address may belong to another node by the time the token is used.
     pub node: NodeId,
-    /// One of its addresses.
+    /// One of the candidate's addresses.
     pub addr: SocketAddr,
 }
 
-/// Admits one node: which authority to trust, the secret to show, and whom to ask.
+/// Lets one node join: names the CA to trust, the secret to present and the nodes to contact.
 ///
-/// The text is `gantry-join-1.` and hexadecimal digits with a checksum, so that a token cut short
-/// while pasting is recognised as that. It is a secret: `Debug` does not show it.
+/// The text form is `gantry-join-1.` followed by hex digits. A checksum detects a token that was
+/// truncated while pasting. `Debug` hides the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// The authority whose certificate a door must show.
+    /// The fingerprint of the CA certificate that an endpoint must present.
     pub authority: Fingerprint,
-    /// Whom to ask, best first.
+    /// The endpoints to contact, in order of preference.
     pub doors: Vec<Door>,
     secret: [u8; SECRET_BYTES],
 }
 
-/// What is wrong with the text of a token.
+/// An error from creating or parsing a [`JoinToken`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinTokenError {
-    /// Another kind of text, or a later kind of token.
+    /// The text is not a join token, or it uses a newer format.
     #[error("join token does not start with {PREFIX:?}")]
     Prefix,
     /// Characters are missing or changed.
     #[error("join token is incomplete or mistyped")]
     Damaged,
-    /// No door, or more than tokens may have.
+    /// The token has no endpoints, or too many.
     #[error("join token must have 1 to {DOORS_MAX} addresses")]
     Doors,
 }
 
 impl JoinToken {
-    /// Makes a token. `secret` must come from a source fit for keys.
+    /// Creates a token. `secret` must come from a cryptographically secure source.
     ///
     /// # Errors
-    /// When there is no door, or too many.
+    /// [`JoinTokenError::Doors`] if there are no endpoints or more than eight.
     pub fn new(
         authority: Fingerprint,
         secret: [u8; SECRET_BYTES],
@@ -72,21 +72,20 @@ impl JoinToken {
         Ok(Self { authority, doors, secret })
     }
 
-    /// The secret, to be shown to the doors and to nobody else.
+    /// The secret. Send it only to the token's endpoints.
     #[must_use]
     pub fn secret(&self) -> &[u8; SECRET_BYTES] {
         &self.secret
     }
 
-    /// What the cluster stores in place of the secret. The secret has 256 random bits, so a plain
-    /// hash cannot be searched.
+    /// The hash that the cluster stores instead of the secret. The secret has 256 random bits, so
+    /// an unsalted hash cannot be brute-forced.
     #[must_use]
     pub fn secret_hash(&self) -> [u8; 32] {
         Sha256::digest(self.secret).into()
     }
 
-    /// Whether `secret`, as shown by a joiner, is the one that was stored as `hash`. Takes the same
-    /// time whatever the difference.
+    /// Whether the `secret` from a joiner matches the stored `hash`. Compares in constant time.
     #[must_use]
     pub fn secret_matches(secret: &[u8], hash: &[u8; 32]) -> bool {
         let shown: [u8; 32] = Sha256::digest(secret).into();
@@ -151,6 +150,7 @@ impl FromStr for JoinToken {
     }
 }
 
+/// A cursor over the unread bytes of a token.
 struct Rest<'a>(&'a [u8]);
 
 impl Rest<'_> {

@@ -1,4 +1,4 @@
-//! A command's side: one connection to the daemon of this machine.
+//! The client side of the local link: a command's connection to the daemon on this machine.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,43 +23,43 @@ use crate::frame::{FRAME_BYTES_MAX, Frame, FrameReader, FrameWriter, UNPROVEN_FR
 use crate::hello::{Hello, HelloReply, PROTOCOL_VERSIONS, derived_node_id};
 use crate::limits::{ASKS_PER_PEER_MAX, READ_CHUNK_BYTES, SEND_QUEUE_BYTES_MAX};
 
-/// Why there is no connection to the daemon of this machine.
+/// An error from connecting to the local daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalDialError {
-    /// Nobody listens there: there is no socket, or its daemon is gone.
+    /// The socket does not exist, or its daemon has exited.
     #[error("nothing is listening on {}", path.display())]
     Absent {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
     },
-    /// The system does not let this user connect, or has no room for another connection.
+    /// This user may not connect, or the system cannot take another connection.
     #[error("cannot use the socket {}", path.display())]
     Socket {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
     /// The daemon refused this process.
     #[error("the daemon on {} refused: {reason}", path.display())]
     Refused {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
-        /// What it said.
+        /// The reason that the daemon gave.
         reason: String,
     },
-    /// The daemon did not answer, ended meanwhile, or said something else than a hello.
+    /// The daemon did not answer, exited, or sent something other than a hello reply.
     #[error("no hello on {}: {reason}", path.display())]
     NoHello {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
-        /// What was noticed.
+        /// What happened instead of a hello reply.
         reason: String,
     },
 }
 
-/// A connection to the daemon of this machine. Dropped, it ends.
+/// A connection to the local daemon. Dropping it closes the connection.
 pub struct LocalClient {
     path: PathBuf,
     daemon_pid: Option<u32>,
@@ -79,16 +79,18 @@ struct State {
     out: BytesMut,
     asks: BTreeMap<u64, oneshot::Sender<AskResult>>,
     last_id: u64,
-    /// Why there is no connection any more.
+    /// Why the connection was lost, or `None` while it is open.
     lost: Option<String>,
 }
 
 impl LocalClient {
-    /// Connects and waits for the daemon's hello, at most for `patience`. The connection lives on
-    /// the event loop of the caller.
+    /// Connects and waits up to `connect_timeout` for the daemon's hello reply. The connection runs
+    /// on the caller's tokio runtime.
     ///
     /// # Errors
-    /// When nobody listens, or the daemon refuses or does not answer.
+    /// [`LocalDialError::Absent`] if no daemon is listening, [`LocalDialError::Socket`] if the
+    /// socket cannot be used, [`LocalDialError::Refused`] if the daemon rejects this process, and
+    /// [`LocalDialError::NoHello`] if it does not answer in time.
     pub async fn connect(
         path: &Path,
         boot: BootId,
@@ -106,26 +108,26 @@ impl LocalClient {
         Ok(Self { path: path.to_owned(), daemon_pid, shared, task })
     }
 
-    /// The socket.
+    /// The socket path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The process that listens, as the kernel knows it: whoever bound the socket.
+    /// The pid of the process that bound the socket, as reported by the kernel.
     #[must_use]
     pub fn daemon_pid(&self) -> Option<u32> {
         self.daemon_pid
     }
 
-    /// Whether the connection stands, as far as is known.
+    /// Whether the connection is open, as far as this client knows.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.shared.lock().lost.is_none()
     }
 
-    /// Sends a message and waits for the encoded reply, at most until its deadline. It is queued by
-    /// this call.
+    /// Sends a message and waits for the encoded reply until the message's deadline. The message is
+    /// queued immediately, not when the future is first polled.
     pub fn ask(&self, envelope: &Envelope) -> BoxFuture<'static, Result<Bytes, AskError>> {
         match begin_ask(&self.shared, envelope) {
             Ok(waiting) => waiting.outcome().boxed(),
@@ -141,7 +143,7 @@ impl Drop for LocalClient {
     }
 }
 
-/// What a command says first.
+/// Builds the first frame that a command sends.
 pub(super) fn hello(boot: BootId) -> Hello {
     Hello {
         versions: PROTOCOL_VERSIONS.to_vec(),
@@ -161,7 +163,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
         io::ErrorKind::NotFound
         | io::ErrorKind::NotADirectory
         | io::ErrorKind::ConnectionRefused => absent(),
-        // A daemon that ends leaves those behind that it has not accepted yet.
+        // An exiting daemon resets the connections that it has not accepted yet.
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => no_hello(source.to_string()),
         _ => LocalDialError::Socket { path: path.to_owned(), source },
     };
@@ -170,7 +172,8 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
     }
     let mut stream = UnixStream::connect(path).await.map_err(failed)?;
     let hello = Frame::Hello(hello(boot)).to_bytes().expect("a hello is small");
-    // Who is refused is told so without having been listened to: the answer says more than this.
+    // The daemon may refuse us without reading the hello. Its reason is more useful than the write
+    // error, so read the reply first.
     let sent = stream.write_all(&hello).await;
     let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
     loop {
@@ -191,7 +194,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
         match stream.read(&mut buffer).await {
             Ok(0) => return Err(no_hello("the daemon closed the connection".to_owned())),
             Ok(n) => reader.extend(&buffer[..n]),
-            // A daemon that is killed has not read what was sent.
+            // A killed daemon leaves our hello unread, which shows up as an error instead of EOF.
             Err(error) => return Err(no_hello(sent.err().unwrap_or(error).to_string())),
         }
     }
@@ -228,7 +231,7 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
 
 impl AskBook for Shared {
     fn at_deadline(&self, _id: u64) -> AtDeadline {
-        // Bytes are on their way to the kernel from the moment they are queued.
+        // The writer task starts sending as soon as bytes are queued, so every ask counts as sent.
         AtDeadline::Sent
     }
 
@@ -242,14 +245,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// There is no connection any more; nobody knows what became of what was asked.
+    /// Marks the connection as lost and fails all pending asks with an unknown outcome.
     fn lose(&self, reason: &str) {
         let mut state = self.lock();
         state.lost.get_or_insert_with(|| reason.to_owned());
         let asks = std::mem::take(&mut state.asks);
         drop(state);
         for tell in asks.into_values() {
-            // Who asked may have stopped waiting.
+            // The caller may have stopped waiting.
             drop(tell.send(Err(AskError::Unknown(reason.to_owned()))));
         }
     }

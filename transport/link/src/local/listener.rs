@@ -1,4 +1,4 @@
-//! The daemon's side: the socket, and who is let in.
+//! The daemon's side of the local link: the listening socket and admission control.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -21,56 +21,57 @@ use crate::hello::HelloRefused;
 use crate::identity::ClusterUuid;
 use crate::limits::HELLO_TIMEOUT;
 
-/// Pause after a connection could not be accepted, which is when file descriptors are short. Lower
-/// burns the CPU until one is free, higher delays commands.
+/// Delay after a failed `accept`, which happens when file descriptors run out. A lower value spins
+/// until one is free; a higher one delays commands.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How to listen.
+/// Configuration of a [`LocalListener`].
 pub struct LocalConfig {
-    /// Where. What is there is removed: whoever listens must know that nobody else does.
+    /// The socket path. An existing file is removed, so the caller must ensure that no other
+    /// process is listening on it.
     pub path: PathBuf,
-    /// The permissions of the socket: who may connect and be judged at all.
+    /// The socket's permission bits. They decide who can connect; `gate` then assigns the role.
     pub mode: u32,
-    /// The cluster of the node that listens.
+    /// The cluster that this node belongs to.
     pub cluster: ClusterUuid,
-    /// That node.
+    /// This node's id.
     pub node: NodeId,
-    /// This run of it.
+    /// The boot id of this daemon process.
     pub boot: BootId,
-    /// Who takes what comes.
+    /// The handler for incoming messages.
     pub inbound: Arc<dyn Inbound>,
-    /// Who may.
+    /// Assigns roles to connecting processes.
     pub gate: Arc<dyn LocalGate>,
-    /// Where it runs: as a link, on an event loop that is never blocked.
+    /// The runtime for the listener's tasks. As for any link, it must never be blocked.
     pub runtime: Handle,
 }
 
-/// Why nobody can listen there.
+/// An error from [`LocalListener::start`].
 #[derive(Debug, thiserror::Error)]
 pub enum LocalStartError {
-    /// The kernel has no room for the path.
+    /// The path does not fit into a Unix socket address.
     #[error(
         "the path of {} is longer than the {} bytes allowed for a socket",
         path.display(), super::LOCAL_PATH_BYTES_MAX
     )]
     PathTooLong {
-        /// The path.
+        /// The socket path.
         path: PathBuf,
     },
-    /// The system refused.
+    /// A system call failed.
     #[error("cannot {action} {}", path.display())]
     Socket {
-        /// What was attempted.
+        /// The operation that failed, as a verb phrase.
         action: &'static str,
-        /// On what.
+        /// The socket path.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// What all connections of a listener share.
+/// State shared by all connections of a listener.
 pub(super) struct Shared {
     pub(super) cluster: ClusterUuid,
     pub(super) node: NodeId,
@@ -80,7 +81,7 @@ pub(super) struct Shared {
     pub(super) stop: CancellationToken,
 }
 
-/// A socket on which commands are served until it is closed or dropped.
+/// Serves commands on a Unix socket until it is closed or dropped.
 pub struct LocalListener {
     path: PathBuf,
     stop: CancellationToken,
@@ -88,10 +89,11 @@ pub struct LocalListener {
 }
 
 impl LocalListener {
-    /// Makes the socket and begins to serve.
+    /// Creates the socket and starts serving.
     ///
     /// # Errors
-    /// When there can be no socket at that path.
+    /// [`LocalStartError::PathTooLong`] if the path is too long for a socket;
+    /// [`LocalStartError::Socket`] if the socket cannot be created.
     pub fn start(config: LocalConfig) -> Result<Self, LocalStartError> {
         let LocalConfig { path, mode, cluster, node, boot, inbound, gate, runtime } = config;
         if !fits(&path) {
@@ -109,13 +111,13 @@ impl LocalListener {
         Ok(Self { path, stop, tasks })
     }
 
-    /// Where it is.
+    /// The socket path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Ends every connection and takes the socket away; ends when that is done.
+    /// Closes all connections, waits for their tasks and removes the socket.
     pub async fn close(self) {
         self.stop.cancel();
         self.tasks.close();
@@ -144,7 +146,7 @@ fn bind(path: &Path, mode: u32) -> Result<UnixListener, LocalStartError> {
         _ => {}
     }
     let listener = UnixListener::bind(path).map_err(failed("listen on"))?;
-    // Nobody is let in by these alone, so the moment before does not matter.
+    // The mode alone grants no access, so the window between `bind` and `chmod` is harmless.
     std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
         .map_err(failed("set the permissions of"))?;
     Ok(listener)
@@ -173,7 +175,7 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
                 continue;
             }
         };
-        // Beyond the limit the connection is dropped, which its client takes for a busy daemon.
+        // Over the limit, drop the connection. The client treats that as a busy daemon.
         let Some(seat) = seats.take(who.uid, shared.gate.is_owner(who.uid)) else {
             if let Some(n_refused) = seats.refused() {
                 tracing::warn!(%who, n_refused, "too many commands from this user, or in total");

@@ -1,13 +1,12 @@
-//! The local link: commands on the same machine, over a unix-domain socket.
+//! The local link, which connects commands to the daemon on the same machine over a Unix socket.
 //!
-//! The frames are those of the other links, on one stream: a hello each way, then asks, tells and
-//! replies. There is no certificate: the kernel says which process is at the other end
-//! ([`LocalCredentials`]), and a [`LocalGate`] says which role that has. Whoever has none is told
-//! why, before a byte of it is read.
+//! It uses the same frames as the other links, on a single stream: a hello in each direction, then
+//! asks, tells and replies. There are no certificates. The kernel identifies the connecting process
+//! ([`LocalCredentials`]), and a [`LocalGate`] assigns its role. A process without a role receives
+//! the reason before the daemon reads anything from it.
 //!
-//! [`LocalListener`] is a daemon's side, [`LocalClient`] a command's. Deliberately absent: which
-//! users have which role, bulk transfers, the life of peers (a command is nobody's peer), and
-//! reconnecting, which is the client's patience.
+//! [`LocalListener`] is the daemon's side and [`LocalClient`] is the command's side. The local link
+//! has no bulk transfers and no peer events, and it leaves reconnecting to the caller.
 
 mod client;
 mod listener;
@@ -21,26 +20,26 @@ use futures_util::future::BoxFuture;
 use gantry_wire::Role;
 pub use listener::{LocalConfig, LocalListener, LocalStartError};
 
-/// Connected commands of those who own the daemon, and as many of all others. One at work holds
-/// one, 60 KiB at most while idle. Lower refuses scripts that start hundreds at once, higher lets
-/// users of this machine take more of the daemon's memory.
+/// Maximum number of connected commands, counted separately for the daemon's owners and for all
+/// other users. An idle connection uses at most 60 KiB. A lower limit rejects scripts that start
+/// hundreds of commands at once; a higher one lets local users take more of the daemon's memory.
 pub const LOCAL_CLIENTS_MAX: usize = 1024;
 
-/// Connected commands of one user who does not own the daemon. Lower refuses a script that starts
-/// many at once, higher lets fewer users keep the others out.
+/// Maximum number of connected commands per user, except for the daemon's owners. A lower limit
+/// rejects scripts that start many at once; with a higher one, fewer users can lock out the rest.
 pub const LOCAL_CLIENTS_PER_USER_MAX: usize = 128;
 
-/// Longest path of a socket, without the zero at its end: what the kernel's address has room for.
+/// Maximum length of a socket path: the size of `sun_path` without the terminating NUL.
 pub const LOCAL_PATH_BYTES_MAX: usize = 107;
 
-/// What the kernel says of the process at the other end.
+/// The credentials of the connecting process, as reported by the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalCredentials {
-    /// Its user.
+    /// The user id of the process.
     pub uid: u32,
-    /// Its group.
+    /// The group id of the process.
     pub gid: u32,
-    /// Itself, where the kernel can say.
+    /// The process id, if the kernel reports one.
     pub pid: Option<i32>,
 }
 
@@ -53,20 +52,20 @@ impl std::fmt::Display for LocalCredentials {
     }
 }
 
-/// Why a [`LocalGate`] gives a process no role. The process is told the message and its causes.
+/// Why a [`LocalGate`] gives a process no role. The process receives the message and its causes.
 pub type GateError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Says which role a local process has.
+/// Assigns roles to local processes.
 pub trait LocalGate: Send + Sync + 'static {
-    /// Whether the daemon is this user's, who must get in whatever others do: root, and the user
-    /// that it runs as.
+    /// Whether this user owns the daemon, that is, is root or the user that the daemon runs as.
+    /// Other users cannot lock out an owner.
     fn is_owner(&self, uid: u32) -> bool;
 
-    /// Its role. The error says why it has none, and how it gets one.
+    /// Looks up the role of a process. The error explains why it has none and how to get one.
     fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
 }
 
-/// Whether the kernel can have a socket there.
+/// Whether `path` is short enough for a Unix socket address.
 fn fits(path: &Path) -> bool {
     path.as_os_str().len() <= LOCAL_PATH_BYTES_MAX
 }

@@ -1,8 +1,8 @@
-//! How much of a daemon the users of its machine may hold.
+//! Per-user limits on the daemon resources that local connections may use.
 //!
-//! Anybody may knock, so nobody may take what others need: each user has so many connections and
-//! large frames, all users together have some more, and those who own the daemon (root and its own
-//! user) have theirs apart. Who is refused is logged as a number, not line by line.
+//! Any local user may connect, so no user may starve the others. Connections and large frames are
+//! limited per user and in total, and the daemon's owners (root and the daemon's own user) have a
+//! separate pool. Refusals are logged as a count rather than one by one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,19 +12,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{LOCAL_CLIENTS_MAX, LOCAL_CLIENTS_PER_USER_MAX};
 use crate::tally::Tally;
 
-/// Frames beyond [`SMALL_FRAME_BYTES`] that may be on their way at once, of the owners and of all
-/// others. Each may need 16 MiB. Lower lets large submissions wait for each other, higher lets
-/// users of this machine take more of the daemon's memory.
+/// Maximum number of frames above [`SMALL_FRAME_BYTES`] that are received at once, counted
+/// separately for owners and other users. Each may need 16 MiB. A lower limit makes large
+/// submissions wait for each other; a higher one lets local users take more of the daemon's memory.
 pub(super) const LARGE_FRAMES_MAX: usize = 4;
 
-/// The same for one user. Fewer than all, so that one user cannot block the others.
+/// Maximum number of large frames per user. Below the total, so one user cannot block the others.
 const LARGE_FRAMES_PER_USER_MAX: usize = LARGE_FRAMES_MAX / 2;
 
-/// What every connection may have of a frame that is not whole. Lower makes ordinary submissions
-/// wait for each other, higher counts for every connection.
+/// Bytes of an incomplete frame that a connection may buffer without a permit. A lower limit makes
+/// ordinary submissions wait for each other; a higher one costs memory on every connection.
 pub(super) const SMALL_FRAME_BYTES: usize = 128 * 1024;
 
-/// All seats of a listener.
+/// Hands out the connection permits of one listener.
 #[derive(Debug)]
 pub(super) struct Seats {
     taken: Mutex<Taken>,
@@ -52,17 +52,17 @@ impl Default for OfUser {
     }
 }
 
-/// One connection's place; given back when dropped.
+/// The permit for one connection, released on drop.
 #[derive(Debug)]
 pub(super) struct Seat {
     seats: Arc<Seats>,
     uid: u32,
     is_owner: bool,
-    /// Large frames of this user.
+    /// Limits this user's large frames.
     frames: Arc<Semaphore>,
 }
 
-/// Leave to have a large frame; given back when dropped.
+/// The per-user and the shared permit for buffering a large frame, released on drop.
 pub(super) type LargeFrame = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
 impl Seats {
@@ -71,7 +71,7 @@ impl Seats {
         Arc::new(Self { taken: Mutex::default(), owners: large(), others: large() })
     }
 
-    /// A seat for a connection of this user, if there is one.
+    /// Acquires a permit for a connection of this user, unless a limit is reached.
     pub(super) fn take(self: &Arc<Self>, uid: u32, is_owner: bool) -> Option<Seat> {
         let mut taken = self.lock();
         let of_user = taken.by_user.get(&uid).map_or(0, |user| user.n_connections);
@@ -90,7 +90,7 @@ impl Seats {
         Some(Seat { seats: Arc::clone(self), uid, is_owner, frames })
     }
 
-    /// Counts somebody who was refused; gives how many there were when it is time to say so.
+    /// Counts a refusal. Returns the number of unlogged refusals when it is time to log them.
     pub(super) fn refused(&self) -> Option<u64> {
         self.lock().refused.add()
     }
@@ -112,9 +112,9 @@ impl Seat {
         self.seats.refused()
     }
 
-    /// Waits until this connection may have a large frame.
+    /// Waits until this connection may buffer a large frame.
     pub(super) async fn large_frame(&self) -> Option<LargeFrame> {
-        // They are never closed.
+        // The semaphores are never closed.
         let own = Arc::clone(&self.frames).acquire_owned().await.ok()?;
         let all = if self.is_owner { &self.seats.owners } else { &self.seats.others };
         Some((own, Arc::clone(all).acquire_owned().await.ok()?))

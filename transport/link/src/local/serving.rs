@@ -1,4 +1,4 @@
-//! One connection of a command, on the daemon's side.
+//! Serves one local connection on the daemon's side.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,12 +30,12 @@ use crate::limits::{
     REPLY_QUEUE_BYTES_MAX,
 };
 
-/// How long a frame may take from its first byte to its last. On one machine 16 MiB take
-/// milliseconds. Lower ends commands on a machine that swaps, higher lets a stalled one keep its
-/// memory.
+/// Timeout from the first to the last byte of a frame. Sending 16 MiB locally takes milliseconds. A
+/// lower value disconnects commands on a machine that swaps; a higher one lets a stalled command
+/// hold memory longer.
 const FRAME_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Why a connection is over.
+/// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("the command sent a bad frame")]
@@ -48,7 +48,7 @@ enum End {
     Finished,
 }
 
-/// What becomes of one connection; never more than that of it.
+/// Serves one connection until it ends. Errors are logged and affect no other connection.
 pub(super) async fn serve(
     shared: Arc<Shared>,
     stream: UnixStream,
@@ -74,7 +74,7 @@ pub(super) async fn serve(
         Ok(Err(error)) => return tracing::debug!(%who, %error, "no hello on the local socket"),
         Err(_) => return tracing::debug!(%who, "no hello in time on the local socket"),
     };
-    // What has come with the hello is the beginning of the next frames.
+    // Bytes that arrived after the hello belong to the following frames.
     let mut frames = FrameReader::new(FRAME_BYTES_MAX);
     frames.extend(&reader.into_rest());
     let session = Arc::new(Session { shared, peer, state: Mutex::default(), wake: Notify::new() });
@@ -115,7 +115,7 @@ async fn greet(
     let reply = Frame::HelloReply(reply).to_bytes().expect("a reply is small");
     write.write_all(&reply).await?;
     let peer = Peer {
-        // Made here, so that no command can pose as a node.
+        // Derived here rather than taken from the hello, so that a command cannot pose as a node.
         node: derived_node_id(Some(b"local"), hello.boot),
         role,
         boot: hello.boot,
@@ -141,12 +141,12 @@ async fn next_frame(read: &mut OwnedReadHalf, reader: &mut FrameReader) -> Resul
     }
 }
 
-/// A connection that has had its hello.
+/// A connection that has completed the hello exchange.
 struct Session {
     shared: Arc<Shared>,
     peer: Peer,
     state: Mutex<State>,
-    /// There is something to write.
+    /// Wakes the writer when replies are queued.
     wake: Notify,
 }
 
@@ -156,7 +156,7 @@ struct State {
     replies: BytesMut,
 }
 
-/// An ask that is worked on.
+/// An inbound ask in progress.
 struct LocalAsk {
     stage: Stage,
     session: Weak<Session>,
@@ -170,7 +170,7 @@ impl WayBack for LocalAsk {
     }
 
     fn put(&self, result: AskResult) {
-        // Without a session nobody can be told.
+        // If the session has ended, there is no one to reply to.
         if let Some(session) = self.session.upgrade() {
             session.reply(self.id, result);
         }
@@ -220,9 +220,9 @@ impl Session {
                     Err(error) => return error.into(),
                 }
             }
-            // A command that floods must not keep the thread from everybody else.
+            // Yield, so that a flooding command cannot starve the other tasks.
             tokio::task::consume_budget().await;
-            // Memory for the beginning of a frame is lent, not given.
+            // Buffering a large incomplete frame requires a permit.
             if frames.n_waiting() <= SMALL_FRAME_BYTES {
                 large = None;
             } else if large.is_none() {
@@ -297,7 +297,7 @@ impl Session {
         }
     }
 
-    /// Looks at the deadlines of the asks, all of them together. Never ends.
+    /// Periodically expires the asks whose deadline has passed. Never returns.
     async fn keep_time(&self) {
         loop {
             sleep(DEADLINE_TICK).await;

@@ -1,10 +1,10 @@
-//! Bulk transfers over QUIC: a connection for each, from its hello to its end.
+//! Bulk transfers over QUIC. Each transfer has its own connection.
 //!
 //! ```text
-//! opener    dials, one stream, a bulk hello (kind, header) ─────▶  acceptor
-//!           ◀──── a reply: taken, or refused and why
-//!           then plain bytes in both directions on that stream; each side finishes its own
-//!           the opener closes the connection when it has done with both halves
+//! opener    dials, opens one stream, sends a bulk hello (kind, header) ─────▶  acceptor
+//!           ◀──── reply: accepted, or refused with a reason
+//!           then raw bytes in both directions on that stream; each side finishes its send half
+//!           the opener closes the connection when it has dropped both halves
 //! ```
 
 use std::net::SocketAddr;
@@ -34,15 +34,15 @@ use crate::frame::{Frame, FrameReader, UNPROVEN_FRAME_BYTES_MAX};
 use crate::hello::{BulkHello, BulkReply, PROTOCOL_VERSIONS, common_features, newest_common};
 use crate::limits::{BULK_LINGER, BULK_OPEN_MAX, BULK_OPEN_TIMEOUT, READ_CHUNK_BYTES};
 
-/// One transfer; its connection ends when both halves are dropped.
+/// A running transfer. Its connection is closed when both stream halves are dropped.
 struct Transfer {
     line: Arc<Line>,
     hub: Weak<Hub>,
     id: u64,
     is_opener: bool,
-    /// Everything that the other side wrote was read.
+    /// Whether the peer's data has been read to the end.
     read_all: AtomicBool,
-    /// Taken while the transfer lives, where transfers are counted.
+    /// Counts an inbound transfer against the limit. `None` on the opener's side.
     _place: Option<OwnedSemaphorePermit>,
 }
 
@@ -71,7 +71,7 @@ impl Transfer {
         self.line.connection.close(code.number(), b"the transfer has ended");
     }
 
-    /// What the loss of the connection is to whoever reads or writes.
+    /// Converts the loss of the connection into the error for the reader or writer.
     fn cut(&self, cause: &ConnectionError) -> BulkError {
         match (cause, self.line.ended()) {
             (ConnectionError::ApplicationClosed(close), _)
@@ -94,7 +94,7 @@ impl Drop for Transfer {
         if self.is_opener {
             return self.close();
         }
-        // The opener closes it. Our last words on the stream must not be lost before that.
+        // Let the opener close the connection, so that our final bytes are not lost.
         let connection = self.line.connection.clone();
         hub.tasks.spawn(async move {
             drop(timeout(BULK_LINGER, connection.closed()).await);
@@ -105,7 +105,7 @@ impl Drop for Transfer {
 
 // ---- opening ------------------------------------------------------------------------------
 
-/// Opens a transfer to a peer that is known; on the network thread.
+/// Opens a transfer to a known peer. Must run on the network thread.
 pub(super) async fn open(
     hub: Arc<Hub>,
     node: NodeId,
@@ -118,7 +118,7 @@ pub(super) async fn open(
     if session.as_ref().is_some_and(|session| !session.peer.features.has(BULK_FEATURE)) {
         return Err(unreachable("it does not support bulk data".to_owned()));
     }
-    // Where messages go is a good address, whatever was said before.
+    // Try the address of the current session first, because it is known to work.
     let addrs = session.map(|session| session.peer.addr).into_iter().chain(cell.addrs());
     let mut failure = "it has no address".to_owned();
     for addr in addrs {
@@ -192,7 +192,7 @@ async fn open_at(
 
 // ---- accepting ----------------------------------------------------------------------------
 
-/// Takes a connection whose first frame was a bulk hello.
+/// Accepts a connection whose first frame was a bulk hello. `rest` holds the bytes after the hello.
 pub(super) async fn accept(
     hub: &Arc<Hub>,
     line: Arc<Line>,
@@ -233,8 +233,8 @@ pub(super) async fn accept(
         Err(why) => {
             tracing::warn!(peer = %node, %role, kind = %open.kind, %why, "bulk data refused");
             drop(send.finish());
-            // The opener closes it when it has read why; whoever does not holds a place among the
-            // half-open no longer than it takes to say so.
+            // The opener closes the connection after reading the refusal. If it does not, it keeps
+            // its handshake slot only until the refusal is acknowledged.
             let heard = async {
                 tokio::select! {
                     biased;
@@ -249,7 +249,7 @@ pub(super) async fn accept(
     Ok(())
 }
 
-// ---- the halves ---------------------------------------------------------------------------
+// ---- stream halves ------------------------------------------------------------------------
 
 fn stream(
     hub: &Hub,
@@ -289,7 +289,7 @@ impl BulkSink for QuicSink {
             match self.send.stopped().await {
                 Ok(None) => Ok(()),
                 Ok(Some(_)) => Err(given_up()),
-                // It has read everything, and closed before its word of that left.
+                // The peer read everything and closed before its acknowledgement was sent.
                 Err(StoppedError::ConnectionLost(ConnectionError::ApplicationClosed(close)))
                     if CloseCode::from_number(close.error_code) == Some(CloseCode::BulkDone) =>
                 {
@@ -306,7 +306,7 @@ impl BulkSink for QuicSink {
 impl Drop for QuicSink {
     fn drop(&mut self) {
         if !self.is_finished {
-            // Otherwise quinn would finish it, and half a file look like a whole one.
+            // Otherwise quinn would finish the stream, and a truncated file would look complete.
             drop(self.send.reset(CloseCode::BulkGivenUp.number()));
         }
     }
@@ -314,7 +314,7 @@ impl Drop for QuicSink {
 
 struct QuicSource {
     recv: RecvStream,
-    /// What came together with the hello.
+    /// Data that arrived together with the hello or its reply.
     rest: Bytes,
     is_over: bool,
     transfer: Arc<Transfer>,

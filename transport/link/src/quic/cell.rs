@@ -1,8 +1,8 @@
-//! What one side keeps per peer: queues, asks without an answer, the connection, and its life.
+//! Per-peer state: send queues, pending asks, the current connection and liveness.
 //!
-//! A [`PeerCell`] outlives connections: what is queued waits for the next one. All of it is under
-//! one short lock that is never held across an await. Senders on any thread use it; connections are
-//! made and ended only on the network thread.
+//! A [`PeerCell`] outlives its connections, so queued messages wait for the next one. A single
+//! mutex protects the state and is never held across an await. Senders on any thread use the cell,
+//! but only the network thread opens and closes connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -23,19 +23,19 @@ use crate::limits::{
     WRITE_BATCH_BYTES,
 };
 
-/// A message that has not been given to a stream yet.
+/// A message that has not been written to a stream yet.
 pub(super) struct Queued {
     pub(super) ask: Option<u64>,
     pub(super) envelope: Envelope,
     deadline: Instant,
 }
 
-/// An ask that its caller still waits for, or has left in the queue.
+/// An ask that is awaiting its reply, or is still queued after its caller stopped waiting.
 struct PendingAsk {
     /// `None` when the caller stopped waiting before the deadline: the message is still sent.
     reply: Option<oneshot::Sender<AskResult>>,
     deadline: Instant,
-    /// The session and lane whose stream took it.
+    /// The session and lane on which the ask was sent.
     sent: Option<(u64, Lane)>,
 }
 
@@ -47,31 +47,31 @@ struct PeerState {
     next_ask: u64,
     session: Option<Arc<Session>>,
     rivalry: Rivalry,
-    /// The last boot whose connection ended, and the highest certainty told of it.
+    /// The last boot whose connection ended, and the highest certainty reported for it.
     last_down: Option<(BootId, Certainty)>,
     dialing: bool,
-    /// Dial until then even if nothing waits: to learn whether a lost peer lives.
+    /// Keep dialing until then even if nothing is queued, to learn whether a lost peer is alive.
     probe_until: Option<Instant>,
     last_failure: Option<String>,
-    /// Nothing more is accepted for sending.
+    /// If set, no more messages are accepted for sending.
     closing: bool,
 }
 
-/// One peer.
+/// The queues and the connection state of one peer.
 pub(super) struct PeerCell {
     pub(super) node: NodeId,
     state: Mutex<PeerState>,
     events: broadcast::Sender<PeerEvent>,
 }
 
-/// What became of an attempt to make a connection the connection.
+/// The result of offering a new connection as the peer's current one.
 pub(super) enum Admission {
-    /// It is, and the one before, if any, has to be closed.
+    /// The connection is now current. The caller must close the previous one, if any.
     Admitted {
-        /// The connection that was given up.
+        /// The previous connection.
         replaced: Option<Arc<Session>>,
     },
-    /// It is not.
+    /// The connection was rejected.
     Refused(Verdict),
 }
 
@@ -100,7 +100,7 @@ impl PeerCell {
     }
 
     fn lock(&self) -> MutexGuard<'_, PeerState> {
-        // No code under this lock can leave it half changed, so a panic elsewhere does not matter.
+        // No code under this lock can leave the state inconsistent, so poisoning is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -112,7 +112,7 @@ impl PeerCell {
         self.lock().addrs.clone()
     }
 
-    /// Whether it leads nowhere: no address and no connection.
+    /// Whether the peer has neither an address nor a connection.
     pub(super) fn is_spent(&self) -> bool {
         let state = self.lock();
         state.addrs.is_empty() && state.session.is_none()
@@ -124,7 +124,7 @@ impl PeerCell {
 
     // ---- sending --------------------------------------------------------------------------
 
-    /// Queues a message. `Ok(true)` when somebody has to dial.
+    /// Queues a tell. Returns `Ok(true)` if the caller must start dialing.
     pub(super) fn enqueue_tell(
         &self,
         lane: Lane,
@@ -134,7 +134,7 @@ impl PeerCell {
         self.lock().enqueue(self.node, lane, Queued { ask: None, envelope, deadline })
     }
 
-    /// Queues an ask; the receiver gets its outcome.
+    /// Queues an ask. Returns its id, the receiver for its outcome, and whether to start dialing.
     pub(super) fn enqueue_ask(
         &self,
         lane: Lane,
@@ -155,8 +155,8 @@ impl PeerCell {
         Ok((id, outcome, dial))
     }
 
-    /// The next messages for a lane of `session`, appended to `out`. Asks in it count as sent from
-    /// here on. `false` when the session is not the connection any more.
+    /// Appends the next messages for a lane of `session` to `out`. Asks in the batch count as sent
+    /// from now on. Returns `false` if the session is no longer current.
     pub(super) fn next_batch(&self, session: u64, lane: Lane, out: &mut Vec<Queued>) -> bool {
         let mut state = self.lock();
         if state.session.as_ref().is_none_or(|current| current.id != session) {
@@ -184,12 +184,12 @@ impl PeerCell {
         true
     }
 
-    /// Whether nothing more is accepted for sending.
+    /// Whether the cell has stopped accepting messages.
     pub(super) fn is_closing(&self) -> bool {
         self.lock().closing
     }
 
-    /// Whether nothing waits on a lane and nothing more will.
+    /// Whether the cell is closing and the lane's queue is empty.
     pub(super) fn is_drained(&self, lane: Lane) -> bool {
         let state = self.lock();
         state.closing && state.queues[lane.index()].is_empty()
@@ -197,7 +197,7 @@ impl PeerCell {
 
     // ---- asks -----------------------------------------------------------------------------
 
-    /// A reply came on a session.
+    /// Completes an ask with a reply, if the ask was sent on `session`.
     pub(super) fn complete(&self, session: u64, id: u64, result: AskResult) {
         let mut state = self.lock();
         let is_of_session =
@@ -207,12 +207,12 @@ impl PeerCell {
         }
     }
 
-    /// A lane's stream broke: what was sent on it has an unknown outcome.
+    /// Fails the asks sent on a lane with an unknown outcome, because its stream broke.
     pub(super) fn lane_broke(&self, session: u64, lane: Lane, reason: &str) {
         self.lock().fail_sent(reason, |sent| sent == (session, lane));
     }
 
-    /// Throws away what nobody waits for any more.
+    /// Discards expired messages and abandoned asks.
     pub(super) fn sweep(&self, now: Instant) {
         let mut state = self.lock();
         if state.session.is_none() {
@@ -226,7 +226,7 @@ impl PeerCell {
 
     // ---- dialing --------------------------------------------------------------------------
 
-    /// Claims the right to dial: one at a time.
+    /// Claims the right to dial this peer. Only one task may dial at a time.
     pub(super) fn claim_dialing(&self) -> bool {
         let mut state = self.lock();
         let free = !state.dialing && state.session.is_none() && !state.closing;
@@ -234,7 +234,8 @@ impl PeerCell {
         free
     }
 
-    /// Where to dial next; `None` gives the right back: connected, closing, or nothing waits.
+    /// Returns the addresses to dial next. Returns `None` and releases the claim if the peer is
+    /// connected, the cell is closing, or there is no reason or no address to dial.
     pub(super) fn dial_targets(&self, now: Instant) -> Option<Vec<SocketAddr>> {
         let mut state = self.lock();
         state.drop_expired(now);
@@ -259,9 +260,9 @@ impl PeerCell {
         self.lock().last_failure = Some(reason);
     }
 
-    // ---- life -----------------------------------------------------------------------------
+    // ---- liveness -------------------------------------------------------------------------
 
-    /// Their hello came on `session`.
+    /// Decides whether to admit an incoming `session`, whose hello has arrived.
     pub(super) fn admit_accepted(&self, hello: &Hello, session: &Arc<Session>) -> Admission {
         let mut state = self.lock();
         if state.closing {
@@ -271,7 +272,7 @@ impl PeerCell {
         self.admit(&mut state, verdict, session)
     }
 
-    /// Their reply to our hello came on `session`.
+    /// Decides whether to admit a dialed `session`, whose hello reply has arrived.
     pub(super) fn admit_dialed(&self, dial: u64, session: &Arc<Session>) -> Admission {
         let mut state = self.lock();
         if state.closing {
@@ -308,7 +309,7 @@ impl PeerCell {
             }
         }
         match session.peer.role {
-            // They come and go, and any number of them may.
+            // Joiners are short-lived and can be numerous, so log them at debug level only.
             Role::Joiner => tracing::debug!(peer = %self.node, "a peer without certificate is up"),
             role => tracing::info!(peer = %self.node, %boot, %role, "peer is up"),
         }
@@ -316,7 +317,8 @@ impl PeerCell {
         Admission::Admitted { replaced }
     }
 
-    /// A session ended. `true` when somebody should look whether the peer lives, or messages wait.
+    /// Records the end of a session. Returns `true` if the caller should start dialing, to probe
+    /// the peer or to send queued messages.
     pub(super) fn session_ended(
         &self,
         session: &Session,
@@ -353,17 +355,17 @@ impl PeerCell {
     }
 
     fn announce(&self, event: PeerEvent) {
-        // No subscriber is no error: the picture can be asked for.
+        // Having no subscribers is fine: the current peers can be queried at any time.
         drop(self.events.send(event));
     }
 
-    /// The link has ended.
+    /// Drops the session when the link shuts down.
     pub(super) fn drop_session(&self) {
         drop(self.lock().session.take());
     }
 
-    /// Stops taking messages. Asks end now; accepted tells are still written where there is a
-    /// connection, unless `drop_queued`.
+    /// Stops accepting messages and fails all pending asks. Queued tells are still sent if there is
+    /// a connection, unless `drop_queued` is set. Returns the current session.
     pub(super) fn close(&self, drop_queued: bool, reason: &str) -> Option<Arc<Session>> {
         let mut state = self.lock();
         state.closing = true;
@@ -448,7 +450,7 @@ impl PeerState {
             || self.queues.iter().map(VecDeque::len).sum::<usize>() >= SEND_QUEUE_MESSAGES_MAX
     }
 
-    /// Nothing that waits may go to this peer; returns how many tells were among it.
+    /// Drops all queued messages and fails the asks among them. Returns the number of tells.
     fn refuse_queued(&mut self, node: NodeId) -> usize {
         let queues = std::mem::take(&mut self.queues);
         self.queue_bytes = 0;
@@ -472,8 +474,8 @@ impl PeerState {
         Some(queued)
     }
 
-    /// Drops queued messages whose deadline passed; returns how many tells were among them. The
-    /// outcome of an ask is told by who waits for it.
+    /// Drops queued messages whose deadline has passed and returns the number of tells among them.
+    /// The future that waits for an ask reports the ask's outcome itself.
     fn drop_expired(&mut self, now: Instant) -> usize {
         let asks = &self.asks;
         let mut freed = 0;
@@ -509,14 +511,14 @@ impl PeerState {
 impl PendingAsk {
     fn answer(self, result: AskResult) {
         if let Some(reply) = self.reply {
-            // The caller may have gone this very moment.
+            // The caller may have just stopped waiting.
             drop(reply.send(result));
         }
     }
 }
 
-/// Only an authority that is being retired stands for it, whose key others may have: it is
-/// answered, so that it can renew, and told nothing.
+/// The error for messages to a renewal-only peer. Its certificate is from a retiring CA whose key
+/// may have leaked, so we answer its asks to let it renew, but send it nothing else.
 fn lapsed(node: NodeId) -> NotDelivered {
     let reason = "its certificate is of the authority that was replaced; it has to renew it first";
     unreachable(node, reason.to_owned())

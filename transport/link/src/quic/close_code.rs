@@ -1,15 +1,15 @@
-//! The codes with which connections and streams are closed.
+//! Application error codes for closing QUIC connections and streams.
 
 use quinn::VarInt;
 
 /// Why one side closed. The numbers are on the wire and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CloseCode {
-    /// The process is ending.
+    /// The process is exiting.
     Goodbye,
-    /// This peer was forgotten; the process lives on.
+    /// The closing side has forgotten the peer, but keeps running.
     Forgotten,
-    /// Another connection between the same two is kept instead.
+    /// Another connection between the same two peers is kept instead.
     Duplicate,
     /// A newer connection of the same peer replaced this one.
     Superseded,
@@ -17,19 +17,19 @@ pub(super) enum CloseCode {
     HelloTimeout,
     /// The hello was understood and refused.
     HelloRefused,
-    /// Bytes on a stream were not frames. Used on streams.
+    /// A stream carried an invalid frame. Used on streams.
     BadFrame,
     /// A limit on peers was reached.
     TooBusy,
-    /// Credentials changed, and this peer's are no longer accepted.
+    /// Credentials changed, and the connection's certificates are no longer accepted.
     Untrusted,
-    /// The code that takes messages panicked.
+    /// The inbound message handler panicked.
     ReceiverFailed,
-    /// A bulk transfer has reached its end.
+    /// A bulk transfer completed.
     BulkDone,
-    /// A bulk transfer was given up before its end. Used on streams too.
+    /// A bulk transfer was aborted. Also used on streams.
     BulkGivenUp,
-    /// The certificate of this operator was revoked.
+    /// The operator's certificate was revoked.
     Revoked,
 }
 

@@ -1,11 +1,11 @@
-//! Who may begin a handshake. Anybody can ask for one, without a certificate, and each costs time
-//! and memory here.
+//! Admission control for handshakes. Anyone can start a handshake without a certificate, and each
+//! one costs CPU time and memory.
 //!
-//! Nodes that are known have places of their own, which nobody has who sends from elsewhere. All
-//! others share theirs by where they come from ([`Places`]). When some are taken, whoever comes has
-//! to show first that it is at the address that it sends from, which costs it a round trip and this
-//! end nothing: QUIC's retry. Who gets no place is not answered. It asks again by itself within a
-//! moment, and so gets in as soon as there is one.
+//! Known nodes, recognized by their source address, have a reserved pool of slots. All other peers
+//! share a second pool, divided fairly by source address ([`Places`]). Once a pool is partly full,
+//! a peer must first validate its address with a QUIC retry, which costs the peer a round trip and
+//! us nothing. If no slot is available, the attempt is ignored. The peer retransmits shortly
+//! afterwards, so it gets in as soon as a slot is free.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use super::places::{Claim, Place, Places, claims_at};
 use crate::limits::{HANDSHAKE_PLACE_MIN, UNPROVEN_ONE_OF};
 use crate::tally::Tally;
 
-/// The places for handshakes, and who is known.
+/// The pools of handshake slots, and the addresses of known nodes.
 pub(super) struct Door {
     nodes: Places,
     strangers: Places,
@@ -29,19 +29,19 @@ pub(super) struct Door {
     ignored: Mutex<Tally>,
 }
 
-/// What becomes of somebody who wants to connect.
+/// How to handle a connection attempt.
 #[derive(Debug)]
 enum Answer {
-    /// The handshake begins, and holds this.
+    /// Start the handshake, which holds this slot.
     Begin(Place),
-    /// It has to show that it is where it sends from.
+    /// Send a QUIC retry to validate the peer's address.
     Prove,
-    /// There is no place for it now.
+    /// Ignore the attempt, because no slot is available.
     Ignore,
 }
 
 impl Door {
-    /// `places` are those of nodes, and as many for all others.
+    /// Creates two pools of `n_slots` each: one for known nodes and one for all other peers.
     pub(super) fn new(places: usize) -> Self {
         Self {
             nodes: Places::new(places),
@@ -51,7 +51,7 @@ impl Door {
         }
     }
 
-    /// The node is at these addresses from now on. Its connections come from where it listens.
+    /// Replaces a node's addresses. A node dials from the address on which it listens.
     pub(super) fn know(&self, node: NodeId, addrs: &[SocketAddr]) {
         let mut known = self.known();
         known.retain(|_, at| *at != node);
@@ -62,7 +62,7 @@ impl Door {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Decides about somebody who sends from there, and has or has not proven it.
+    /// Decides how to handle a connection attempt from `from`.
     fn answer(&self, from: SocketAddr, is_proven: bool) -> Answer {
         let from = canonical(from);
         let node = self.known().get(&from).copied();
@@ -89,12 +89,12 @@ impl Door {
     }
 }
 
-/// As it is compared, whatever family the socket has.
+/// Converts an IPv4-mapped IPv6 address to IPv4, so that both forms compare equal.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-/// Takes connections, as many as there are places.
+/// Accepts incoming connections as slots permit, until the endpoint is closed.
 pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
     while let Some(incoming) = endpoint.accept().await {
         let from = incoming.remote_address();
@@ -109,7 +109,7 @@ pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
                     drop(place);
                 });
             }
-            // Fails only for who has proven it.
+            // `retry` fails only if the address is already validated.
             Answer::Prove => drop(incoming.retry()),
             Answer::Ignore => {
                 hub.door.note_ignored(from);
@@ -129,7 +129,7 @@ mod tests {
         text.parse().expect("an address")
     }
 
-    /// Begins handshakes from there until no more are begun.
+    /// Starts handshakes from the addresses that `from` returns until one is not admitted.
     fn crowd(door: &Door, mut from: impl FnMut(u16) -> SocketAddr) -> Vec<Place> {
         let begun = (1..=1000).map_while(|port| match door.answer(from(port), true) {
             Answer::Begin(place) => Some(place),
@@ -146,7 +146,7 @@ mod tests {
     fn a_user_of_this_machine_keeps_out_nobody_from_elsewhere_and_no_node() {
         let door = Door::new(64);
         door.know(NodeId(Uuid::from_u128(1)), &[at("127.0.0.1:1811")]);
-        // It has every address of the loopback.
+        // A local user can send from any loopback address.
         let held = crowd(&door, |n| SocketAddr::from(([127, 0, n.to_be_bytes()[1], 1], n)));
         assert!((16..32).contains(&held.len()), "{}", held.len());
         assert!(!gets_in(&door, "127.3.2.1:99"));

@@ -1,4 +1,4 @@
-//! From a TLS connection to a session: the hello, on either side.
+//! The hello exchange, which turns a TLS connection into a session.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,39 +39,39 @@ pub enum DialError {
     /// The address cannot be dialed from this socket.
     #[error("cannot dial {addr}")]
     Address {
-        /// The address.
+        /// The dialed address.
         addr: SocketAddr,
-        /// What is wrong with it.
+        /// Why the address is unusable.
         #[source]
         source: quinn::ConnectError,
     },
-    /// Nobody answered in time.
+    /// The peer did not answer in time.
     #[error("no answer from {addr} within {} ms", DIAL_TIMEOUT.as_millis())]
     Timeout {
-        /// The address.
+        /// The dialed address.
         addr: SocketAddr,
     },
     /// The connection failed, or one side refused the other's certificate.
     #[error("connection to {addr} failed")]
     Connection {
-        /// The address.
+        /// The dialed address.
         addr: SocketAddr,
-        /// What QUIC or TLS said.
+        /// The QUIC or TLS error.
         #[source]
         source: ConnectionError,
     },
-    /// The peer answered, and the hello came to nothing.
+    /// The peer answered, but the hello exchange failed.
     #[error("hello with {addr} failed: {reason}")]
     Hello {
-        /// The address.
+        /// The dialed address.
         addr: SocketAddr,
-        /// Why.
+        /// The peer's close reason, or what was wrong with its reply.
         reason: String,
     },
     /// Another connection to the same peer is used instead.
     #[error("the connection to {addr} was interrupted")]
     Duplicate {
-        /// The address.
+        /// The dialed address.
         addr: SocketAddr,
     },
 }
@@ -91,7 +91,7 @@ impl DialError {
 }
 
 impl DialError {
-    /// The error with its cause, on one line.
+    /// Formats the error and its cause on one line.
     pub(super) fn with_cause(&self) -> String {
         match std::error::Error::source(self) {
             Some(cause) => format!("{self}: {cause}"),
@@ -100,19 +100,19 @@ impl DialError {
     }
 }
 
-/// Who is at the other end according to its certificate. `None`: it showed none.
+/// Returns the peer's name and certificate chain, or `None` if it presented no certificate.
 pub(super) fn certified_name(
     connection: &Connection,
 ) -> Option<(PeerName, Vec<CertificateDer<'static>>)> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    // The verifier has read it before; a name that cannot be read is no name.
+    // The verifier has already parsed the name, so this is not expected to fail.
     let name = peer_name_of(chain.first()?).ok()?;
     Some((name, *chain))
 }
 
 // ---- the dialing side ---------------------------------------------------------------------
 
-/// Dials one address. `expected` is the node that must be there, where that is known.
+/// Dials one address. If `expected` is set, only that node is accepted.
 pub(super) async fn dial(
     hub: &Arc<Hub>,
     addr: SocketAddr,
@@ -195,7 +195,7 @@ async fn dial_patiently(
     }
 }
 
-/// A dial whose hello was sent; forgotten in any way, it does not count any more.
+/// A guard that clears the pending dial when dropped, however the dial ends.
 struct Attempt<'a> {
     cell: &'a PeerCell,
     dial: u64,
@@ -219,7 +219,7 @@ async fn exchange_hello(connection: &Connection, hello: Hello) -> Result<HelloRe
     }
 }
 
-/// The best word for why a hello came to nothing: what the peer said when it closed.
+/// Builds the error for a failed hello, preferring the reason with which the peer closed.
 fn hello_failure(hub: &Hub, addr: SocketAddr, connection: &Connection, end: &LaneEnd) -> DialError {
     let cause = connection.close_reason();
     cause.iter().for_each(|cause| hub.heed_close(cause));
@@ -241,8 +241,8 @@ fn hello_failure(hub: &Hub, addr: SocketAddr, connection: &Connection, end: &Lan
 
 // ---- the accepting side -------------------------------------------------------------------
 
-/// Takes a connection that somebody began, up to its session. Says whether somebody with a
-/// certificate has come in.
+/// Performs the handshake and the hello exchange for an incoming connection. Returns whether a peer
+/// with a certificate was admitted.
 pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
     let addr = incoming.remote_address();
     let tls = hub.tls();
@@ -275,7 +275,7 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
     false
 }
 
-/// Hears what a connection is for, and begins that.
+/// Reads the first frame and starts either a session or a bulk transfer.
 async fn greet(hub: &Arc<Hub>, connection: &Connection, tls: Arc<Tls>) -> Result<(), Refusal> {
     match timeout(HELLO_TIMEOUT, first_frame(connection)).await {
         Ok(Ok((Frame::Hello(hello), _, (send, _)))) => {
@@ -294,10 +294,10 @@ async fn greet(hub: &Arc<Hub>, connection: &Connection, tls: Arc<Tls>) -> Result
     }
 }
 
-/// The code and the words with which a connection is closed.
+/// The code and the message with which a rejected connection is closed.
 pub(super) struct Refusal(pub(super) CloseCode, pub(super) String);
 
-/// What the dialing side says first: what the connection is for.
+/// Reads the dialer's first frame, which states the purpose of the connection.
 async fn first_frame(
     connection: &Connection,
 ) -> Result<(Frame, FrameReader, (SendStream, RecvStream)), Refusal> {
@@ -352,7 +352,7 @@ async fn accept_hello(
     let reply = HelloReply { version, cluster, node, boot, features: agreed };
     hub.begin_session(&cell, &session, replaced.as_deref(), false);
     let bytes = Frame::HelloReply(reply).to_bytes().expect("a reply is small");
-    // A failure ends the connection, which ends the session.
+    // If this fails, the connection is lost, which also ends the session.
     drop(send.write_chunk(bytes).await);
     drop(send.finish());
     Ok(())
@@ -391,7 +391,7 @@ fn refusal(verdict: Verdict) -> (CloseCode, &'static str) {
     }
 }
 
-/// As people write it, also where the socket serves both families.
+/// The peer's address, with IPv4-mapped addresses from a dual-stack socket converted to IPv4.
 pub(super) fn remote_addr(connection: &Connection) -> SocketAddr {
     let addr = connection.remote_address();
     SocketAddr::new(addr.ip().to_canonical(), addr.port())

@@ -1,4 +1,4 @@
-//! What all tasks of one link share, and the tasks that belong to no lane.
+//! State shared by all tasks of a link, and the background tasks that are not tied to a lane.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,21 +34,21 @@ use crate::limits::{
     PEER_SILENCE, PeerLimits, SWEEP_INTERVAL,
 };
 
-/// How long what came before a connection was lost may take to be read.
+/// Timeout for reading the data that arrived before a connection was lost.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The shared part of a link.
 pub(super) struct Hub {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
-    /// A joiner belongs to none.
+    /// `None` for a joiner.
     pub(super) cluster: Option<ClusterUuid>,
     pub(super) inbound: Arc<dyn Inbound>,
     pub(super) events: broadcast::Sender<PeerEvent>,
     pub(super) stop: CancellationToken,
     control_kinds: Vec<String>,
     frame_bytes_max: usize,
-    /// Everything that this link does runs there.
+    /// Spawns and tracks all tasks of this link.
     pub(super) tasks: Arc<Tasks>,
     endpoint: Mutex<Option<Endpoint>>,
     tls: Mutex<Arc<Tls>>,
@@ -69,7 +69,7 @@ pub(super) struct Hub {
     pub(super) transfers: Transfers,
 }
 
-/// What a hub is made from.
+/// The arguments of [`Hub::new`].
 pub(super) struct HubParts {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
@@ -85,7 +85,7 @@ pub(super) struct HubParts {
 
 impl Hub {
     pub(super) fn new(parts: HubParts) -> Self {
-        // A peer without a certificate would have its stream closed for more.
+        // Nodes close the stream of an unauthenticated peer that sends a larger frame.
         let frame_bytes_max = match parts.cluster {
             Some(_) => FRAME_BYTES_MAX,
             None => UNPROVEN_FRAME_BYTES_MAX,
@@ -125,15 +125,15 @@ impl Hub {
         self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Lets go of the socket, as the link is about to end: whoever still holds the link
-    /// must not keep the port.
+    /// Releases the socket during shutdown, so that remaining references to the link do not keep
+    /// the port bound.
     pub(super) fn let_go(&self) {
         drop(self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take());
         self.all_cells().iter().for_each(|cell| cell.drop_session());
         self.transfers.close("the link has ended");
     }
 
-    /// How to dial now, and what that is done with.
+    /// Returns the configuration for a new dial and the TLS settings that it is based on.
     pub(super) fn client_config(&self, purpose: Purpose) -> (quinn::ClientConfig, Arc<Tls>) {
         let tls = self.tls();
         let mut config = quinn::ClientConfig::new(tls.client.clone());
@@ -141,12 +141,12 @@ impl Hub {
         (config, tls)
     }
 
-    /// What TLS is done with now.
+    /// The current TLS settings.
     pub(super) fn tls(&self) -> Arc<Tls> {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Handshakes from now on use these.
+    /// Replaces the TLS settings for future handshakes.
     pub(super) fn replace_tls(&self, tls: Arc<Tls>) {
         if let (Some(endpoint), Some(server)) = (self.endpoint(), &tls.server) {
             endpoint.set_server_config(Some(server_config(server.clone())));
@@ -177,7 +177,7 @@ impl Hub {
         cells.entry(node).or_insert_with(|| Arc::new(make())).clone()
     }
 
-    /// The node is at these addresses.
+    /// Sets the addresses of a node.
     pub(super) fn know(&self, node: NodeId, addrs: Vec<SocketAddr>) {
         self.door.know(node, &addrs);
         self.cell_or_new(node).set_addrs(addrs);
@@ -193,8 +193,8 @@ impl Hub {
         self.cells.write().unwrap_or_else(PoisonError::into_inner).remove(&node)
     }
 
-    /// Throws away the cell of a peer whose id was made for one connection. A node's stays: its
-    /// next boot proves that the last one is gone.
+    /// Removes the unused cell of a peer whose id is temporary. A node's cell is kept, because the
+    /// node's next boot proves that the previous one is gone.
     pub(super) fn retire(&self, cell: &PeerCell, role: Role) {
         let is_node = matches!(role, Role::Candidate | Role::Node | Role::Lapsed);
         let mut cells = self.cells.write().unwrap_or_else(PoisonError::into_inner);
@@ -213,7 +213,7 @@ impl Hub {
 
     // ---- sending --------------------------------------------------------------------------
 
-    /// The cell and lane that a message takes.
+    /// Selects the cell and the lane for a message.
     pub(super) fn route(
         &self,
         to: NodeId,
@@ -231,7 +231,7 @@ impl Hub {
         Ok((cell, Lane::of(envelope, &self.control_kinds)))
     }
 
-    /// Dials a peer until it is connected or nothing waits for it any more.
+    /// Starts a task that dials a peer until it is connected or no connection is needed any more.
     pub(super) fn ensure_dialing(self: &Arc<Self>, cell: &Arc<PeerCell>) {
         if cell.claim_dialing() {
             self.tasks.spawn(keep_dialing(self.clone(), cell.clone()));
@@ -240,7 +240,7 @@ impl Hub {
 
     // ---- sessions -------------------------------------------------------------------------
 
-    /// Starts the tasks of a session that was just admitted; on the network thread only.
+    /// Starts the tasks of a newly admitted session. Must run on the network thread.
     pub(super) fn begin_session(
         self: &Arc<Self>,
         cell: &Arc<PeerCell>,
@@ -249,7 +249,7 @@ impl Hub {
         dialed: bool,
     ) {
         if let Some(old) = replaced {
-            // Before anything of the new one is read, so that nothing is overtaken.
+            // Stop the old session before reading from the new one, to preserve message order.
             old.stop.cancel();
             old.connection.close(CloseCode::Superseded.number(), b"a newer connection is used");
         }
@@ -271,8 +271,8 @@ impl Hub {
         self.tasks.spawn(watch_session(hub, cell, session));
     }
 
-    /// A place for a peer, where those of its role are counted. Nodes are not: their number is
-    /// bounded by their certificates.
+    /// Acquires a slot from the pool for the peer's role. Nodes need no slot, because the number of
+    /// issued certificates bounds them.
     pub(super) fn place_for(&self, peer: &Peer) -> Result<Option<Place>, Refusal> {
         let own = [Claim::Certificate(peer.certificate.holder)];
         let place = match peer.role {
@@ -285,7 +285,7 @@ impl Hub {
         place.map(Some).ok_or_else(|| Refusal(CloseCode::TooBusy, reason()))
     }
 
-    /// A place for a transfer that a peer opens.
+    /// Acquires a permit for an inbound transfer.
     pub(super) fn bulk_place(&self) -> Option<OwnedSemaphorePermit> {
         self.bulk_open.clone().try_acquire_owned().ok()
     }
@@ -332,7 +332,7 @@ pub(super) async fn dial_any(
     Err(failure)
 }
 
-/// Waits for the end of a session and tells what it means.
+/// Waits for a session to end and reports the peer as down.
 async fn watch_session(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>) {
     let cause = tokio::select! {
         biased;
@@ -345,7 +345,7 @@ async fn watch_session(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>
     };
     hub.heed_close(&cause);
     session.tasks.close();
-    // Replies that had come before the end still count.
+    // Process the replies that arrived before the connection ended.
     drop(timeout(DRAIN_TIMEOUT, session.tasks.wait()).await);
     session.stop.cancel();
     let (certainty, reason) = meaning_of(&cause, session.goodbye_seen.load(Ordering::Relaxed));
@@ -355,6 +355,7 @@ async fn watch_session(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>
     hub.retire(&cell, session.peer.role);
 }
 
+/// Completes when a joiner has been connected for too long. Never completes for other roles.
 async fn overstay(role: Role) {
     match role {
         Role::Joiner => sleep(JOINER_SESSION_MAX).await,
@@ -362,7 +363,7 @@ async fn overstay(role: Role) {
     }
 }
 
-/// How sure the end of a connection makes us that the process is gone.
+/// Derives from a connection's end how certain it is that the peer's process is gone, and why.
 fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String) {
     let said =
         |close: &quinn::ApplicationClose| String::from_utf8_lossy(&close.reason).into_owned();
@@ -378,8 +379,8 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
             Certainty::Silent,
             format!("nothing was received from it for {} ms", PEER_SILENCE.as_millis()),
         ),
-        // A live process that gave the connection up answers the same way, so this is no proof; the
-        // next hello tells.
+        // A live process that has dropped the connection also answers with a reset, so this proves
+        // nothing. The next hello shows whether the peer restarted.
         ConnectionError::Reset => {
             (Certainty::Silent, "it does not know the connection any more".to_owned())
         }
@@ -395,7 +396,7 @@ fn closed(why: &str) -> String {
     }
 }
 
-/// Throws away, now and then, what nobody waits for any more.
+/// Periodically discards expired messages and abandoned asks.
 pub(super) async fn sweep(hub: Arc<Hub>) {
     let mut ticks = interval(SWEEP_INTERVAL);
     loop {

@@ -1,4 +1,4 @@
-//! The asks of one peer that are being worked on here, and their deadlines.
+//! Tracks a peer's inbound asks and enforces their deadlines.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -12,14 +12,14 @@ use crate::asking::AskResult;
 use crate::frame::Lane;
 use crate::limits::{ASK_GRACE, DEADLINE_TICK, DEADLINE_TICKS_IDLE, INBOUND_ASKS_PER_PEER_MAX};
 
-/// Which stream an ask came on.
+/// The stream on which an ask arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Origin {
     pub(super) lane: Lane,
     pub(super) generation: u64,
 }
 
-/// One ask.
+/// An inbound ask in progress.
 struct InboundAsk {
     stage: Stage,
     session: Weak<Session>,
@@ -35,7 +35,7 @@ impl WayBack for InboundAsk {
     }
 
     fn put(&self, result: AskResult) {
-        // Without a session nobody can be told.
+        // If the session has ended, there is no one to reply to.
         if let Some(session) = self.session.upgrade() {
             session.asks.leave(self.place);
             session.push_reply(self.origin, self.id, result);
@@ -49,7 +49,7 @@ impl WayBack for InboundAsk {
     }
 }
 
-/// Places for asks, taken and given back; their number is the limit.
+/// A bounded table of the asks in progress on one session.
 #[derive(Default)]
 pub(super) struct InboundAsks {
     places: Mutex<Places>,
@@ -60,12 +60,12 @@ pub(super) struct InboundAsks {
 struct Places {
     taken: Vec<Option<Arc<InboundAsk>>>,
     free: Vec<usize>,
-    /// Whether somebody looks at the deadlines.
+    /// Whether the deadline task is active.
     is_watched: bool,
 }
 
-/// Places that an idle peer keeps. Bursts beyond give their memory back when they are over; lower
-/// would allocate in every small burst, higher costs 16 bytes each per peer.
+/// Number of slots that an idle peer keeps allocated. A larger table is freed after a burst. A
+/// lower value would allocate in every small burst; each slot costs 16 bytes per peer.
 const PLACES_KEPT: usize = 64;
 
 impl InboundAsks {
@@ -73,7 +73,7 @@ impl InboundAsks {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes room for one more ask; beyond the limit it is refused, and its asker told.
+    /// Registers an ask. If the table is full, sends an error reply and returns `None`.
     pub(super) fn begin(
         session: &Arc<Session>,
         origin: Origin,
@@ -103,8 +103,8 @@ impl InboundAsks {
         Some(Answer::new(ask))
     }
 
-    /// Looks at the deadlines as long as there are any. One task for all asks of a peer: a timer
-    /// for each would cost more than the rest of the ask.
+    /// Checks deadlines while there are asks. One task handles all asks of a peer, because a timer
+    /// per ask would cost more than the ask itself.
     pub(super) async fn keep_time(session: Arc<Session>) {
         loop {
             session.asks.first.notified().await;
@@ -115,7 +115,7 @@ impl InboundAsks {
                 idle_ticks = if session.asks.is_empty() { idle_ticks + 1 } else { 0 };
             }
             session.asks.lock().is_watched = false;
-            // One may have come between the last look and this word.
+            // An ask may have arrived between the last check and clearing the flag.
             if !session.asks.is_empty() {
                 session.asks.lock().is_watched = true;
                 session.asks.first.notify_one();
@@ -140,7 +140,7 @@ impl InboundAsks {
         }
     }
 
-    /// Ends what is late.
+    /// Expires the asks whose deadline has passed.
     pub(super) fn sweep(&self, now: Instant) {
         let late: Vec<Arc<InboundAsk>> = {
             let places = self.lock();

@@ -1,4 +1,4 @@
-//! The tasks of a lane: one stream that is read, and written in batches.
+//! The tasks of a lane, which read frames from one stream and write to it in batches.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::frame::{
 };
 use crate::limits::{HELLO_TIMEOUT, LANE_REOPEN_PAUSE, READ_CHUNK_BYTES};
 
-/// Why a lane's stream is not used any more.
+/// Why a lane's stream ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LaneEnd {
     #[error("the peer sent a bad frame")]
@@ -38,7 +38,7 @@ pub(super) enum LaneEnd {
     Replaced,
 }
 
-/// Everything that the tasks of one lane need.
+/// The state for running a lane on one stream.
 struct LaneRun {
     hub: Arc<Hub>,
     cell: Arc<PeerCell>,
@@ -48,7 +48,7 @@ struct LaneRun {
     stop: CancellationToken,
 }
 
-/// The dialing side of a lane: opens its stream, and another one whenever that breaks.
+/// Runs the dialing side of a lane: opens its stream, and reopens it whenever it breaks.
 pub(super) async fn keep_lane(
     hub: Arc<Hub>,
     cell: Arc<PeerCell>,
@@ -76,7 +76,7 @@ pub(super) async fn keep_lane(
     }
 }
 
-/// The accepting side of both lanes.
+/// Runs the accepting side of both lanes.
 pub(super) async fn accept_lanes(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Arc<Session>) {
     loop {
         let accepted = tokio::select! {
@@ -121,7 +121,7 @@ async fn accept_lane(
     }
 }
 
-/// Reads until one whole frame is there.
+/// Reads from the stream until a complete frame is available.
 pub(super) async fn read_frame(
     recv: &mut RecvStream,
     reader: &mut FrameReader,
@@ -152,18 +152,18 @@ fn end_stream(session: &Session, end: &LaneEnd, send: &mut SendStream, recv: &mu
         LaneEnd::Frame(_) => CloseCode::BadFrame,
         LaneEnd::Late => CloseCode::HelloTimeout,
         LaneEnd::Replaced => CloseCode::Superseded,
-        // The other side ended it.
+        // The peer ended the stream.
         LaneEnd::Read(_) | LaneEnd::Write(_) | LaneEnd::Finished => return,
     };
-    // Either may be closed already; then there is nothing left to say.
+    // Either half may already be closed, which is fine.
     drop(recv.stop(code.number()));
     drop(send.reset(code.number()));
 }
 
 impl Drop for LaneRun {
     fn drop(&mut self) {
-        // Whoever takes messages must not panic. If it does, no half of a connection may stay
-        // behind that looks alive and reads nothing.
+        // The inbound handler must not panic. If it does, close the connection, which would
+        // otherwise look alive although nothing reads from it.
         if std::thread::panicking() {
             let code = CloseCode::ReceiverFailed.number();
             self.session.connection.close(code, b"the receiver of a message panicked");
@@ -178,7 +178,7 @@ impl LaneRun {
         Self { hub, cell, session, lane, generation, stop }
     }
 
-    /// Runs until the stream ends one way or other.
+    /// Runs until the stream ends. `first` is written before anything else.
     async fn run(
         self,
         mut send: SendStream,
@@ -192,12 +192,12 @@ impl LaneRun {
             tokio::select! {
                 biased;
                 end = &mut read => match end {
-                    // It has read our goodbye; the proof of that is still to come.
+                    // The peer has read our goodbye, but its acknowledgement is still to come.
                     LaneEnd::Finished if self.cell.is_closing() => write.await,
                     other => other,
                 },
                 end = &mut write => match end {
-                    // What came before the connection was lost is still taken.
+                    // Still process the data that arrived before the connection was lost.
                     LaneEnd::Write(WriteError::ConnectionLost(_)) => read.await,
                     other => other,
                 },
@@ -215,7 +215,7 @@ impl LaneRun {
 
     async fn read(&self, recv: &mut RecvStream, mut reader: FrameReader) -> LaneEnd {
         loop {
-            // One reading for all that has come together.
+            // Read the clock once for all frames that arrived together.
             let now = Instant::now();
             loop {
                 match reader.next_frame() {
@@ -228,7 +228,7 @@ impl LaneRun {
                     Err(end) => return end.into(),
                 }
             }
-            // A peer that floods must not keep the thread from everybody else.
+            // Yield, so that a flooding peer cannot starve the other tasks.
             tokio::task::consume_budget().await;
             let read = tokio::select! {
                 biased;
@@ -245,7 +245,7 @@ impl LaneRun {
         }
     }
 
-    /// Gives one frame to whom it concerns.
+    /// Dispatches one frame.
     fn take(&self, frame: Frame, now: Instant) -> Result<(), FrameError> {
         let peer = &self.session.peer;
         match frame {
@@ -293,7 +293,7 @@ impl LaneRun {
                 self.encode(&mut writer, &queued, &mut out);
             }
             if !out.is_empty() {
-                // What is left of the buffer takes the next batch.
+                // The buffer's remaining capacity is reused for the next batch.
                 let batch = out.split().freeze();
                 if let Err(error) = send.write_chunk(batch).await {
                     return error.into();
@@ -320,13 +320,13 @@ impl LaneRun {
         self.cell.complete(self.session.id, id, Err(outcome.into()));
     }
 
-    /// The last frame, and proof that it arrived; then nothing more is written.
+    /// Sends the final frame and waits for its acknowledgement.
     async fn say_goodbye(&self, send: &mut SendStream) -> LaneEnd {
         let goodbye = Frame::Goodbye.to_bytes().expect("a word can be encoded");
         if let Err(error) = send.write_chunk(goodbye).await {
             return error.into();
         }
-        // Fails only when the stream is closed already, which `stopped` tells as well.
+        // This fails only if the stream is already closed, which `stopped` also reports.
         drop(send.finish());
         match send.stopped().await {
             Ok(_) => {

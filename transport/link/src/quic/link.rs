@@ -1,4 +1,4 @@
-//! [`QuicLink`]: starting, closing, and the contract.
+//! [`QuicLink`]: startup, shutdown and its implementation of [`Link`].
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, mpsc};
@@ -34,38 +34,37 @@ use crate::limits::{EVENTS_BUFFERED, PeerLimits};
 
 const THREAD_NAME: &str = "gantry-net";
 
-/// How long the packets that close connections may take to leave, after the goodbye has arrived.
-/// QUIC would linger for three probe timeouts (90 to 450 ms) in case they are lost, which every
-/// command would wait for at its end; a command waits only until they have left. Less and they do
-/// not leave on a busy machine.
+/// How long to wait for the `CONNECTION_CLOSE` packets to be sent after the goodbye has arrived.
+/// QUIC would linger for three probe timeouts (90 to 450 ms) in case they are lost, which would
+/// delay the exit of every command. With a lower value, a busy machine does not send them at all.
 const CLOSE_LINGER: Duration = Duration::from_millis(20);
 
-/// Who this end is, and whom it believes.
+/// The identity of this end of a link, and the CAs that it trusts.
 #[derive(Clone, Debug)]
 pub enum LinkIdentity {
     /// A node, an admin or a reader of a cluster.
     Certified {
-        /// Its key and certificate.
+        /// The private key and certificate chain.
         credentials: Credentials,
-        /// The authorities it believes.
+        /// The trusted CAs.
         trust: Trust,
     },
-    /// Nobody yet: it may only present a join token.
+    /// A machine without a certificate, which may only present a join token.
     Joiner {
-        /// The authority named by the token.
+        /// The fingerprint of the CA that the token names.
         authority: Fingerprint,
     },
 }
 
 impl LinkIdentity {
-    /// An identity that believes the authority in its own chain.
+    /// Creates an identity that trusts the CA in its own chain.
     #[must_use]
     pub fn certified(credentials: Credentials) -> Self {
         let trust = Trust::of(&credentials);
         Self::Certified { credentials, trust }
     }
 
-    /// The identity of whoever holds a join token.
+    /// Creates the identity for joining a cluster with `token`.
     #[must_use]
     pub fn joiner(token: &JoinToken) -> Self {
         Self::Joiner { authority: token.authority }
@@ -92,25 +91,24 @@ impl LinkIdentity {
     }
 }
 
-/// How to start a link.
+/// Configuration of a [`QuicLink`].
 pub struct QuicConfig {
-    /// Where to bind; port 0 takes any.
+    /// The address to bind. Port 0 picks a free port.
     pub bind: SocketAddr,
-    /// Who this end is. Only nodes accept connections.
+    /// The identity of this end. Only nodes accept connections.
     pub identity: LinkIdentity,
-    /// This run of this process.
+    /// The boot id of this process.
     pub boot: BootId,
-    /// The endpoint's keys, the same at every run of a node.
+    /// The QUIC endpoint's keys, which a node keeps across restarts.
     pub keys: EndpointKeys,
     /// Kinds of actors (first segment of the path) whose messages take the control lane.
     pub control_kinds: Vec<String>,
-    /// Who takes what comes.
+    /// The handler for incoming messages.
     pub inbound: Arc<dyn Inbound>,
-    /// Where the link runs: on the event loop of one thread that is never blocked, best the one
-    /// that the control actors share, so that a message to them changes no thread. Without one it
-    /// starts a thread of its own.
+    /// A single-threaded runtime that is never blocked. Prefer the runtime of the control actors,
+    /// so that their messages need no thread switch. With `None`, the link starts its own thread.
     pub runtime: Option<Handle>,
-    /// How many others it takes at once.
+    /// Limits on concurrent handshakes and clients.
     pub limits: PeerLimits,
 }
 
@@ -120,9 +118,9 @@ pub enum StartError {
     /// The address cannot be bound.
     #[error("cannot bind {addr}")]
     Bind {
-        /// The address.
+        /// The requested address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -132,12 +130,12 @@ pub enum StartError {
     /// The identity cannot be used.
     #[error("cannot use the identity")]
     Tls(#[from] TlsError),
-    /// Keys for a client's endpoint cannot be made.
+    /// The keys for a client's endpoint cannot be generated.
     #[error("cannot make keys for the endpoint")]
     Keys(#[source] IdentityError),
 }
 
-/// An inbound that takes nothing: for ends that only ask.
+/// An [`Inbound`] that refuses every message, for clients that only send.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RefuseInbound;
 
@@ -151,19 +149,20 @@ impl Inbound for RefuseInbound {
     }
 }
 
-/// A link over QUIC. Dropped without [`Link::close`], it ends at once and without a goodbye.
+/// A link over QUIC. Dropping it without [`Link::close`] aborts it without a goodbye.
 pub struct QuicLink {
     hub: Arc<Hub>,
     local_addr: SocketAddr,
-    /// Turns true when all its tasks have ended and the port is free.
+    /// Becomes `true` when all tasks have ended and the port is free.
     ended: watch::Receiver<bool>,
 }
 
 impl QuicLink {
-    /// Binds the socket and starts the link, on a thread of its own unless it is given one.
+    /// Binds the socket and starts the link, on its own thread unless `config` names a runtime.
     ///
     /// # Errors
-    /// When the address is taken, or the identity cannot be used.
+    /// [`StartError::Bind`] if the address cannot be bound, [`StartError::Tls`] if the identity is
+    /// unusable, and [`StartError::Thread`] if the network thread cannot be started.
     pub fn start(config: QuicConfig) -> Result<Self, StartError> {
         let tls = Tls::new(&config.identity)?;
         let bind_error = |source| StartError::Bind { addr: config.bind, source };
@@ -184,10 +183,11 @@ impl QuicLink {
         Ok(Self { hub, local_addr, ended })
     }
 
-    /// Starts the link of a command or a joiner: any port, fresh keys, no connections accepted.
+    /// Starts a link for a command or a joiner. It uses a free port and fresh endpoint keys, and
+    /// accepts no connections.
     ///
     /// # Errors
-    /// As [`QuicLink::start`].
+    /// [`StartError::Keys`] if key generation fails; otherwise as for [`QuicLink::start`].
     pub fn client(
         identity: LinkIdentity,
         boot: BootId,
@@ -207,31 +207,31 @@ impl QuicLink {
             })
         };
         match start(Ipv6Addr::UNSPECIFIED.into()) {
-            // A machine without IPv6.
+            // Fall back on machines without IPv6.
             Err(StartError::Bind { .. }) => start(Ipv4Addr::UNSPECIFIED.into()),
             other => other,
         }
     }
 
-    /// Where the socket is bound.
+    /// The address to which the socket is bound.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Connects to whatever node of the cluster answers at one of these addresses, first come first
-    /// served, and makes it known under that address. For ends that know addresses and no ids.
+    /// Tries the addresses in order, connects to the first cluster node that answers, and records
+    /// that node's address. For callers that know addresses but no node ids.
     ///
     /// # Errors
-    /// When none of them answers as a node of the cluster.
+    /// The [`DialError`] of the last address if no node of the cluster answers.
     pub fn connect(&self, addrs: Vec<SocketAddr>) -> BoxFuture<'static, Result<Peer, DialError>> {
         self.connect_as(None, addrs)
     }
 
-    /// The same, but only to that node.
+    /// Like [`QuicLink::connect`], but accepts only `node`.
     ///
     /// # Errors
-    /// When that node answers at none of the addresses.
+    /// The [`DialError`] of the last address if `node` answers at none of them.
     pub fn connect_to(
         &self,
         node: NodeId,
@@ -254,7 +254,7 @@ impl QuicLink {
         async move { dialing.await.unwrap_or(Err(DialError::Closed)) }.boxed()
     }
 
-    /// The chain (DER, own certificate first) that a connected node showed; empty if it is not
+    /// The certificate chain (DER, leaf first) that a node presented. Empty if the node is not
     /// connected.
     #[must_use]
     pub fn shown_by(&self, node: NodeId) -> Vec<Vec<u8>> {
@@ -263,8 +263,8 @@ impl QuicLink {
         chain.iter().map(|der| der.to_vec()).collect()
     }
 
-    /// Ends at once, without a goodbye, as if the process had been killed: peers learn it by
-    /// silence or by the next boot. The future ends when the port is free.
+    /// Stops immediately without a goodbye, as if the process had been killed. Peers notice through
+    /// the idle timeout or the next boot. The future completes when the port is free.
     pub fn abort(&self) -> BoxFuture<'static, ()> {
         self.hub.set_closed();
         for cell in self.hub.all_cells() {
@@ -279,7 +279,7 @@ impl QuicLink {
     }
 }
 
-/// Starts a thread that does nothing but the link.
+/// Starts a dedicated thread for the link.
 fn start_thread(
     config: QuicConfig,
     tls: Tls,
@@ -311,7 +311,7 @@ fn start_thread(
     started.recv().map_err(gone)?
 }
 
-/// Ends everything of a link when it is stopped; says so when the port is free.
+/// Waits for the stop signal, shuts the link down and reports when the port is free.
 async fn run_until_stopped(hub: Arc<Hub>, ending: watch::Sender<bool>) {
     hub.stop.cancelled().await;
     hub.let_go();
@@ -356,7 +356,7 @@ fn make_hub(
 }
 
 async fn wait_until_ended(mut ended: watch::Receiver<bool>) {
-    // An error means that the thread is gone, which is what is waited for.
+    // An error means that the thread has exited, which is just as good.
     drop(ended.wait_for(|ended| *ended).await);
 }
 
@@ -392,7 +392,7 @@ impl Link for QuicLink {
     }
 
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, AskResult> {
-        // Queued now, not at the first poll: the order of calls is the order of messages.
+        // Queue now rather than at the first poll, so that messages are sent in call order.
         match self.begin_ask(to, envelope) {
             Ok(waiting) => waiting.outcome().boxed(),
             Err(refusal) => std::future::ready(Err(refusal.into())).boxed(),
@@ -423,7 +423,7 @@ impl Link for QuicLink {
         let (tell, told) = oneshot::channel();
         let hub = self.hub.clone();
         self.hub.tasks.spawn(async move {
-            // Whoever wanted it may have gone; then it is dropped, and so given up.
+            // If the caller has gone, the stream is dropped, which aborts the transfer.
             drop(tell.send(bulk::open(hub, to, open).await));
         });
         let node = to.to_string();
@@ -473,7 +473,7 @@ impl Drop for QuicLink {
     }
 }
 
-/// Writes what was accepted, a goodbye after it, and waits until that has arrived.
+/// Flushes queued messages, sends a goodbye to each peer and waits up to `grace` for it to arrive.
 async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     let until = Instant::now() + grace;
     let mut sessions: Vec<Arc<Session>> = Vec::new();
@@ -500,7 +500,7 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     let Some(endpoint) = hub.endpoint() else { return };
     endpoint.close(CloseCode::Goodbye.number(), b"goodbye");
     let left = until.saturating_duration_since(Instant::now()).min(CLOSE_LINGER);
-    // Who does not hear it has the goodbye frame, and learns by silence that it came true.
+    // A peer that misses the close packet still has the goodbye frame and will time out.
     let gone = async {
         if endpoint.open_connections() > sessions.len() {
             endpoint.wait_idle().await
@@ -511,16 +511,16 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     drop(timeout(left, gone).await);
 }
 
-/// Waits until the packet that closes it has left for each. Their drivers are tasks of this thread
-/// that have been woken, so it is a matter of letting them have their turn.
+/// Waits until each session has sent its `CONNECTION_CLOSE`. The connection drivers are tasks on
+/// this thread that are already woken, so yielding is enough.
 async fn closes_have_left(sessions: &[Arc<Session>]) {
     for Session { connection, .. } in sessions.iter().map(Arc::as_ref) {
-        // To a peer that closed it first nothing is sent any more.
+        // Nothing is sent to a peer that closed the connection first.
         let closes = || connection.close_reason() == Some(quinn::ConnectionError::LocallyClosed);
         while closes() && connection.stats().frame_tx.connection_close == 0 {
             tokio::task::yield_now().await;
         }
     }
-    // What was built is sent in the same turn, unless the socket was full: then in the next.
+    // A packet is sent in the poll that builds it, or in the next one if the socket was full.
     tokio::task::yield_now().await;
 }

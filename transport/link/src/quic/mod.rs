@@ -1,10 +1,11 @@
 //! The link over QUIC with mutual TLS.
 //!
-//! One connection per pair of peers, used in both directions, with two lanes (control and user)
-//! that are long-lived streams of frames; a connection for each bulk transfer. Everything that
-//! touches the network runs on one thread, of its own or shared with the control actors; the
-//! methods of [`QuicLink`] may be called from any thread. Deliberately absent: any judgement of
-//! what a message means or who may send it.
+//! Each pair of peers shares one connection, used in both directions. It carries two lanes (control
+//! and user), which are long-lived streams of frames. Each bulk transfer has its own connection.
+//!
+//! All network I/O runs on one thread, either dedicated or shared with the control actors. The
+//! methods of [`QuicLink`] may be called from any thread. The link neither interprets nor
+//! authorizes messages.
 
 mod bulk;
 mod cell;

@@ -1,9 +1,9 @@
-//! Places that many want, shared so that nobody takes them from the others.
+//! A pool of connection slots that is shared fairly among peers.
 //!
-//! Each place is held under claims: the address and the network that somebody comes from, or the
-//! certificate that it has shown. Whoever holds as many as are left gets no more. So the first that
-//! takes all it can get leaves half of them, the next half of the rest, and who comes then still
-//! finds one.
+//! Each slot is charged to one or more claims: the peer's address and network, its node id or its
+//! certificate. A peer gets no further slot once its claims hold as many as remain free. So the
+//! first greedy peer leaves half of the pool, the next leaves half of the rest, and a newcomer
+//! still finds a slot.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,19 +12,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_wire::NodeId;
 use uuid::Uuid;
 
-/// Under what a place is held.
+/// An identity to which a slot is charged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
     Address(IpAddr),
     Network(IpAddr),
     /// A node that is known by its address.
     Node(NodeId),
-    /// By the id in it: a renewed one is the same.
+    /// The holder's id, so that a renewed certificate counts as the same one.
     Certificate(Uuid),
 }
 
-/// What somebody at this address claims places under. All loopback addresses are one, because any
-/// user of this machine has them all.
+/// The claims of a peer at `addr`: the address and its /24 or /64 network. All loopback addresses
+/// count as one, because any local user can send from all of them.
 pub(super) fn claims_at(addr: IpAddr) -> [Claim; 2] {
     let addr = match addr.to_canonical() {
         addr if addr.is_loopback() => Ipv4Addr::LOCALHOST.into(),
@@ -37,7 +37,7 @@ pub(super) fn claims_at(addr: IpAddr) -> [Claim; 2] {
     [Claim::Address(addr), Claim::Network(network)]
 }
 
-/// So many places.
+/// A fixed number of slots. Clones share the same pool.
 #[derive(Clone, Debug)]
 pub(super) struct Places {
     max: usize,
@@ -50,7 +50,7 @@ struct Held {
     by_claim: BTreeMap<Claim, usize>,
 }
 
-/// A place; given back when dropped.
+/// A slot, released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     places: Places,
@@ -62,12 +62,12 @@ impl Places {
         Self { max, held: Arc::default() }
     }
 
-    /// Whether at least one of so many is held.
+    /// Whether at least `1 / divisor` of the slots are in use.
     pub(super) fn is_taken_to(&self, one_of: usize) -> bool {
         self.lock().n * one_of >= self.max
     }
 
-    /// A place, unless those with the same claims hold as many as are left.
+    /// Acquires a slot, unless `claims` together already hold as many as remain free.
     pub(super) fn take(&self, claims: &[Claim]) -> Option<Place> {
         let mut held = self.lock();
         let own: usize = claims.iter().filter_map(|claim| held.by_claim.get(claim)).sum();
@@ -109,7 +109,7 @@ mod tests {
         [Claim::Certificate(Uuid::from_u128(n))]
     }
 
-    /// Takes until there is none left for these.
+    /// Acquires as many slots as `claims` can get.
     fn take_all(places: &Places, claims: &[Claim]) -> Vec<Place> {
         std::iter::from_fn(|| places.take(claims)).collect()
     }

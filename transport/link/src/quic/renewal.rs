@@ -1,8 +1,8 @@
-//! Other credentials for a running link, and what they mean for connections made before.
+//! Certificate renewal and revocation on a running link, and their effect on open connections.
 //!
-//! One policy for messages and bulk data: a connection goes on as long as each end would still be
-//! let in with what it has shown. A connection whose handshake began before a renewal and ends
-//! after it is judged when it ends, so that none slips through between the two.
+//! Messages and bulk transfers follow one policy: a connection stays open as long as the
+//! certificates that both ends presented would still be accepted. A handshake that spans a renewal
+//! is checked again when it completes, so that no connection escapes the check.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,21 +19,21 @@ use super::hub::Hub;
 use super::link::{LinkIdentity, QuicLink};
 use super::tls::{Tls, TlsError, accepts};
 
-/// What somebody is told whose certificate is revoked.
+/// The close message for a peer whose certificate is revoked.
 pub(super) const REVOKED: &str =
     "your certificate was revoked; an administrator can issue another one";
 
-/// Why a connection made before a renewal has to end.
+/// Whose certificate is no longer trusted after a renewal.
 #[derive(Clone, Copy)]
 enum Ended {
-    /// What this end has shown is not believed any more.
+    /// The certificate that this end presented.
     Ours,
-    /// What the other end has shown is not.
+    /// The certificate that the peer presented.
     Theirs,
 }
 
 impl Ended {
-    /// As the other end reads it.
+    /// The close message for the peer.
     fn words(self) -> &'static str {
         match self {
             Self::Ours => "made with a certificate that is not accepted any more",
@@ -41,7 +41,7 @@ impl Ended {
         }
     }
 
-    /// As this end says it.
+    /// The reason for local logs and errors.
     fn reason(self) -> &'static str {
         match self {
             Self::Ours => "it was made with a certificate of ours that is not accepted any more",
@@ -51,13 +51,12 @@ impl Ended {
 }
 
 impl QuicLink {
-    /// Uses another certificate and other authorities from now on. Connections whose peer is not
-    /// accepted by them in full are closed, those of bulk transfers too, and all that were made
-    /// with a certificate of this end that they do not accept; the others go on. Role and id must
-    /// stay the same.
+    /// Switches to a new certificate and new trusted CAs. Closes every connection, including bulk
+    /// transfers, on which either end presented a certificate that these CAs do not fully accept.
+    /// Other connections stay open. The role and id must not change.
     ///
     /// # Errors
-    /// When the identity cannot be used; everything stays as it was then.
+    /// [`TlsError`] if the identity is unusable or has a different id. Nothing changes then.
     pub fn renew(&self, identity: &LinkIdentity, now_unix_s: u64) -> Result<(), TlsError> {
         let hub = self.hub();
         if identity.node_id(hub.boot) != hub.node && hub.cluster.is_some() {
@@ -86,10 +85,10 @@ impl QuicLink {
         Ok(())
     }
 
-    /// Refuses operators whose certificate is revoked from now on, and closes what they have open:
-    /// they would take places from others. `revoked` says of each holder at which revision its
-    /// certificates are good again. Nodes are let in with any certificate, to renew it; what they
-    /// may send is decided by who takes it.
+    /// Refuses operators with revoked certificates from now on, and closes their connections, which
+    /// would otherwise occupy slots. `revoked` maps each holder to the first revision at which its
+    /// certificates are valid again. Nodes may connect even with a revoked certificate so that they
+    /// can renew it; the inbound handler decides what they may send.
     pub fn refuse_revoked(&self, revoked: BTreeMap<Uuid, u64>) {
         let hub = self.hub();
         *hub.revoked.lock().unwrap_or_else(PoisonError::into_inner) = revoked;
@@ -108,15 +107,15 @@ impl QuicLink {
         }
     }
 
-    /// Whether somebody has refused this end because its certificate is revoked. To connect again
-    /// would be of no use.
+    /// Whether a peer has refused this end because its certificate is revoked, in which case
+    /// reconnecting is pointless.
     #[must_use]
     pub fn is_refused_as_revoked(&self) -> bool {
         self.hub().is_refused_as_revoked.load(Ordering::Relaxed)
     }
 
-    /// Closes the connections on which this end has shown an older certificate: peers grant only
-    /// the rights of that one. They are opened again when they are needed.
+    /// Closes the connections on which this end presented an older certificate, because peers grant
+    /// only the rights of that certificate. The connections are reopened on demand.
     pub fn leave_old_certificate(&self) {
         let hub = self.hub();
         let tls = hub.tls();
@@ -132,7 +131,7 @@ impl QuicLink {
 }
 
 impl Hub {
-    /// Heeds why a connection was closed.
+    /// Remembers if a peer closed a connection because our certificate is revoked.
     pub(super) fn heed_close(&self, cause: &ConnectionError) {
         if let ConnectionError::ApplicationClosed(close) = cause
             && CloseCode::from_number(close.error_code) == Some(CloseCode::Revoked)
@@ -141,7 +140,7 @@ impl Hub {
         }
     }
 
-    /// Whether an operator is at the other end whose certificate is revoked.
+    /// Whether the peer is an operator with a revoked certificate.
     pub(super) fn is_revoked(&self, connection: &Connection) -> bool {
         let Some((name, chain)) = certified_name(connection).filter(|(name, _)| !name.is_node())
         else {
@@ -152,9 +151,9 @@ impl Hub {
         revoked.get(&certificate.holder).is_some_and(|good_from| certificate.revision < *good_from)
     }
 
-    /// Judges a connection whose handshake was done with `made_with`, and which the next renewal
-    /// will see: whether one has gone by meanwhile that would have ended it, or a revocation. Gives
-    /// the code and the words for the other end.
+    /// Checks whether a renewal or revocation during the handshake has invalidated a connection.
+    /// Call this after registering the connection, so that later renewals see it. `handshake_tls`
+    /// holds the settings that the handshake used. Returns the close code and message if so.
     pub(super) fn outdated(
         &self,
         connection: &Connection,
@@ -167,24 +166,24 @@ impl Hub {
         if Arc::ptr_eq(&tls, made_with) {
             return None;
         }
-        // The clock of the handshake itself.
+        // Use the system clock, as the TLS handshake does.
         let ended = judge(connection, made_with, &tls, UnixTime::now())?;
         Some((CloseCode::Untrusted, ended.words()))
     }
 }
 
-/// Whether a connection made with `made_with` has to end under `tls`.
+/// Checks a connection made with `handshake_tls` against `tls`. Returns `None` if it may stay open.
 fn judge(connection: &Connection, made_with: &Tls, tls: &Tls, now: UnixTime) -> Option<Ended> {
     let trust = tls.trust()?;
     if !accepts(trust, made_with.own_chain(), now) {
         return Some(Ended::Ours);
     }
-    // A joiner shows none and is not trusted anyway.
+    // A joiner presents no certificate and is not trusted anyway.
     let chain = chain_of(connection)?;
     if accepts(trust, &chain, now) { None } else { Some(Ended::Theirs) }
 }
 
-/// What the other end has shown.
+/// The certificate chain that the peer presented.
 pub(super) fn chain_of(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
     let chain: Box<Vec<_>> = connection.peer_identity()?.downcast().ok()?;
     Some(*chain)

@@ -1,33 +1,34 @@
-//! Which connection between two peers is kept. Pure: no sockets, no clock.
+//! The tie-break that decides which connection between two peers is kept. It does no I/O.
 //!
-//! Two peers need one connection, used in both directions; more than one would let messages
-//! overtake each other. A side sends a hello only while it has none. Still two can meet: both dial
-//! at the same moment, or one side has lost a connection that the other still believes in. Each
-//! dial is numbered, and a hello says which dial of the receiver the sender has last accepted,
-//! which tells the cases apart:
+//! Two peers use exactly one connection for both directions, because messages on different
+//! connections could overtake each other. A peer sends a hello only while it has no connection. Two
+//! connections can still collide: both peers dial at once, or one has lost a connection that the
+//! other still considers open. To tell these cases apart, each dial is numbered, and a hello names
+//! the receiver's last dial that the sender accepted:
 //!
-//! - it knows our newest dial: it had that connection and lost it, so the new one replaces it;
-//! - it does not: both dialed at once, and the dial of the smaller node id is kept.
+//! - If the hello names our newest dial, the peer had that connection and lost it, so the new
+//!   connection replaces it.
+//! - Otherwise both dialed at once, and the dial from the smaller node id wins.
 //!
-//! *Invariant*: both sides keep the same one, and a connection that both sides hold is never given
-//! up for one that was dialed before it was known.
+//! *Invariant*: both sides keep the same connection, and a connection that both sides hold is never
+//! replaced by one that was dialed before the dialer knew about it.
 
 use gantry_wire::{BootId, NodeId};
 
 use crate::hello::AcceptedDial;
 
-/// Boots of one peer that are remembered as ended. A cloned node that fights with its original over
-/// one identity makes new ones; more than a few need not be told apart.
+/// Number of ended boots remembered per peer. A cloned node that fights with the original over one
+/// identity keeps creating new ones, but remembering a few is enough.
 const ENDED_BOOTS_MAX: usize = 8;
 
-/// What becomes of a connection whose hello came.
+/// The decision about a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is the connection now; an earlier one is given up.
+    /// The connection becomes current and replaces any earlier one.
     Accept,
-    /// Our own dial, which is under way or done, is kept.
+    /// Another connection or pending dial wins.
     Duplicate,
-    /// That process was replaced by a newer one, or this connection by a newer one.
+    /// The connection comes from an ended boot, or is older than the current connection.
     Stale,
 }
 
@@ -38,7 +39,7 @@ struct Live {
     dialed_by_us: bool,
 }
 
-/// What one side knows of the connections between it and one peer.
+/// One side's view of its connections with one peer.
 #[derive(Clone, Debug)]
 pub(super) struct Rivalry {
     us: NodeId,
@@ -56,8 +57,9 @@ impl Rivalry {
         Self { us, our_boot, them, pending: None, accepted: None, live: None, ended: Vec::new() }
     }
 
-    /// About to send a hello with this number, greater than any before in this boot. Returns what
-    /// to tell about theirs; the error says that a connection of theirs came first.
+    /// Records that we are about to send a hello. `dial` must be greater than all earlier numbers
+    /// in this boot. Returns the peer's last dial that we accepted, to be included in the hello.
+    /// Fails with `Duplicate` if a connection already exists.
     pub(super) fn begin_dial(&mut self, dial: u64) -> Result<Option<AcceptedDial>, Verdict> {
         if self.live.is_some() {
             return Err(Verdict::Duplicate);
@@ -66,14 +68,14 @@ impl Rivalry {
         Ok(self.accepted)
     }
 
-    /// That dial came to nothing.
+    /// Clears `dial` if it is still pending.
     pub(super) fn dial_failed(&mut self, dial: u64) {
         if self.pending == Some(dial) {
             self.pending = None;
         }
     }
 
-    /// Their reply to our hello came. `Accept` means the connection is the one.
+    /// Handles the peer's reply to our hello.
     pub(super) fn on_reply(&mut self, dial: u64, boot: BootId) -> Verdict {
         if self.pending != Some(dial) {
             return Verdict::Duplicate;
@@ -86,7 +88,7 @@ impl Rivalry {
         Verdict::Accept
     }
 
-    /// Their hello came.
+    /// Handles the peer's hello.
     pub(super) fn on_hello(
         &mut self,
         boot: BootId,
@@ -102,12 +104,12 @@ impl Rivalry {
         verdict
     }
 
-    /// The connection ended.
+    /// Records that the current connection ended.
     pub(super) fn ended(&mut self) {
         self.live = None;
     }
 
-    /// That boot is certainly over; nothing of it is accepted any more.
+    /// Records that `boot` has certainly ended, so that its connections are rejected from now on.
     pub(super) fn boot_ended(&mut self, boot: BootId) {
         if !self.ended.contains(&boot) {
             if self.ended.len() == ENDED_BOOTS_MAX {

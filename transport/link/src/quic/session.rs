@@ -1,4 +1,4 @@
-//! One connection that has had its hello: the state that its tasks and senders share.
+//! A session: a connection that has completed the hello exchange, and the state its tasks share.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,21 +26,21 @@ pub(super) struct Session {
     pub(super) peer: Peer,
     pub(super) connection: quinn::Connection,
     since: Instant,
-    /// What its handshake was done with.
+    /// The TLS settings that the handshake used.
     pub(super) tls: Arc<Tls>,
-    /// Nothing that comes on this connection is taken any more.
+    /// Cancelled when the session must stop processing incoming frames.
     pub(super) stop: CancellationToken,
-    /// The tasks of its lanes.
+    /// The lane tasks.
     pub(super) tasks: TaskTracker,
-    /// The peer said that its process is ending.
+    /// Whether the peer has announced that its process is exiting.
     pub(super) goodbye_seen: AtomicBool,
     /// One permit per lane on which our goodbye was acknowledged.
     pub(super) goodbyes_sent: Semaphore,
     lanes: [LaneOut; 2],
     pub(super) asks: InboundAsks,
-    /// Messages that count against the peer.
+    /// Number of messages counted against the peer: all from a joiner, otherwise forbidden ones.
     n_unwelcome: AtomicU32,
-    /// Taken while the session lives, where peers of its role are counted.
+    /// Counts the session against the limit for the peer's role. `None` for nodes.
     _place: Option<Place>,
 }
 
@@ -49,7 +49,7 @@ struct LaneOut {
     stream: Mutex<LaneStream>,
 }
 
-/// The stream that a lane has now; each new one has the next generation.
+/// The current stream of a lane. Each new stream increments the generation.
 struct LaneStream {
     generation: u64,
     stop: CancellationToken,
@@ -93,7 +93,7 @@ impl Session {
         self.lanes[lane.index()].stream.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What has gone over it so far.
+    /// The connection's traffic counters.
     pub(super) fn traffic(&self) -> PeerTraffic {
         let stats = self.connection.stats();
         let streams = Lane::ALL.map(|lane| self.stream(lane).generation).iter().sum();
@@ -108,20 +108,20 @@ impl Session {
         PeerTraffic { peer: self.peer.clone(), counts: Some(counts) }
     }
 
-    /// Whether one more message of the peer is looked at: those without a certificate may send a
-    /// few.
+    /// Whether to process another message from the peer. Unauthenticated peers may send only a few,
+    /// and each call uses up one of them.
     pub(super) fn takes_more(&self) -> bool {
         self.peer.role != Role::Joiner || self.bears(STRANGERS_MESSAGES_MAX)
     }
 
-    /// Notes that the peer has no right to what it sent.
+    /// Counts a refused message against the peer if its role forbids that message.
     pub(super) fn note_refused(&self, why: &NotDelivered) {
         if self.peer.role != Role::Joiner && matches!(why, NotDelivered::Forbidden { .. }) {
             self.bears(REFUSED_MESSAGES_MAX);
         }
     }
 
-    /// Counts a message against the peer. Beyond `n_max` its connection is closed.
+    /// Counts a message against the peer. Above `n_max`, disconnects it and returns `false`.
     fn bears(&self, n_max: u32) -> bool {
         let n_unwelcome = self.n_unwelcome.fetch_add(1, Ordering::Relaxed) + 1;
         if n_unwelcome == n_max + 1 {
@@ -131,7 +131,7 @@ impl Session {
         n_unwelcome <= n_max
     }
 
-    /// Tells the writer of a lane that there is something to write.
+    /// Wakes the lane's writer.
     pub(super) fn wake(&self, lane: Lane) {
         self.lanes[lane.index()].wake.notify_one();
     }
@@ -140,7 +140,8 @@ impl Session {
         self.lanes[lane.index()].wake.notified().await;
     }
 
-    /// A new stream takes over a lane; the one before is not read any further.
+    /// Switches a lane to a new stream and stops reading the previous one. Returns the new stream's
+    /// generation and stop token.
     pub(super) fn begin_lane(&self, lane: Lane) -> (u64, CancellationToken) {
         let mut stream = self.stream(lane);
         stream.stop.cancel();
@@ -150,12 +151,12 @@ impl Session {
         (stream.generation, stream.stop.clone())
     }
 
-    /// Whether that stream is still the one of its lane.
+    /// Whether `generation` is still the lane's current stream.
     pub(super) fn is_current(&self, lane: Lane, generation: u64) -> bool {
         self.stream(lane).generation == generation
     }
 
-    /// Moves the replies that wait for that stream to `out`.
+    /// Moves the replies queued for the stream `generation` to `out`.
     pub(super) fn take_replies(&self, lane: Lane, generation: u64, out: &mut BytesMut) {
         let mut stream = self.stream(lane);
         if stream.generation != generation {
@@ -169,8 +170,8 @@ impl Session {
         }
     }
 
-    /// Queues what became of an ask. Dropped when the stream that it came on is gone: its sender
-    /// has been told "unknown" by then.
+    /// Queues the reply to an ask. Drops the reply if the ask's stream is gone, because the caller
+    /// has already received "unknown" by then.
     pub(super) fn push_reply(&self, origin: Origin, id: u64, result: AskResult) {
         if let Err(AskError::NotDelivered(why)) = &result {
             self.note_refused(why);

@@ -1,4 +1,4 @@
-//! The socket and the settings of QUIC on it.
+//! The UDP socket and the QUIC settings.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -19,12 +19,12 @@ use crate::limits::{
 pub(super) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() {
-        // One socket for both families, where the address says "any".
+        // With the wildcard address, one socket serves both IPv4 and IPv6.
         socket.set_only_v6(false)?;
     }
     socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
     socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
-    // The system grants less silently; Linux reports twice what it grants.
+    // The kernel silently caps the size, and Linux reports twice what it grants.
     let granted = socket.recv_buffer_size()?;
     if granted < SOCKET_BUFFER_BYTES {
         tracing::info!(
@@ -37,7 +37,8 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Settings of the endpoint. With the keys of an earlier run its peers notice the restart at once.
+/// Builds the endpoint settings. Reusing the keys of an earlier run enables stateless resets, so
+/// that peers notice a restart immediately.
 pub(super) fn endpoint_config(keys: &EndpointKeys) -> EndpointConfig {
     let reset = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &keys.reset);
     let connection_id = u64::from_be_bytes(keys.connection_id);
@@ -49,8 +50,8 @@ pub(super) fn endpoint_config(keys: &EndpointKeys) -> EndpointConfig {
     config
 }
 
-/// What a connection is for. Both ends use the shorter of their two idle timeouts, so whoever dials
-/// decides, and whoever accepts offers that of a transfer.
+/// What a connection is used for. Both ends use the shorter of their idle timeouts. The acceptor
+/// always offers the longer timeout of a transfer, so the dialer decides.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Messages,
@@ -70,7 +71,7 @@ impl Purpose {
     }
 }
 
-/// Settings of a connection.
+/// Builds the transport settings for a connection.
 pub(super) fn transport_config(purpose: Purpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();

@@ -1,7 +1,7 @@
-//! Where the tasks of one link run, and how all of them end.
+//! Spawns and tracks the tasks of one link.
 //!
-//! A link shares its event loop with whoever else uses it (the control actors of a node), so it
-//! cannot end by ending the loop. It knows all its tasks instead, those of quinn included.
+//! A link may share its runtime with a node's control actors, so it cannot stop by shutting the
+//! runtime down. Instead it tracks all of its tasks, including quinn's.
 
 use std::future::Future;
 use std::net::UdpSocket;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 #[derive(Debug)]
 pub(super) struct Tasks {
     handle: Handle,
-    /// `None` once they have been ended.
+    /// `None` after shutdown.
     set: Mutex<Option<JoinSet<()>>>,
 }
 
@@ -30,18 +30,18 @@ impl Tasks {
         &self.handle
     }
 
-    /// Runs `task` on the link's event loop until it or the link ends.
+    /// Runs `task` on the link's runtime until it completes or the link shuts down.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut set = self.set.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(set) = set.as_mut() {
-            // Those that are done; what a panic meant was said where it happened.
+            // Reap finished tasks. A panic has already been reported where it happened.
             while set.try_join_next().is_some() {}
             set.spawn_on(task, &self.handle);
         }
     }
 
-    /// Drops every task, and with the last of them the socket. None is run again before, so nothing
-    /// is said to anybody.
+    /// Aborts all tasks; dropping the last one closes the socket. No task is polled again, so
+    /// nothing more is sent to any peer.
     pub(super) async fn end(&self) {
         let set = self.set.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut set) = set {
@@ -50,7 +50,7 @@ impl Tasks {
     }
 }
 
-/// What quinn runs on.
+/// A quinn runtime that spawns into the link's task set.
 #[derive(Debug)]
 pub(super) struct LinkRuntime(pub(super) Arc<Tasks>);
 

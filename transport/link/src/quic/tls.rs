@@ -1,9 +1,8 @@
-//! TLS as the cluster uses it: version 1.3, both sides by the cluster's authority, names by URI.
+//! TLS configuration: TLS 1.3, mutual authentication against the cluster's CA, and URI names.
 //!
-//! Certificates have no DNS names. The dialing side says whom it expects through the server name
-//! (`<node id>.gantry`, or `any.gantry` where it does not know), which only its own verifier reads.
-//! Resumption and early data are off: both would skip the check of a certificate that may have been
-//! replaced meanwhile.
+//! Certificates contain no DNS names. The dialer passes the expected node to its own verifier as
+//! the server name: `<node id>.gantry`, or `any.gantry` if any node will do. Session resumption and
+//! early data are disabled, because both skip verifying a certificate that may have been replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,21 +31,21 @@ const SERVER_SUFFIX: &str = ".gantry";
 /// Why TLS could not be set up from an identity.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Certificates and key are not usable together.
+    /// rustls rejected the configuration, for example because the key and certificate do not match.
     #[error("cannot set up TLS")]
     Rustls(#[source] rustls::Error),
-    /// The authorities cannot be used to check anybody.
+    /// The trusted CAs are missing or unusable.
     #[error("cannot use the cluster's authorities: {reason}")]
     Authorities {
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// The provider lacks what QUIC needs.
+    /// The crypto provider lacks the cipher suite that QUIC requires.
     #[error("no cipher suite fit for QUIC")]
     CipherSuite,
 }
 
-/// A peer that proved an identity, but not one that may be at the other end.
+/// The peer's certificate names an identity that is not acceptable on this connection.
 #[derive(Debug, thiserror::Error)]
 enum WrongPeer {
     #[error("certificate belongs to cluster {found}, this is cluster {expected}")]
@@ -67,12 +66,12 @@ impl From<WrongPeer> for rustls::Error {
     }
 }
 
-/// The two sides of TLS for one identity.
+/// The client and server TLS configurations for one identity.
 pub(super) struct Tls {
     pub(super) client: Arc<QuicClientConfig>,
     /// Only nodes accept connections.
     pub(super) server: Option<Arc<QuicServerConfig>>,
-    /// What this end shows; a joiner shows nothing.
+    /// The chain that this end presents. Empty for a joiner.
     own_chain: Vec<CertificateDer<'static>>,
     trust: Option<Trust>,
 }
@@ -98,23 +97,23 @@ impl Tls {
         &self.own_chain
     }
 
-    /// Whom this end believes; a joiner only the authority of its token.
+    /// The trusted CAs. `None` for a joiner, which trusts only the CA in its token.
     pub(super) fn trust(&self) -> Option<&Trust> {
         self.trust.as_ref()
     }
 
-    /// The role of a peer that was let in: less than its certificate says where only an authority
-    /// that is being retired stands for it.
+    /// The effective role of an admitted peer: the role in its certificate, or the renewal-only
+    /// role if only a retiring CA vouches for it.
     pub(super) fn role_of(&self, name: &PeerName, chain: &[CertificateDer<'static>]) -> Role {
         let Some(trust) = self.trust.as_ref().filter(|trust| trust.retiring.is_some()) else {
             return name.role;
         };
-        // The clock of the handshake itself.
+        // Use the system clock, as the TLS handshake does.
         if accepts(trust, chain, UnixTime::now()) { name.role } else { Role::Lapsed }
     }
 }
 
-/// Whether `trust` believes in full a chain that a client or a node shows.
+/// Whether `chain` is valid under the current CAs of `trust`, not counting a retiring one.
 pub(super) fn accepts(trust: &Trust, chain: &[CertificateDer<'static>], now: UnixTime) -> bool {
     let Some(chain) = chain.split_first() else { return false };
     let Ok(roots) = roots_of(&trust.authorities) else { return false };
@@ -122,7 +121,7 @@ pub(super) fn accepts(trust: &Trust, chain: &[CertificateDer<'static>], now: Uni
     signed_by(&roots, &provider, Side::Client, chain, now).is_ok()
 }
 
-/// The server name by which our verifier learns whom to expect.
+/// Builds the server name that tells our verifier which node to expect.
 pub(super) fn server_name(expected: Option<NodeId>) -> String {
     match expected {
         Some(node) => format!("{node}{SERVER_SUFFIX}"),
@@ -186,25 +185,26 @@ fn roots_of(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
     }
 }
 
-/// Which side of TLS a certificate is shown by; it must be good for that.
+/// The TLS side that presents a certificate. The certificate must be valid for that usage.
 #[derive(Clone, Copy, Debug)]
 enum Side {
     Server,
     Client,
 }
 
-/// Own certificate and the rest of the chain.
+/// A leaf certificate and its intermediates.
 type Chain<'a, 'b> = (&'a CertificateDer<'b>, &'a [CertificateDer<'b>]);
 
-/// When a chain is to be good: now, or when it was made if that seems to be still to come. Then a
-/// clock is or was wrong, and refusing would leave a cluster without connections until that day.
+/// The time at which to validate a chain: `now`, or the chain's start of validity if that is in the
+/// future. In that case a clock is or was wrong, and rejecting the chain would leave the cluster
+/// without connections until that date.
 fn time_to_check((own, rest): Chain<'_, '_>, now: UnixTime) -> UnixTime {
     let begins = std::iter::once(own).chain(rest).filter_map(|der| valid_from(der));
     let latest = begins.map(Duration::from_secs).max().unwrap_or_default();
     UnixTime::since_unix_epoch(latest.max(Duration::from_secs(now.as_secs())))
 }
 
-/// Whether a chain leads to one of these authorities and is good for that side now.
+/// Verifies that a chain leads to one of `roots` and is currently valid for `side`.
 fn signed_by(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
@@ -229,20 +229,20 @@ fn signed_by(
     }
 }
 
-/// What an end believes in.
+/// The trust anchor: the cluster's CAs, or the CA fingerprint from a join token.
 #[derive(Debug)]
 enum Anchor {
     Authorities {
         cluster: ClusterUuid,
         roots: Arc<RootCertStore>,
-        /// Believed of these nodes, where they are clients.
+        /// A retiring CA, which is trusted only for these nodes and only when they are the client.
         retiring: Option<(Arc<RootCertStore>, BTreeSet<NodeId>)>,
     },
     Fingerprint(Fingerprint),
 }
 
-/// Checks whoever is at the other end: cluster, role, the node where it is known, and the chain. A
-/// client without a certificate is a joiner.
+/// Verifies the peer's cluster, role, node id (if one is expected) and chain. A client without a
+/// certificate is a joiner.
 #[derive(Debug)]
 struct PeerVerifier {
     anchor: Anchor,
@@ -275,8 +275,8 @@ impl PeerVerifier {
         expected: Option<NodeId>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        // The name first: "of another cluster" says more than "unknown issuer", and that more than
-        // "another node". Nothing is believed before all hold.
+        // The order gives the most useful error: "another cluster", then "unknown issuer", then
+        // "another node". The peer is accepted only if all checks pass.
         let found = self.check_name(side, chain.0)?;
         let roots = self.roots_for(chain.1)?;
         if let Some(expected) = expected.filter(|expected| *expected != found.node()) {
@@ -336,7 +336,7 @@ impl PeerVerifier {
     }
 }
 
-/// The part of rustls's two verifier traits that is the same in both; version 1.2 is not spoken.
+/// Implements the methods that rustls's two verifier traits share. TLS 1.2 is not supported.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -385,7 +385,7 @@ impl ClientCertVerifier for PeerVerifier {
         false
     }
 
-    /// No hints: a peer has one certificate and shows it.
+    /// No hints are needed, because a peer has only one certificate.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -1,5 +1,4 @@
-//! The connections of all bulk transfers of one link, so that the link's own life reaches them: its
-//! end, and the credentials that it gets while it runs.
+//! A registry of a link's bulk connections, so that shutdown and credential changes can close them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -7,12 +6,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use super::close_code::CloseCode;
 use super::tls::Tls;
 
-/// The connection of one transfer, as the link and the two halves of the transfer know it.
+/// The connection of one transfer, shared by the registry and the transfer's stream halves.
 pub(super) struct Line {
     pub(super) connection: quinn::Connection,
-    /// What the handshake was done with.
+    /// The TLS settings that the handshake used.
     pub(super) tls: Arc<Tls>,
-    /// Why this end has closed it, where the transfer itself did not.
+    /// Set if the link, rather than the transfer itself, closed the connection.
     ended: OnceLock<String>,
 }
 
@@ -21,20 +20,19 @@ impl Line {
         Arc::new(Self { connection, tls, ended: OnceLock::new() })
     }
 
-    /// Closes it under the transfer's feet. `words` are what the other end reads, `reason` what
-    /// whoever reads or writes here is told.
+    /// Aborts the transfer. The peer receives `message`; local readers and writers get `reason`.
     pub(super) fn end(&self, code: CloseCode, words: &str, reason: &str) {
         self.ended.get_or_init(|| reason.to_owned());
         self.connection.close(code.number(), words.as_bytes());
     }
 
-    /// Why this end has closed it, if it did.
+    /// The reason passed to [`Line::end`], if it was called.
     pub(super) fn ended(&self) -> Option<&str> {
         self.ended.get().map(String::as_str)
     }
 }
 
-/// Those that have begun and are not over.
+/// The connections of all running transfers.
 #[derive(Default)]
 pub(super) struct Transfers(Mutex<Kept>);
 
@@ -45,7 +43,7 @@ struct Kept {
 }
 
 impl Transfers {
-    /// Keeps one until it is forgotten under the number that this gives.
+    /// Registers a connection and returns the id with which to unregister it.
     pub(super) fn keep(&self, line: Arc<Line>) -> u64 {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.last += 1;
@@ -64,7 +62,7 @@ impl Transfers {
         kept.lines.values().cloned().collect()
     }
 
-    /// Whoever reads or writes one hears that it was cut.
+    /// Aborts all transfers. Their readers and writers get an error with `reason`.
     pub(super) fn close(&self, reason: &str) {
         self.all().iter().for_each(|line| line.end(CloseCode::BulkGivenUp, reason, reason));
     }

@@ -1,9 +1,8 @@
-//! Bulk transfers on the simulated network: chunks that take their time, and are cut by what cuts
-//! connections.
+//! Bulk transfers on the simulated network.
 //!
-//! A transfer is a pair of bounded queues. Bandwidth is the sender's [`crate::BulkRate`]; a chunk
-//! arrives one latency after it was sent. A transfer between nodes that are cut off from each other
-//! stands still, and is lost when that has lasted [`BULK_SILENCE`].
+//! A transfer is a pair of bounded queues. The sender's [`crate::BulkRate`] sets the bandwidth, and
+//! a chunk arrives one latency after it was sent. A transfer between partitioned nodes stalls, and
+//! fails once it has stalled for [`BULK_SILENCE`].
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,19 +21,19 @@ use crate::bulk::{
 };
 use crate::limits::{BULK_OPEN_MAX, BULK_SILENCE, SIM_BULK_CHUNKS_MAX};
 
-/// One end of a transfer, as the network knows it.
+/// The process at one end of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BulkEnd {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
 }
 
-/// How a line stands.
+/// The state of the network path between the two ends.
 pub(super) enum Line {
     Clear {
         latency: Duration,
     },
-    /// Cut off from each other, which may heal, or the other is dead.
+    /// The nodes are partitioned, which may heal, or the peer is dead.
     Still {
         again: Duration,
     },
@@ -64,7 +63,7 @@ impl Ends {
         }
     }
 
-    /// Waits until the line is clear.
+    /// Waits until the path is clear and returns its latency.
     async fn clear(&self) -> Result<Duration, BulkError> {
         let since = Instant::now();
         loop {
@@ -77,7 +76,7 @@ impl Ends {
         }
     }
 
-    /// The other end has dropped its half: it said so, or died and says nothing.
+    /// The error for a peer that has dropped its half, either deliberately or by dying.
     async fn given_up(&self) -> BulkError {
         match self.clear().await {
             Ok(_) => cut("the other end aborted it"),
@@ -90,7 +89,7 @@ impl Ends {
     }
 }
 
-/// What lies between two halves.
+/// An item in a transfer's queue.
 enum Piece {
     Chunk { bytes: Bytes, arrives: Instant },
     End { arrives: Instant },
@@ -119,7 +118,7 @@ impl BulkSink for SimSink {
     fn finish(&mut self) -> BoxFuture<'_, Result<(), BulkError>> {
         async move {
             self.put(|arrives| Piece::End { arrives }).await?;
-            // The word that it has arrived comes back.
+            // Wait for the acknowledgement.
             sleep(self.ends.clear().await? * 2).await;
             self.ends.clear().await.map(drop)
         }
@@ -130,7 +129,7 @@ impl BulkSink for SimSink {
 struct SimSource {
     ends: Ends,
     queue: mpsc::Receiver<Piece>,
-    /// Taken while the transfer lives, where transfers are counted.
+    /// Counts an inbound transfer against the limit. `None` on the opener's side.
     _seat: Option<Arc<()>>,
 }
 
@@ -138,7 +137,7 @@ impl BulkSource for SimSource {
     fn read(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, BulkError>> {
         async move {
             let piece = loop {
-                // A dead line is only noticed by looking: nobody is left to say so.
+                // A dead peer sends no notification, so poll the path.
                 let look = match self.ends.line() {
                     Line::Clear { .. } => Duration::from_millis(100),
                     Line::Still { .. } => self.ends.clear().await?,
@@ -172,7 +171,7 @@ impl World {
             return Line::Dead { reason: "this process has ended" };
         }
         let again = self.config().latency_max.max(Duration::from_millis(10));
-        // The dead and the unreachable look alike: nothing comes from them.
+        // A dead peer looks the same as an unreachable one.
         if !lives(there) || self.is_cut(Between::new(here.node, there.node)) {
             Line::Still { again }
         } else {
@@ -203,7 +202,7 @@ pub(super) async fn open(
     }
     let ends = Ends { network: Arc::downgrade(&network.0), here, there };
     let latency = ends.clear().await.map_err(|error| unreachable(&error.to_string()))?;
-    // Handshake and hello there and back.
+    // Two round trips: the handshake and the hello.
     sleep(latency * 4).await;
     ends.clear().await.map_err(|error| unreachable(&error.to_string()))?;
     let (back_sink, source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
@@ -211,7 +210,7 @@ pub(super) async fn open(
     let admitted = network.with(|world, _| {
         let from = world.ends.get(&here.node)?.as_peer();
         let end = world.ends.get(&to)?;
-        // One is the end's own.
+        // The process itself holds one reference.
         let is_full = Arc::strong_count(&end.bulk_seat) > BULK_OPEN_MAX;
         let admitted = end.acceptors.admit(&from, &open).and_then(|acceptor| {
             if is_full {

@@ -1,19 +1,19 @@
-//! Random numbers from a seed, the same in every release: kept seeds must keep their meaning.
+//! A seeded random number generator whose output never changes, so that saved seeds stay valid.
 
 use std::time::Duration;
 
-/// SplitMix64. Simulations draw from it what happens; no secret comes from it.
+/// The SplitMix64 generator, for simulations. Not suitable for secrets.
 #[derive(Clone, Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// The same seed gives the same numbers.
+    /// Creates a generator. The same seed always gives the same sequence.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any number.
+    /// Returns the next 64 random bits.
     #[expect(clippy::should_implement_trait, reason = "it has no end")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -23,24 +23,24 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// True in `per_mille` of a thousand cases.
+    /// Returns `true` with a probability of `per_mille` / 1000.
     pub fn hits(&mut self, per_mille: u16) -> bool {
         self.next() % 1000 < u64::from(per_mille)
     }
 
-    /// Something from `min` to `max`, in microseconds.
+    /// Returns a duration in `min..=max`, with microsecond resolution.
     pub fn between(&mut self, min: Duration, max: Duration) -> Duration {
         let span = u64::try_from(max.saturating_sub(min).as_micros()).unwrap_or(u64::MAX);
         min + Duration::from_micros(self.next() % span.saturating_add(1))
     }
 
-    /// A number from 0 to below `end`; 0 where that is 0.
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: usize) -> usize {
         let end = u64::try_from(end).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % end).unwrap_or_default()
     }
 
-    /// One of these; nothing of nothing.
+    /// Returns a random element, or `None` if `items` is empty.
     pub fn one_of<T: Copy>(&mut self, all: &[T]) -> Option<T> {
         all.get(self.below(all.len())).copied()
     }

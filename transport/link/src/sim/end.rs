@@ -26,16 +26,16 @@ pub(super) struct Queued {
     pub(super) deadline: Instant,
 }
 
-/// An ask without an answer.
+/// An ask that is awaiting its reply.
 pub(super) struct PendingAsk {
     pub(super) to: NodeId,
     pub(super) reply: Option<oneshot::Sender<AskResult>>,
     pub(super) deadline: Instant,
-    /// The connection that took it.
+    /// The connection on which the ask was sent.
     pub(super) sent: Option<u64>,
 }
 
-/// What an end keeps about one other.
+/// A process's state for one peer.
 #[derive(Default)]
 pub(super) struct Toward {
     pub(super) addrs: Vec<SocketAddr>,
@@ -47,7 +47,7 @@ pub(super) struct Toward {
     pub(super) last_down: Option<(BootId, Certainty)>,
 }
 
-/// A process: its identity, its link's state, and who takes what comes.
+/// A simulated process: its identity, its link state and its inbound handler.
 pub(super) struct End {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
@@ -56,7 +56,7 @@ pub(super) struct End {
     pub(super) certificate: ShownCertificate,
     pub(super) inbound: Arc<dyn Inbound>,
     pub(super) events: broadcast::Sender<PeerEvent>,
-    /// Cancelled when the process dies: what it was doing stops.
+    /// Cancelled when the process dies, which stops its work.
     pub(super) life: CancellationToken,
     pub(super) closed: bool,
     pub(super) toward: BTreeMap<NodeId, Toward>,
@@ -64,7 +64,7 @@ pub(super) struct End {
     next_ask: u64,
     pub(super) acceptors: Acceptors,
     pub(super) bulk_limiter: Arc<RateLimiter>,
-    /// Held once by each transfer that a peer has open here.
+    /// Each inbound transfer holds a clone, so the reference count tracks their number.
     pub(super) bulk_seat: Arc<()>,
 }
 
@@ -108,11 +108,11 @@ impl End {
     }
 
     pub(super) fn announce(&self, event: PeerEvent) {
-        // No subscriber is no error: the picture can be asked for.
+        // Having no subscribers is fine: the current peers can be queried at any time.
         drop(self.events.send(event));
     }
 
-    /// Puts a message into the queue to `to`, within the limits of every link.
+    /// Queues a message for `to`, with the same limits as the QUIC link.
     pub(super) fn enqueue(
         &mut self,
         to: NodeId,
@@ -132,7 +132,7 @@ impl End {
         Ok(())
     }
 
-    /// Makes an ask that waits for its answer.
+    /// Registers a pending ask. Returns its id and the receiver for its outcome.
     pub(super) fn begin_ask(
         &mut self,
         to: NodeId,
@@ -150,7 +150,7 @@ impl End {
         Ok((id, outcome))
     }
 
-    /// The next message for `to`, if its sender still wants it sent.
+    /// Takes the next message for `to`, skipping withdrawn asks, and marks it as sent.
     pub(super) fn pop(&mut self, to: NodeId, connection: u64) -> Option<Queued> {
         let toward = self.toward.get_mut(&to)?;
         loop {
@@ -166,7 +166,7 @@ impl End {
         }
     }
 
-    /// Drops what nobody waits for any more.
+    /// Discards expired messages and abandoned asks.
     pub(super) fn drop_expired(&mut self, to: NodeId, now: Instant) {
         let Some(toward) = self.toward.get_mut(&to) else { return };
         let asks = &self.asks;
@@ -191,7 +191,7 @@ impl End {
             })
     }
 
-    /// A reply came on a connection.
+    /// Completes an ask with a reply, if the ask was sent on `connection`.
     pub(super) fn complete(&mut self, connection: u64, id: u64, result: AskResult) {
         if self.asks.get(&id).is_some_and(|ask| ask.sent == Some(connection))
             && let Some(ask) = self.asks.remove(&id)
@@ -200,7 +200,7 @@ impl End {
         }
     }
 
-    /// A connection ended: what it took has an unknown outcome.
+    /// Fails the asks sent on a lost connection with an unknown outcome.
     pub(super) fn fail_sent(&mut self, connection: u64, reason: &str) {
         let lost: Vec<u64> = self
             .asks
@@ -213,7 +213,7 @@ impl End {
         }
     }
 
-    /// Ends every ask, to one peer or to all.
+    /// Fails all pending asks to the peer `to`, or to every peer if `to` is `None`.
     pub(super) fn stop_asks(&mut self, to: Option<NodeId>, reason: &str) {
         let concerned = |ask: &PendingAsk| to.is_none_or(|to| ask.to == to);
         let ids: Vec<u64> =
@@ -252,7 +252,7 @@ impl End {
 impl PendingAsk {
     fn answer(self, result: AskResult) {
         if let Some(reply) = self.reply {
-            // The caller may have gone this very moment.
+            // The caller may have just stopped waiting.
             drop(reply.send(result));
         }
     }

@@ -1,4 +1,4 @@
-//! [`SimLink`]: the contract on the simulated network.
+//! [`SimLink`], the implementation of [`Link`] on the simulated network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl SimLink {
         Self { network, node, boot, events }
     }
 
-    /// Works on the world if this boot still lives.
+    /// Runs `action` on the world if this boot is still alive.
     fn alive<T>(&self, work: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
         let node = self.node;
         let boot = self.boot;
@@ -55,7 +55,7 @@ impl SimLink {
         self.alive(|world, _| world.ends.get_mut(&node).map(work)).flatten()
     }
 
-    /// Queues a message and, for an ask, its place for the answer.
+    /// Queues a message. `begin` registers the pending ask, if the message is an ask.
     fn enqueue<T>(
         &self,
         to: NodeId,
@@ -150,7 +150,7 @@ impl Link for SimLink {
     }
 
     fn traffic(&self) -> Vec<PeerTraffic> {
-        // Nothing is counted where latency and loss are made up.
+        // The simulation keeps no traffic counters.
         self.peers().into_iter().map(|peer| PeerTraffic { peer, counts: None }).collect()
     }
 
@@ -184,7 +184,7 @@ impl Link for SimLink {
                 end.stop_asks(None, "the link is closing");
                 end.closed = true;
             }
-            // The acknowledgement comes back.
+            // Allow time for the acknowledgement to come back.
             (arrived + world.config().latency_max).min(now + grace)
         });
         let network = self.network.clone();

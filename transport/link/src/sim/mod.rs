@@ -1,11 +1,12 @@
-//! A network in virtual time, with faults, decided by a seed.
+//! A deterministic simulated network with virtual time and fault injection.
 //!
-//! It means the same as QUIC does to whoever uses a [`Link`](crate::Link): loss only delays, a
-//! duplicate counts once, what is in flight when a cable is cut arrives later or never, and the
-//! death of a process is learnt by silence, by its goodbye, or by its next boot. It owns no clock
-//! and no randomness but its seed's. It needs a current-thread runtime with paused time: two runs
-//! of one program with one seed then give the same [trace](SimNetwork::trace). Deliberately absent:
-//! bandwidth, certificates (roles are believed), and clocks that differ between nodes.
+//! To users of a [`Link`](crate::Link) it behaves like QUIC. Packet loss only causes delay, and
+//! duplicates are delivered once. Data in flight during a partition arrives late or never. Peers
+//! learn of a process's death through the idle timeout, its goodbye or its next boot.
+//!
+//! The network uses only tokio's clock and its seed. On a current-thread runtime with paused time,
+//! two runs of a program with the same seed produce the same [trace](SimNetwork::trace). It does
+//! not model bandwidth, certificates (roles are taken on trust) or clock skew.
 
 mod bulk;
 mod dice;
@@ -36,15 +37,15 @@ use crate::limits::{ASK_GRACE, PEER_SILENCE};
 /// How the simulated network behaves.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
-    /// Shortest way of a packet.
+    /// Minimum one-way latency of a packet.
     pub latency_min: Duration,
-    /// Longest way of a packet.
+    /// Maximum one-way latency of a packet.
     pub latency_max: Duration,
-    /// How many packets of a thousand are lost. They come later, as QUIC sends them again.
+    /// Lost packets per thousand. They arrive late, because QUIC would retransmit them.
     pub loss_per_mille: u16,
-    /// How many packets of a thousand come twice. They count once, as in QUIC.
+    /// Duplicated packets per thousand. They are delivered once, as in QUIC.
     pub duplicate_per_mille: u16,
-    /// After how much silence a peer counts as silent.
+    /// How long a peer may send nothing before it counts as silent.
     pub silence: Duration,
     /// Kinds of actors whose messages take the control lane.
     pub control_kinds: Vec<String>,
@@ -70,13 +71,13 @@ pub struct SimNetwork(Arc<Shared>);
 
 struct Shared {
     world: Mutex<World>,
-    /// The agenda changed.
+    /// Notified when the time of the next scheduled event changes.
     changed: Arc<Notify>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The driver finds nothing left and ends.
+        // Wake the driver, so that it sees that the network is gone and exits.
         self.changed.notify_one();
     }
 }
@@ -95,7 +96,7 @@ impl SimNetwork {
         Self(shared)
     }
 
-    /// Starts a process. An older boot of the same node is killed, as two cannot have one address.
+    /// Starts a process. Kills any older boot of the node, because both would have one address.
     #[must_use]
     pub fn start(
         &self,
@@ -113,7 +114,7 @@ impl SimNetwork {
         SimLink::new(self.clone(), node, boot, events)
     }
 
-    /// What a process shows from now on. Without this it is the newest certificate there can be.
+    /// Sets the certificate that a process presents. The default has the newest possible revision.
     pub fn certify(&self, node: NodeId, certificate: ShownCertificate) {
         self.with(|world, _| world.certify(node, certificate));
     }
@@ -124,18 +125,18 @@ impl SimNetwork {
         self.with(|world, _| world.addr(node))
     }
 
-    /// Kills a process: no goodbye, what it was doing stops, what it has sent still arrives.
+    /// Kills a process without a goodbye. Its work stops, but messages already sent still arrive.
     pub fn crash(&self, node: NodeId) {
         self.with(|world, now| world.crash(node, now));
     }
 
-    /// Nothing gets from one of these to the other, in either direction.
+    /// Blocks traffic between two nodes in both directions.
     pub fn partition(&self, a: NodeId, b: NodeId) {
         self.with(|world, now| world.cut(a, b, now));
     }
 
-    /// Nothing gets from one to the other, while the other way all is well. Nobody gets a new
-    /// connection, which takes both.
+    /// Blocks traffic from `from` to `to` only. Neither node can open a new connection to the
+    /// other, because a handshake needs both directions.
     pub fn partition_one_way(&self, from: NodeId, to: NodeId) {
         self.with(|world, now| world.cut_one_way(from, to, now));
     }
@@ -145,29 +146,29 @@ impl SimNetwork {
         self.with(|world, now| world.heal(a, b, now));
     }
 
-    /// Nothing gets to or from this node: a pulled cable, or a process that is stopped.
+    /// Blocks all traffic to and from a node, as with a pulled cable or a suspended process.
     pub fn isolate(&self, node: NodeId) {
         self.with(|world, now| world.isolate(node, now));
     }
 
-    /// Ends an isolation; partitions stay.
+    /// Ends a node's isolation. Partitions remain in place.
     pub fn rejoin(&self, node: NodeId) {
         self.with(|world, now| world.rejoin(node, now));
     }
 
-    /// What happened so far, at most the first [`TRACE_EVENTS_MAX`] events.
+    /// The events so far, limited to the first [`TRACE_EVENTS_MAX`].
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEvent> {
         self.with(|world, _| world.trace.events())
     }
 
-    /// A digest of everything that happened, however long: equal for two runs of one seed.
+    /// A digest of all events, without a limit. Two runs with the same seed have the same digest.
     #[must_use]
     pub fn trace_digest(&self) -> [u8; 32] {
         self.with(|world, _| world.trace.digest())
     }
 
-    /// The end of a process that has said goodbye.
+    /// Removes a process that has finished its graceful shutdown.
     fn end(&self, node: NodeId, boot: BootId) {
         self.with(|world, now| {
             if world.ends.get(&node).is_some_and(|end| end.boot == boot) {
@@ -187,7 +188,7 @@ impl SimNetwork {
     }
 }
 
-/// An ask that is worked on in a simulated process.
+/// An inbound ask in progress in a simulated process.
 struct SimAsk {
     stage: Stage,
     network: Weak<Shared>,
@@ -214,7 +215,7 @@ impl WayBack for SimAsk {
 
     fn put(&self, result: Result<Bytes, AskError>) {
         let Some(back) = self.take() else { return };
-        // The dead say nothing, not even that their handlers are gone.
+        // A dead process sends nothing, not even the error for a dropped answer.
         if back.life.is_cancelled() {
             return;
         }
@@ -228,7 +229,7 @@ impl WayBack for SimAsk {
     }
 }
 
-/// Does what stands in the agenda, each thing at its time, until the network is dropped.
+/// Processes scheduled events at their due times until the network is dropped.
 async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
     loop {
         let Some(network) = shared.upgrade().map(SimNetwork) else { return };
@@ -237,7 +238,7 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
         if let Some(call) = step {
             if let Some(call) = call {
                 make_call(&network, call);
-                // What the call woke goes first, even where packets take no time.
+                // Let the tasks that the call woke run first, even with zero latency.
                 drop(network);
                 tokio::task::yield_now().await;
             }
@@ -281,7 +282,7 @@ fn make_call(network: &SimNetwork, call: Call) {
                 tokio::select! {
                     biased;
                     () = life.cancelled() => {}
-                    // Answered or silenced, there is nothing left to wait for.
+                    // The ask was answered or silenced, so the deadline no longer matters.
                     _ = answered => {}
                     () = until_late => {}
                 }

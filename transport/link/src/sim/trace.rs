@@ -1,40 +1,40 @@
-//! What happened on the simulated network, to compare two runs of one seed.
+//! A trace of the simulated network's events, for comparing two runs with the same seed.
 
 use std::time::Duration;
 
 use gantry_wire::NodeId;
 use sha2::{Digest, Sha256};
 
-/// Events kept for reading. A run of some minutes has fewer; a longer one keeps its digest only, or
-/// it would fill the memory. Lower shows less of a failed run.
+/// Maximum number of stored events, enough for a run of several minutes. Later events only update
+/// the digest, to bound memory use. A lower limit shows less of a failed run.
 pub const TRACE_EVENTS_MAX: usize = 500_000;
 
-/// What kind of thing happened.
+/// The kind of a [`TraceEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TraceKind {
-    /// A message without a reply was handed over.
+    /// A tell was delivered.
     Tell,
-    /// A message with a reply was handed over.
+    /// An ask was delivered.
     Ask,
-    /// A reply was handed over.
+    /// A reply was delivered.
     Reply,
     /// `to` counts `from` as connected.
     Up,
-    /// `to` lost `from`, and cannot tell how.
+    /// `to` lost its connection to `from` and does not know whether `from` is alive.
     DownSilent,
     /// `to` knows that this boot of `from` is over.
     DownGone,
-    /// A packet was lost; its content comes later.
+    /// A packet was lost and will arrive later.
     Retransmitted,
-    /// A packet came twice; its content counted once.
+    /// A packet was duplicated, but delivered once.
     Duplicated,
-    /// Something waits for the end of a partition.
+    /// A packet is held back by a partition.
     Stalled,
-    /// Something arrived for nobody.
+    /// A packet arrived for a connection that is not up.
     Dropped,
-    /// The two cannot reach each other from here on.
+    /// A partition or isolation began.
     Cut,
-    /// They can again.
+    /// A partition or isolation ended.
     Healed,
     /// `from` was killed.
     Crashed,
@@ -42,20 +42,20 @@ pub enum TraceKind {
     Started,
 }
 
-/// One event.
+/// An event on the simulated network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
-    /// Virtual time since the network was made.
+    /// Virtual time since the network was created.
     pub at: Duration,
-    /// Who sent, or whom it is about.
+    /// The sender, or the node that the event is about.
     pub from: NodeId,
-    /// Who got it.
+    /// The receiver, or the node that observed the event.
     pub to: NodeId,
-    /// What it was.
+    /// The kind of event.
     pub kind: TraceKind,
-    /// The wire name, where there is a message.
+    /// The message's wire name, or empty if there is none.
     pub message: String,
-    /// Bytes of its body.
+    /// Size of the message body in bytes.
     pub bytes: usize,
 }
 
@@ -74,7 +74,7 @@ impl Trace {
         self.digest.update([event.kind as u8]);
         self.digest.update(event.bytes.to_be_bytes());
         self.digest.update(event.message.as_bytes());
-        // Texts of any length follow each other; this keeps "ab" + "c" and "a" + "bc" apart.
+        // Hash the length too, so that "ab" + "c" and "a" + "bc" give different digests.
         self.digest.update(event.message.len().to_be_bytes());
         if self.events.len() < TRACE_EVENTS_MAX {
             self.events.push(event);

@@ -1,9 +1,9 @@
 //! The simulated network as a state machine in virtual time.
 //!
-//! Everything that will happen stands in one agenda, ordered by time and then by when it was
-//! entered; the driver only waits for its head. A connection has two sides that come up and go down
-//! by themselves, as in QUIC: each learns of the other's end by a packet or by silence, never at
-//! once. Calls into processes are returned as [`Call`]s, to be made outside the lock.
+//! Future events wait in one queue, ordered by time and then by insertion, and the driver sleeps
+//! until the first one is due. As in QUIC, the two sides of a connection go up and down
+//! independently: each learns of the other's closure through a packet or a timeout, never
+//! instantly. Calls into processes are returned as [`Call`]s, to be made outside the lock.
 
 mod lifecycle;
 
@@ -25,10 +25,10 @@ use crate::contract::{Certainty, Inbound, Peer, ShownCertificate};
 use crate::frame::Lane;
 use crate::limits::FRAME_OVERHEAD_BYTES_MAX;
 
-/// Most times that one packet is lost in a row; QUIC would give the connection up by silence first.
+/// Maximum number of consecutive losses of one packet. QUIC would time out before more occur.
 const LOSSES_IN_A_ROW_MAX: u32 = 8;
 
-/// Two nodes, the smaller id first; sides of a connection are numbered alike.
+/// Two nodes, smaller id first. A connection's sides use the same indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Between([NodeId; 2]);
 
@@ -45,15 +45,15 @@ impl Between {
 /// A partition between two nodes.
 #[derive(Clone, Copy)]
 struct Cut {
-    /// Each has its own.
+    /// Identifies this partition.
     number: u64,
-    /// Whether what a side sends gets lost.
+    /// For each side, whether its packets are lost.
     lost: [bool; 2],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
-    /// Its hello is under way.
+    /// The hello reply is in flight.
     Coming,
     Up,
     Down,
@@ -63,13 +63,13 @@ struct Connection {
     id: u64,
     boots: [BootId; 2],
     sides: [Side; 2],
-    /// When the newest thing sent from a side, per lane, arrives: nothing overtakes it.
+    /// Arrival time of the latest packet per sending side and lane, which preserves packet order.
     arrivals: [[Instant; 2]; 2],
-    /// What waits for the end of a partition, in order.
+    /// Packets held back by a partition, in order.
     stalled: Vec<Flight>,
 }
 
-/// Something on its way along a connection.
+/// A packet in flight on a connection.
 struct Flight {
     between: Between,
     connection: u64,
@@ -100,14 +100,14 @@ enum Entry {
     Lost { between: Between, connection: u64, side: usize, why: Why },
 }
 
-/// Why a side gives a connection up by itself.
+/// Why a side drops a connection without having received a close.
 #[derive(Clone, Copy)]
 enum Why {
-    /// Nothing came through this partition for too long.
+    /// This partition caused an idle timeout.
     Cut { number: u64 },
-    /// Nothing came from a dead process for too long.
+    /// The peer's death caused an idle timeout.
     Dead,
-    /// The other end answered that it knows no such connection.
+    /// The peer answered with a stateless reset.
     Reset,
 }
 
@@ -117,14 +117,14 @@ pub(super) enum Call {
     Ask { inbound: Arc<dyn Inbound>, from: Peer, envelope: Envelope, back: Back },
 }
 
-/// The way back of a reply.
+/// Identifies where to send the reply to an ask.
 pub(super) struct Back {
     between: Between,
     connection: u64,
     side: usize,
     lane: Lane,
     id: u64,
-    /// The life of the process that answers.
+    /// Cancelled when the answering process dies.
     pub(super) life: CancellationToken,
 }
 
@@ -136,7 +136,7 @@ pub(super) struct World {
     last_entry: u64,
     pub(super) ends: BTreeMap<NodeId, End>,
     addrs: BTreeMap<NodeId, SocketAddr>,
-    /// The last picture of each node: what it sent may arrive after its death.
+    /// The last known identity of each node, because its messages may arrive after its death.
     pictures: BTreeMap<NodeId, Peer>,
     connections: BTreeMap<Between, Connection>,
     last_connection: u64,
@@ -170,12 +170,13 @@ impl World {
         &self.config
     }
 
-    /// When the next thing happens.
+    /// The time of the next scheduled event.
     pub(super) fn next(&self) -> Option<Instant> {
         self.agenda.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Does the next thing if its time has come. `None`: nothing is due.
+    /// Processes the next event if it is due. Returns `None` if none is due, and otherwise the call
+    /// to make, if any.
     pub(super) fn step(&mut self, now: Instant) -> Option<Option<Call>> {
         if self.next()? > now {
             return None;
@@ -223,12 +224,12 @@ impl World {
         self.dice.between(self.config.latency_min, self.config.latency_max)
     }
 
-    /// When a keep-alive would have shown that the other end does not answer.
+    /// A random delay until the next keep-alive.
     fn keep_alive(&mut self) -> Duration {
         self.dice.between(Duration::ZERO, self.config.silence / 5)
     }
 
-    /// What is cut between two nodes, one way or both.
+    /// The partition or isolation that separates two nodes in one or both directions, if any.
     fn cut_between(&self, between: Between) -> Option<Cut> {
         let isolated = between.0.iter().find_map(|node| self.isolated.get(node));
         isolated.or_else(|| self.cuts.get(&between)).copied()
@@ -244,7 +245,7 @@ impl World {
 
     // ---- processes ------------------------------------------------------------------------
 
-    /// The address of a node: the same for ever.
+    /// The address of a node, which never changes.
     pub(super) fn addr(&mut self, node: NodeId) -> SocketAddr {
         let n = u16::try_from(self.addrs.len()).expect("fewer than 65536 simulated nodes");
         let [high, low] = n.to_be_bytes();
@@ -257,7 +258,7 @@ impl World {
         self.note(now, node, node, TraceKind::Started);
         self.pictures.insert(node, end.as_peer());
         self.ends.insert(node, end);
-        // Peers that still believe in the boot before learn at their next keep-alive.
+        // Peers still connected to the previous boot get a reset at their next keep-alive.
         for (between, connection) in self.connections_of(node) {
             if self.cut_number(between).is_none() {
                 let at = now + self.keep_alive() + self.latency();
@@ -312,13 +313,13 @@ impl World {
 
     // ---- partitions -----------------------------------------------------------------------
 
-    /// Nothing gets from one to the other any more, nor back.
+    /// Blocks traffic between two nodes in both directions.
     pub(super) fn cut(&mut self, a: NodeId, b: NodeId, now: Instant) {
         self.lose(Between::new(a, b), [true; 2], now);
         self.note(now, a, b, TraceKind::Cut);
     }
 
-    /// Nothing gets from one to the other any more.
+    /// Blocks traffic from `from` to `to`.
     pub(super) fn cut_one_way(&mut self, from: NodeId, to: NodeId, now: Instant) {
         let between = Between::new(from, to);
         let mut lost = [false; 2];
@@ -361,13 +362,14 @@ impl World {
             self.note(now, node, node, TraceKind::Healed);
             for (between, _) in self.connections_of(node) {
                 self.resume(between, now);
-                // What was cut before still is.
+                // A partition that predates the isolation still applies.
                 self.expect_silence(between, now);
             }
         }
     }
 
-    /// A side that hears nothing gives up first; then the other hears nothing either.
+    /// Schedules the idle timeouts for a partition. A side that receives nothing times out first;
+    /// the other side then stops receiving and times out as well.
     fn expect_silence(&mut self, between: Between, now: Instant) {
         let Some(connection) = self.connections.get(&between).map(|c| c.id) else { return };
         let Some(Cut { number, lost }) = self.cut_between(between) else { return };
@@ -381,7 +383,7 @@ impl World {
         }
     }
 
-    /// Packets get through again: what was held back is sent again, in order.
+    /// Retransmits the stalled packets in order once no partition remains.
     fn resume(&mut self, between: Between, now: Instant) {
         if self.cut_number(between).is_some() {
             return;
@@ -394,7 +396,7 @@ impl World {
             connection.arrivals[flight.from] = [now; 2];
         }
         for flight in std::mem::take(&mut connection.stalled) {
-            // The dead repeat nothing.
+            // A dead process does not retransmit.
             let from = between.0[flight.from];
             if self.ends.get(&from).is_some_and(|end| end.boot == boots[flight.from]) {
                 self.send(flight, now);
@@ -408,9 +410,9 @@ impl World {
         }
     }
 
-    // ---- moving ---------------------------------------------------------------------------
+    // ---- sending and delivery -------------------------------------------------------------
 
-    /// Sends everything that waits, if there is a connection.
+    /// Sends all queued messages if the connection is up.
     pub(super) fn flush(&mut self, from: NodeId, to: NodeId, now: Instant) {
         let between = Between::new(from, to);
         let side = between.side(from);
@@ -512,12 +514,12 @@ impl World {
         }
     }
 
-    /// That boot of a node, dead or alive.
+    /// The [`Peer`] for a boot of a node, whether or not that boot is still alive.
     fn peer_of(&self, node: NodeId, boot: BootId) -> Option<Peer> {
         self.pictures.get(&node).map(|picture| Peer { boot, ..picture.clone() })
     }
 
-    /// A handler has answered.
+    /// Sends a handler's reply.
     pub(super) fn reply(&mut self, back: Back, result: AskResult, now: Instant) {
         let current = self.connections.get(&back.between);
         let is_up =

@@ -1,4 +1,4 @@
-//! Bulk transfers: what the suite cannot show on both links.
+//! Tests of bulk transfers that the conformance suite cannot run on both links.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, loopback, new_boot};
 
 const BULK_DONE_CODE: u64 = 11;
 
-/// How long nothing may move. Written down a second time: a change of the first must be meant.
+/// The stall timeout. It is duplicated here so that changing the original is deliberate.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// More than a transfer holds under way.
+/// More bytes than a transfer can have in flight.
 const FLOOD_BYTES: usize = 32 * 1024 * 1024;
 
 fn idle() -> BulkError {
     BulkError::Idle { ms: 30_000 }
 }
 
-/// Two simulated nodes, and both ends of a transfer between them.
+/// Starts two simulated nodes and opens a transfer between them.
 async fn simulated() -> ([SimLink; 2], [BulkStream; 2]) {
     let network = SimNetwork::new(1, SimConfig::default());
     let ids = [1, 2].map(|n| NodeId(Uuid::from_u128(n)));
@@ -47,7 +47,7 @@ async fn a_reader_to_whom_nothing_comes_gives_up() {
     let start = Instant::now();
     assert_eq!(theirs.reader.read().await, Err(idle()));
     assert_eq!(start.elapsed(), IDLE);
-    // The judgement is the reader's: what comes later is still whole.
+    // The timeout affects only that read: later data still arrives intact.
     ours.writer.write(Bytes::from_static(b"late")).await.expect("it takes it");
     assert_eq!(theirs.reader.read().await, Ok(Some(Bytes::from_static(b"late"))));
 }
@@ -89,8 +89,8 @@ async fn who_is_refused_and_stays_is_closed_when_it_has_heard_why() {
     let rig = QuicRig::new();
     let ours = rig.start_node(0, Recorder::new());
     let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
-    // How long the link waits for somebody who does not hear. A busy machine may take as long for
-    // everything, and is asked again.
+    // How long the link waits for an opener that does not read the refusal. A busy machine can be
+    // that slow anyway, so the test retries.
     let linger = Duration::from_secs(5);
     let begun = Instant::now();
     loop {
@@ -103,7 +103,7 @@ async fn who_is_refused_and_stays_is_closed_when_it_has_heard_why() {
     }
 }
 
-/// Asks for a transfer that nobody takes, and does not close, as an honest opener would.
+/// Requests an unknown kind of transfer and, unlike a real opener, leaves the connection open.
 async fn refused_and_closed(endpoint: &quinn::Endpoint, addr: SocketAddr) {
     let connection = raw::connect(endpoint, addr).await;
     let bulk = RawFrame::bulk(QuicRig::node_id(1), new_boot(), "picture");
@@ -116,7 +116,7 @@ async fn refused_and_closed(endpoint: &quinn::Endpoint, addr: SocketAddr) {
     assert_eq!(code, BULK_DONE_CODE);
 }
 
-/// Does the work while packets pass between two addresses.
+/// Runs `work` while `socket` relays packets between two addresses.
 async fn connected<T>(
     (cable, [a, b]): (&UdpSocket, [SocketAddr; 2]),
     work: impl Future<Output = T>,

@@ -1,4 +1,4 @@
-//! Peers that take all the places they can get: the others still get in.
+//! Tests that greedy peers cannot lock others out.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, raw};
 
-/// Node 0 with these limits.
+/// Starts node 0 with the given limits.
 fn limited(rig: &QuicRig, limits: PeerLimits) -> QuicLink {
     let credentials = rig.issue(Role::Node, QuicRig::node_id(0));
     let config = QuicConfig { limits, ..rig.config(credentials, Recorder::new()) };
@@ -25,7 +25,7 @@ fn operator(rig: &QuicRig, role: Role, id: u128) -> Credentials {
     rig.issue(role, NodeId(Uuid::from_u128(id)))
 }
 
-/// Another command with this certificate; without one a joiner. Gives the words of a refusal.
+/// Connects a new client, as a joiner if `credentials` is `None`. Fails with the peer's reason.
 async fn command(
     rig: &QuicRig,
     to: &QuicLink,
@@ -40,7 +40,7 @@ async fn command(
         match link.connect(vec![to.local_addr()]).await {
             Ok(_) => return Ok(link),
             Err(DialError::Hello { reason, .. }) => return Err(reason),
-            // A busy machine may take longer than a dial lasts.
+            // A busy machine may exceed the dial timeout.
             Err(late) => assert!(matches!(late, DialError::Timeout { .. }), "{late}"),
         }
     }
@@ -56,7 +56,7 @@ async fn unfinished_connections_keep_out_no_node() {
         let node = rig.start_node(1, Recorder::new());
         ours.know(node.this_node(), vec![node.local_addr()]);
         node.know(ours.this_node(), vec![ours.local_addr()]);
-        // They never say hello. Those beyond the share of this machine wait for an answer.
+        // These never send a hello. The ones beyond this machine's share wait for a slot.
         let dial = |_| raw::connect(&endpoint, ours.local_addr());
         let mut waiting: FuturesUnordered<_> = (0..12).map(dial).collect();
         let crowd: Vec<_> = waiting.by_ref().take(4).collect().await;
@@ -65,7 +65,7 @@ async fn unfinished_connections_keep_out_no_node() {
         if crowd.iter().all(|connection| connection.close_reason().is_none()) {
             return;
         }
-        // On a busy machine their time was over before.
+        // On a busy machine, the half-open connections may have timed out first. Try again.
         assert!(begun.elapsed() < PATIENCE, "it always has to wait for them");
     }
 }
@@ -134,7 +134,7 @@ async fn a_revoked_certificate_is_closed_at_once_and_holds_no_place() {
     let replacement = operator(&rig, Role::Reader, 1);
     let begun = Instant::now();
     while let Err(reason) = command(&rig, &ours, Some(&replacement)).await {
-        // Its place is free when its last task has ended.
+        // The slot is released only when the session's last task has ended.
         assert!(reason.contains("too many") && begun.elapsed() < PATIENCE, "{reason}");
     }
 }
@@ -148,7 +148,7 @@ async fn who_has_no_certificate_sends_a_few_messages_and_no_more() {
     let stranger = command(&rig, &ours, None).await.expect("connects");
     let mut events = stranger.events();
     for _ in 0..100 {
-        // Refused as soon as the connection is closed.
+        // This fails once the connection is closed.
         drop(stranger.tell(ours.this_node(), envelope("/echo", "let me in", ASK_DEADLINE_MS)));
     }
     await_event(&mut events, "it is disconnected", |event| matches!(event, PeerEvent::Down { .. }))

@@ -1,4 +1,4 @@
-//! Identities: issuing, names, lifetimes, and their files.
+//! Tests of identities: issuing, names, lifetimes and storage.
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -1,4 +1,4 @@
-//! Commands on the daemon's own machine.
+//! Tests of the local link between commands and the daemon.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -19,10 +19,10 @@ use uuid::Uuid;
 
 use crate::rig::{ASK_DEADLINE_MS, PATIENCE, new_boot};
 
-/// Answers each ask by what its body says.
+/// Echoes asks, except for a few special bodies.
 #[derive(Default)]
 struct Echo {
-    /// Asks that are not answered.
+    /// Asks that are deliberately left unanswered.
     kept: Mutex<Vec<Answer>>,
     has_kept: Notify,
 }
@@ -46,7 +46,7 @@ impl Inbound for Echo {
     }
 }
 
-/// Says the same of everybody.
+/// Gives every process the same role or error.
 struct Says(Result<Role, String>);
 
 impl LocalGate for Says {
@@ -160,12 +160,12 @@ async fn a_large_message_arrives_whole() {
 async fn where_nobody_listens_there_is_no_daemon() {
     let rig = Rig::new();
     assert!(matches!(rig.dial().await, Err(LocalDialError::Absent { .. })));
-    // A socket that a killed daemon has left.
+    // A stale socket, as left by a killed daemon.
     let left = std::os::unix::net::UnixListener::bind(rig.path()).expect("bound");
     drop(left);
     assert!(rig.path().exists());
     assert!(matches!(rig.dial().await, Err(LocalDialError::Absent { .. })));
-    // The next one takes its place.
+    // The next daemon replaces it.
     let listener = rig.listen(Role::Reader);
     assert!(rig.dial().await.is_ok());
     listener.close().await;
@@ -216,8 +216,8 @@ async fn an_ask_that_had_begun_when_the_daemon_went_has_an_unknown_outcome() {
     assert!(is_unreachable && !client.is_connected(), "{next:?}");
 }
 
-/// Asks until the outcome is the wanted one: on a busy machine the ask may come too late to begin,
-/// or the daemon's word on it too late to count.
+/// Asks until the outcome matches. On a busy machine, the ask may arrive too late to start, or the
+/// daemon's report may arrive after the caller has stopped waiting.
 async fn at_the_deadline(
     client: &LocalClient,
     body: &'static [u8],

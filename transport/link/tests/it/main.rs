@@ -1,4 +1,4 @@
-//! Tests of the link from outside.
+//! Integration tests of the links.
 
 mod bulk;
 mod crowds;

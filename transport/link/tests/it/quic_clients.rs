@@ -1,4 +1,4 @@
-//! Commands, joiners and renewal over the QUIC link.
+//! Tests of commands, joiners and certificate renewal over the QUIC link.
 
 use std::sync::Arc;
 use std::time::Duration;

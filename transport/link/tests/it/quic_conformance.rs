@@ -1,4 +1,4 @@
-//! The QUIC link keeps the promises of every link.
+//! Runs the link conformance suite on the QUIC link.
 
 #[tokio::test]
 async fn the_quic_link_passes_the_suite() {

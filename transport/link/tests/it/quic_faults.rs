@@ -1,4 +1,4 @@
-//! The QUIC link against peers that are wrong, broken, hostile or dead.
+//! Tests of the QUIC link with misconfigured, broken, hostile and dead peers.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ fn admin_id() -> NodeId {
     NodeId(Uuid::from_u128(0xad))
 }
 
-/// Asks until `node` cannot be reached for a reason with all these words in it: on a busy machine
-/// the first dial may take longer than an ask.
+/// Asks until `node` is unreachable with a reason that contains all of `words`. Retrying is needed
+/// because on a busy machine the first dial may outlast an ask.
 async fn assert_unreachable(link: &QuicLink, node: NodeId, words: &[&str]) {
     let mut said = String::new();
     let asked = async {
@@ -62,7 +62,7 @@ async fn a_client_of_another_cluster_is_refused() {
     let ours = rig.start_node(0, Recorder::new());
     let theirs = another_cluster().issue_new(Role::Node, QuicRig::node_id(1).0, now_unix_s());
     let endpoint = raw::dialer(Some(&theirs.expect("issues")));
-    // In TLS 1.3 the client believes to be connected; it learns at its first read.
+    // In TLS 1.3 the client finishes the handshake first and learns of the rejection afterwards.
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let end = timeout(PATIENCE, connection.closed()).await.expect("it is closed");
     assert!(matches!(end, quinn::ConnectionError::ConnectionClosed(_)), "by TLS: {end}");
@@ -156,7 +156,7 @@ async fn a_peer_that_never_says_hello_is_closed_and_never_up() {
     assert!(events.try_recv().is_err(), "it was never a peer");
 }
 
-/// A hostile node with a genuine certificate, connected to `ours`.
+/// Connects a hostile node with a genuine certificate to `ours`.
 async fn hostile(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
     let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
@@ -166,13 +166,13 @@ async fn hostile(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Con
     (endpoint, connection)
 }
 
-/// Sends `bytes` on a lane; the stream must be closed, and another one must work.
+/// Sends `bytes` on a lane and checks that only that stream is closed: a new one must work.
 async fn only_that_stream_is_closed(bytes: &[u8]) {
     let rig = QuicRig::new();
     let ours = rig.start_node(0, Recorder::new());
     let (_endpoint, connection) = hostile(&rig, &ours).await;
     let (mut send, mut recv) = raw::open_lane(&connection, RawLane::User).await;
-    // Writing may already be refused when the first part was enough.
+    // The write may fail if the first bytes already caused the stream to be closed.
     drop(send.write_all(bytes).await);
     let stopped = timeout(PATIENCE, send.stopped()).await.expect("in time").expect("connected");
     assert_eq!(stopped.map(quinn::VarInt::into_inner), Some(BAD_FRAME_CODE));
@@ -206,7 +206,7 @@ async fn a_frame_in_the_wrong_place_closes_only_its_stream() {
 #[tokio::test]
 async fn a_megabyte_of_empty_maps_closes_only_its_stream() {
     let mut bytes = (1024_u32 * 1024).to_be_bytes().to_vec();
-    // What became of ask 5, as the codec would tell it.
+    // An error reply to ask 5, followed by a huge MessagePack array.
     bytes.extend([5, 5, 0xdd, 0x00, 0x0f, 0xff, 0xf9]);
     bytes.resize(4 + 1024 * 1024, 0x80);
     only_that_stream_is_closed(&bytes).await;
@@ -225,7 +225,7 @@ async fn a_path_in_a_slot_that_was_never_filled_closes_only_its_stream() {
     only_that_stream_is_closed(&[0, 0, 0, 5, 3, 9, 0, 77, 0]).await;
 }
 
-/// A node made of plain bytes that `ours` dials, up to the answered hello.
+/// Lets `ours` dial a raw peer, and completes the hello exchange.
 async fn raw_node(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
     let endpoint = raw::acceptor(&rig.issue(Role::Node, QuicRig::node_id(1)));
     ours.know(QuicRig::node_id(1), vec![endpoint.local_addr().expect("bound")]);
@@ -235,7 +235,7 @@ async fn raw_node(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Co
     (endpoint, connection)
 }
 
-/// Takes the next connection that `ours` makes, as a new boot.
+/// Accepts the next connection and answers its hello with a new boot id.
 async fn greet(rig: &QuicRig, endpoint: &quinn::Endpoint) -> quinn::Connection {
     let connection = endpoint.accept().await.expect("dialed").await.expect("connects");
     let (mut send, mut recv) = connection.accept_bi().await.expect("hello stream");
@@ -251,7 +251,7 @@ async fn greet(rig: &QuicRig, endpoint: &quinn::Endpoint) -> quinn::Connection {
     connection
 }
 
-/// The next lane that the dialing side opens.
+/// Accepts the next lane that the dialer opens.
 async fn next_lane(
     connection: &quinn::Connection,
 ) -> (RawLane, quinn::SendStream, quinn::RecvStream) {
@@ -310,7 +310,7 @@ async fn a_peer_that_does_not_read_fills_its_queue_and_then_is_refused() {
     assert!(matches!(refused, Some(NotDelivered::MailboxFull(_))), "{refused:?}");
 }
 
-/// The next user lane that the dialing side opens.
+/// Accepts lanes until the dialer opens a user lane.
 async fn user_lane(connection: &quinn::Connection) -> (quinn::SendStream, quinn::RecvStream) {
     loop {
         if let (RawLane::User, send, recv) = next_lane(connection).await {
@@ -319,7 +319,7 @@ async fn user_lane(connection: &quinn::Connection) -> (quinn::SendStream, quinn:
     }
 }
 
-/// Reads on to the next ask, past all tells.
+/// Skips tells and returns the id of the next ask.
 async fn next_ask(recv: &mut quinn::RecvStream) -> u8 {
     loop {
         if let [3, id, ..] = timeout(PATIENCE, raw::read_bytes(recv)).await.expect("it comes")[..] {
@@ -337,7 +337,7 @@ async fn a_lost_connection_leaves_unknown_what_it_took_and_the_rest_goes_over_th
     let ask = || ours.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     let taken = ask();
     next_ask(&mut recv).await;
-    // From here on the lane is not read, so flow control stops it, and the last ask stays behind.
+    // Stop reading the lane, so that flow control blocks it and the last ask stays queued.
     for _ in 0..8 {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
         ours.tell(QuicRig::node_id(1), bulk).expect("accepted");
@@ -367,7 +367,7 @@ async fn a_restart_on_the_same_port_is_noticed_before_silence() {
         let mut events = a.events();
         let old = b.boot();
         rig.crash(1).await;
-        // The new process knows nobody and says nothing by itself.
+        // The new process knows no peers, so it does not dial.
         b = rig.start_node(1, Recorder::new());
         let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());
         let seen = await_event(&mut events, "the new boot", up).await;
@@ -376,12 +376,12 @@ async fn a_restart_on_the_same_port_is_noticed_before_silence() {
         if downs[0].1.contains("does not know the connection") {
             return;
         }
-        // On a busy machine silence may have come first.
+        // On a busy machine, the idle timeout may have come first. Try again.
         assert!(begun.elapsed() < PATIENCE, "always by silence: {seen:?}");
     }
 }
 
-/// What an event says of the end of that boot.
+/// The certainty and the reason, if `event` reports `wanted_boot` as down.
 fn down_of(event: &PeerEvent, of: BootId) -> Option<(Certainty, &str)> {
     match event {
         PeerEvent::Down { boot, certainty, reason, .. } if *boot == of => {
@@ -415,7 +415,7 @@ async fn an_older_boot_does_not_come_back_over_a_newer_one() {
     assert_eq!(ours.peers()[0].boot, new);
 }
 
-/// Panics at tells; answers asks like a recorder.
+/// Panics on tells and passes asks to a recorder.
 struct Brittle(Arc<Recorder>);
 
 impl Inbound for Brittle {

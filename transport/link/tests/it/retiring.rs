@@ -1,4 +1,4 @@
-//! An authority that was replaced while nodes were off.
+//! Tests of a CA rotation that happens while some nodes are offline.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, now_unix_s};
 
 const UNTRUSTED_CODE: u64 = 9;
 
-/// The cluster's old authority is the rig's; this one has taken its place.
+/// A CA rotation from the fixture's CA to `next`.
 struct Rotation {
     rig: QuicRig,
     next: CertificateAuthority,
@@ -29,7 +29,7 @@ impl Rotation {
         Self { rig, next: next.expect("authority") }
     }
 
-    /// Of the new authority, with the certificate that the old one made for it.
+    /// Issues credentials from the new CA, with a cross-certificate from the old CA in the chain.
     fn issue(&self, role: Role, node: NodeId) -> Credentials {
         let key = NodeKey::generate().expect("a key");
         let csr = key.request().expect("a request");
@@ -39,21 +39,21 @@ impl Rotation {
         key.certified(chain).expect("for this key")
     }
 
-    /// Believes the new one, and of these nodes the old one.
+    /// Trusts the new CA, and the old CA only for the `pending` nodes.
     fn trust(&self, pending: &[usize]) -> Trust {
         let nodes: BTreeSet<NodeId> = pending.iter().map(|n| QuicRig::node_id(*n)).collect();
         let authority = self.rig.authority.certificate().clone();
         Trust { retiring: Some(Retiring { authority, nodes }), ..self.next.trust() }
     }
 
-    /// Node 0, rotated.
+    /// Starts node 0 and rotates it to the new CA.
     fn rotated(&self, pending: &[usize]) -> Arc<QuicLink> {
         let node = self.rig.start_node(0, Recorder::new());
         self.rotate(&node, self.trust(pending));
         node
     }
 
-    /// Lets node 0 have and believe what is new.
+    /// Gives node 0 a certificate from the new CA and makes it use `trust`.
     fn rotate(&self, node: &QuicLink, trust: Trust) {
         let identity = LinkIdentity::Certified {
             credentials: self.issue(Role::Candidate, QuicRig::node_id(0)),
@@ -105,7 +105,7 @@ async fn a_lapsed_node_is_answered_and_told_nothing() {
     let master = rotation.rotated(&[1]);
     let inbound = Recorder::new();
     let sleeper = rotation.sleeper_with(1, &master, inbound.clone());
-    // This one waits for a connection.
+    // This ask is queued until there is a connection.
     master.know(QuicRig::node_id(1), vec![sleeper.local_addr()]);
     let waits =
         tokio::spawn(master.ask(QuicRig::node_id(1), envelope("/echo", "early", ASK_DEADLINE_MS)));
@@ -145,7 +145,7 @@ async fn the_old_authority_is_believed_of_nobody_else() {
     let master = rotation.rotated(&[1]);
     let other = rotation.sleeper(2, &master);
     other.ask(QuicRig::node_id(0), envelope("/echo", "x", 700)).await.expect_err("not pending");
-    // Not of an operator, even one with the id of that node.
+    // It is not trusted for an operator, even one with a pending node's id.
     let admin = rotation.rig.issue(Role::Admin, QuicRig::node_id(1));
     let admin = LinkIdentity::certified(admin);
     let command = QuicLink::client(admin, new_boot(), Recorder::new()).expect("starts");
@@ -181,7 +181,7 @@ async fn another_certificate_of_the_same_authority_disturbs_no_connection() {
     echo().await.expect("the connection lives");
     assert!(events.try_recv().is_err(), "nobody was disconnected");
 
-    // Whoever connects now is shown the new one.
+    // New connections see the new certificate.
     let asker = rig.start_node(2, Recorder::new());
     asker.know(QuicRig::node_id(0), vec![a.local_addr()]);
     asker
@@ -191,7 +191,7 @@ async fn another_certificate_of_the_same_authority_disturbs_no_connection() {
     assert_eq!(asker.shown_by(QuicRig::node_id(0)).first(), Some(&shown.to_vec()));
 }
 
-/// A transfer from one to the other, both ends.
+/// Opens a transfer and returns the opener's and the acceptor's streams.
 async fn transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
     let mut taken: Taken = take_transfers(to, "volume", Access::Peer);
     from.know(to.this_node(), vec![to.local_addr()]);
@@ -249,7 +249,7 @@ async fn a_handshake_that_a_rotation_overtakes_is_judged_by_it() {
     for _ in &late {
         connections.push(raw::connect(&endpoint, master.local_addr()).await);
     }
-    // Nobody is pending: nothing of the old one is believed.
+    // No node is pending, so the old CA is not trusted at all.
     rotation.rotate(&master, rotation.next.trust());
     for (connection, hello) in connections.iter().zip(&late) {
         let _answer = raw::say_hello(connection, hello).await;

@@ -1,4 +1,4 @@
-//! The simulated link: the promises of every link, faults, and one seed = one trace.
+//! Tests of the simulated link: conformance, fault injection and determinism.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ impl SimRig {
         link
     }
 
-    /// Two nodes that know each other, and their recorders.
+    /// Starts two nodes that know each other. Returns their links and recorders.
     fn pair(&self) -> ([Arc<SimLink>; 2], [Arc<Recorder>; 2]) {
         let recorders = [Recorder::new(), Recorder::new()];
         let links = [0, 1].map(|n| self.start_node(n, recorders[n].clone()));
@@ -106,7 +106,8 @@ async fn the_suite_passes_with_loss_and_jitter() {
     }
 }
 
-/// Traffic in all directions among three nodes, with a partition, a crash and a restart.
+/// Runs traffic among three nodes through a partition, a crash and a restart. Returns the trace's
+/// digest and length.
 async fn busy_run(seed: u64) -> ([u8; 32], usize) {
     let rig = SimRig::new(seed, rough());
     let recorders: Vec<_> = (0..3).map(|_| Recorder::new()).collect();

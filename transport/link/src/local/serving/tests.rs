@@ -1,4 +1,4 @@
-//! Commands that take more than they may.
+//! Tests with commands that exceed their resource limits.
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -27,7 +27,7 @@ fn boot() -> BootId {
     BootId(Uuid::new_v4())
 }
 
-/// Says hello, and then sends a part of a frame.
+/// Sends a hello and then an incomplete frame.
 async fn begin_frame(path: &std::path::Path) -> UnixStream {
     let mut stream = UnixStream::connect(path).await.expect("connected");
     let hello = Frame::Hello(crate::local::client::hello(boot())).to_bytes().expect("encodes");
@@ -58,7 +58,7 @@ async fn frames_that_never_end_take_little_memory_and_keep_nobody_waiting() {
     while taken.len() < crate::local::seats::LARGE_FRAMES_MAX {
         taken.extend(stalled.next().await);
     }
-    // They hold what there is for large frames, so that none of the others can go on.
+    // These connections hold all large-frame permits, so the remaining ones cannot proceed.
     assert!(stalled.next().now_or_never().is_none());
     LocalClient::connect(&path, boot(), HELLO_TIMEOUT).await.expect("a command gets in");
     listener.close().await;

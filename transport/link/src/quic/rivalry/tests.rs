@@ -1,4 +1,4 @@
-//! Both sides of a pair, with hellos and replies delivered in any order.
+//! Tests of the tie-break on both sides, with hellos and replies delivered in any order.
 
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -67,7 +67,7 @@ fn a_hello_that_comes_late_does_not_replace_a_newer_connection() {
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Stale);
 }
 
-/// One connection as the network sees it.
+/// One connection attempt in the model.
 #[derive(Clone, Debug)]
 struct Dialed {
     by: usize,
@@ -77,8 +77,8 @@ struct Dialed {
     seen: bool,
 }
 
-/// A pair of peers that follow the rules of the link: dial only without a connection, at most one
-/// dial at a time, give up what was replaced.
+/// Two peers that follow the link's rules: dial only without a connection, dial at most once at a
+/// time, and drop replaced connections.
 struct Pair {
     sides: [Rivalry; 2],
     holds: [Option<usize>; 2],
@@ -136,7 +136,7 @@ impl Pair {
         }
     }
 
-    /// One side notices that the other does not hold its connection (the close arrives).
+    /// Lets one side notice that the peer has dropped the connection, as if the close had arrived.
     fn notice_closed(&mut self, who: usize) {
         let Some(n) = self.holds[who] else { return };
         let connection = &self.connections[n];
@@ -175,7 +175,7 @@ proptest! {
                 2 => pair.deliver_answer(n),
                 3 => pair.notice_closed(n % 2),
                 _ => {
-                    // A side loses what it holds without the other knowing.
+                    // One side loses its connection without the other noticing.
                     let who = n % 2;
                     if pair.holds[who].take().is_some() {
                         pair.sides[who].ended();

@@ -1,4 +1,4 @@
-//! How simulated connections come up and go down.
+//! Opening and closing of simulated connections.
 
 use gantry_wire::{BootId, NodeId};
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use crate::sim::trace::TraceKind;
 impl World {
     // ---- connecting -----------------------------------------------------------------------
 
-    /// Starts to dial unless that is going on.
+    /// Starts dialing unless a dial is already in progress.
     pub(in crate::sim) fn ensure_dialing(&mut self, from: NodeId, to: NodeId, now: Instant) {
         let Some(end) = self.ends.get_mut(&from) else { return };
         let boot = end.boot;
@@ -43,10 +43,10 @@ impl World {
         let to_boot = self.ends.get(&to).filter(answers).map(|end| end.boot);
         let mut again = now + pause;
         if let Some(to_boot) = to_boot {
-            // Handshake there and back, then the hello.
+            // The handshake's round trip, then the hello.
             let at = now + self.latency() + self.latency() + self.latency();
             self.enter(at, Entry::Accept { from, from_boot: boot, to, to_boot });
-            // Longer than a hello can take, so that it is not dialed twice.
+            // Wait longer than the hello can take, to avoid dialing twice.
             again = again.max(at + self.config.latency_max * 2);
         }
         self.enter(again, Entry::Dial { from, boot, to });
@@ -88,7 +88,7 @@ impl World {
         let mut sides = [Side::Coming; 2];
         sides[acceptor] = Side::Up;
         let reply_at = now + self.latency();
-        // What the acceptor sends at once does not overtake its hello.
+        // Messages that the acceptor sends immediately must not overtake its hello reply.
         let arrivals = [[reply_at; 2]; 2];
         let stalled = Vec::new();
         let connection = Connection { id, boots, sides, arrivals, stalled };
@@ -112,7 +112,7 @@ impl World {
             return;
         }
         if cut {
-            // The hello is lost with everything else; the other side finds out by silence.
+            // The hello reply is lost too; the other side will time out.
             current.sides[side] = Side::Down;
             return;
         }
@@ -120,7 +120,7 @@ impl World {
         self.come_up(between, side, now);
     }
 
-    /// A side counts the other as connected.
+    /// Reports the peer as up on one side and sends that side's queued messages.
     pub(super) fn come_up(&mut self, between: Between, side: usize, now: Instant) {
         let node = between.0[side];
         let other = between.0[1 - side];
@@ -173,7 +173,7 @@ impl World {
         self.take_down(between, connection, side, Certainty::Silent, reason, now);
     }
 
-    /// A side does not count the other as connected any more.
+    /// Marks one side as down, fails its sent asks and redials if needed.
     pub(super) fn take_down(
         &mut self,
         between: Between,
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    /// A side closes its connection in order. Returns when the word has arrived, were it not cut.
+    /// Closes a connection gracefully. Returns when the close will arrive, barring a partition.
     pub(in crate::sim) fn close(
         &mut self,
         from: NodeId,
@@ -217,7 +217,7 @@ impl World {
             return None;
         }
         let connection = current.id;
-        // After everything that was sent, whatever the lane.
+        // The close must arrive after everything sent before it, on any lane.
         let last = current.arrivals[side].into_iter().max()?;
         self.connections.get_mut(&between)?.arrivals[side] = [last; 2];
         let load = Load::Close(word);

@@ -1,4 +1,4 @@
-//! QUIC links of one cluster on loopback.
+//! A test fixture that runs the QUIC links of one cluster on loopback.
 
 pub(crate) mod raw;
 
@@ -17,7 +17,7 @@ use gantry_link::{Inbound, Link};
 use gantry_wire::{BootId, NodeId, Role};
 use uuid::Uuid;
 
-/// How long anything may take that should take a moment. Only a failure takes as long.
+/// A generous timeout for things that should be quick. Only a failing test waits this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The deadline of asks that are meant to succeed.
@@ -41,7 +41,7 @@ pub(crate) fn new_boot() -> BootId {
     BootId(Uuid::from_u128(0xb007_0000 + u128::from(LAST.fetch_add(1, Ordering::Relaxed))))
 }
 
-/// A cluster whose nodes keep id, address, certificate and keys over restarts.
+/// A cluster whose nodes keep their id, address, certificate and keys across restarts.
 pub(crate) struct QuicRig {
     pub(crate) authority: CertificateAuthority,
     places: Mutex<BTreeMap<usize, Place>>,

@@ -1,4 +1,4 @@
-//! A peer that does not keep to the rules: QUIC and TLS by hand, frames as plain bytes.
+//! A peer that can break the protocol: it sets up QUIC and TLS by hand and writes raw frames.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use super::loopback;
 
 const ALPN: &[u8] = b"gantry/1";
 
-/// The wire form of frames, written down a second time: a change of the first must be meant.
+/// The wire format of frames. It is duplicated here so that changing the original is deliberate.
 pub(crate) enum RawFrame {
     Greeting(Greeting),
     Lane(RawLane),
-    /// To a path and a name that no frame before it on its stream has used.
+    /// An ask whose path and name have not been used on its stream before.
     Ask {
         id: u8,
         path: &'static str,
@@ -37,7 +37,7 @@ pub(crate) enum RawFrame {
     },
 }
 
-/// Hellos are in the named form of the codec.
+/// Hello frames, which use the codec's named-field encoding.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Greeting {
@@ -88,7 +88,7 @@ impl RawFrame {
                     let length = u8::try_from(text.len()).expect("short");
                     [&[0, length], text.as_bytes()].concat()
                 };
-                // Both texts into slot 0, five seconds.
+                // Store both strings in slot 0, and set a deadline of five seconds.
                 [&[3, *id, 3], &*text(path), &text(name), &[0x88, 0x27], body.as_bytes()].concat()
             }
             Self::Reply { id, body } => [&[4, *id], body.as_slice()].concat(),
@@ -98,7 +98,7 @@ impl RawFrame {
         bytes
     }
 
-    /// A hello that would be accepted from whoever `node` is.
+    /// A valid hello from `node`.
     pub(crate) fn hello(node: NodeId, boot: BootId) -> Self {
         Self::Greeting(Greeting::Hello {
             versions: vec![2],
@@ -111,7 +111,7 @@ impl RawFrame {
         })
     }
 
-    /// Asks for a bulk transfer, as `node`.
+    /// A bulk hello from `node`.
     pub(crate) fn bulk(node: NodeId, boot: BootId, kind: &str) -> Self {
         Self::Greeting(Greeting::Bulk {
             versions: vec![2],
@@ -148,7 +148,7 @@ pub(crate) async fn read_lane(recv: &mut RecvStream) -> RawLane {
     }
 }
 
-/// Reads an ask and gives its id, which is small.
+/// Reads an ask and returns its id, which must fit into one byte.
 pub(crate) async fn read_ask(recv: &mut RecvStream) -> u8 {
     match read_bytes(recv).await.as_slice() {
         [3, id, ..] if *id < 0x80 => *id,
@@ -156,7 +156,7 @@ pub(crate) async fn read_ask(recv: &mut RecvStream) -> u8 {
     }
 }
 
-/// An endpoint that dials with this certificate, or with none, and believes every server.
+/// Creates a client endpoint that presents `credentials`, if any, and trusts every server.
 pub(crate) fn dialer(credentials: Option<&Credentials>) -> Endpoint {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
@@ -182,7 +182,7 @@ pub(crate) fn dialer(credentials: Option<&Credentials>) -> Endpoint {
     endpoint
 }
 
-/// An endpoint that accepts with this certificate.
+/// Creates a server endpoint that presents `credentials`.
 pub(crate) fn acceptor(credentials: &Credentials) -> Endpoint {
     let (chain, key) = parts(credentials);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -207,7 +207,7 @@ pub(crate) async fn connect(endpoint: &Endpoint, addr: SocketAddr) -> Connection
     endpoint.connect(addr, "any.gantry").expect("dials").await.expect("connects")
 }
 
-/// Sends a hello and gives back the stream of its answer.
+/// Sends a hello and returns the stream on which the reply arrives.
 pub(crate) async fn say_hello(connection: &Connection, hello: &RawFrame) -> RecvStream {
     let (mut send, recv) = connection.open_bi().await.expect("opens");
     send.write_all(&hello.to_bytes()).await.expect("writes");
@@ -221,7 +221,7 @@ pub(crate) async fn open_lane(connection: &Connection, lane: RawLane) -> (SendSt
     (send, recv)
 }
 
-/// The number and the words with which the other end closed.
+/// Waits for the peer to close the connection, and returns the close code and message.
 pub(crate) async fn closed_with(connection: &Connection) -> (u64, String) {
     match connection.closed().await {
         ConnectionError::ApplicationClosed(close) => {
