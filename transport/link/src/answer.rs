@@ -45,17 +45,17 @@ pub(crate) trait WayBack: Send + Sync {
 }
 
 /// Handles the deadline of an ask: if the ask has not started, it never will.
-pub(crate) fn expire(way: &dyn WayBack) {
-    if way.stage().advance(QUEUED, ENDED) {
-        way.put(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
+pub(crate) fn expire(sink: &dyn WayBack) {
+    if sink.stage().advance(QUEUED, ENDED) {
+        sink.put(Err(AskError::NotStarted("its deadline passed in the queue".to_owned())));
     }
 }
 
 /// Ends an ask whose sender can no longer be waiting for the reply.
-pub(crate) fn give_up(way: &dyn WayBack) {
-    expire(way);
-    if way.stage().end() {
-        way.put(Err(AskError::Unknown("no answer by the deadline".to_owned())));
+pub(crate) fn give_up(sink: &dyn WayBack) {
+    expire(sink);
+    if sink.stage().end() {
+        sink.put(Err(AskError::Unknown("no answer by the deadline".to_owned())));
     }
 }
 
@@ -67,37 +67,37 @@ pub(crate) fn give_up(way: &dyn WayBack) {
 pub struct Answer(Option<Arc<dyn WayBack>>);
 
 impl Answer {
-    pub(crate) fn new(way: Arc<dyn WayBack>) -> Self {
-        Self(Some(way))
+    pub(crate) fn new(sink: Arc<dyn WayBack>) -> Self {
+        Self(Some(sink))
     }
 
     /// Creates a responder and the future of its result, for links within one process.
     pub fn channel() -> (Self, impl Future<Output = Result<Bytes, AskError>> + Send + 'static) {
-        let (tell, told) = oneshot::channel();
-        let way = Channel { stage: Stage::default(), tell: Mutex::new(Some(tell)) };
+        let (sender, receiver) = oneshot::channel();
+        let sink = Channel { stage: Stage::default(), tell: Mutex::new(Some(sender)) };
         let outcome = async move {
-            told.await.unwrap_or_else(|_| Err(AskError::Unknown("nobody answers".to_owned())))
+            receiver.await.unwrap_or_else(|_| Err(AskError::Unknown("nobody answers".to_owned())))
         };
-        (Self::new(Arc::new(way)), outcome)
+        (Self::new(Arc::new(sink)), outcome)
     }
 
     /// Marks the message as started. Returns `false` if it must not start because its deadline has
     /// passed and the sender has been notified.
     #[must_use]
     pub fn begin(&self) -> bool {
-        self.0.as_ref().is_some_and(|way| way.stage().advance(QUEUED, STARTED))
+        self.0.as_ref().is_some_and(|sink| sink.stage().advance(QUEUED, STARTED))
     }
 
     /// Whether the message has started and has no reply yet.
     #[must_use]
     pub fn has_started(&self) -> bool {
-        self.0.as_ref().is_some_and(|way| way.stage().0.load(Ordering::Acquire) == STARTED)
+        self.0.as_ref().is_some_and(|sink| sink.stage().0.load(Ordering::Acquire) == STARTED)
     }
 
     /// Whether the sender is still waiting for the reply.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.0.as_ref().is_some_and(|way| way.stage().0.load(Ordering::Acquire) != ENDED)
+        self.0.as_ref().is_some_and(|sink| sink.stage().0.load(Ordering::Acquire) != ENDED)
     }
 
     /// Sends the reply.
@@ -106,36 +106,36 @@ impl Answer {
     }
 
     /// Replies that no mailbox accepted the message.
-    pub fn refuse(self, why: NotDelivered) {
-        self.send(Err(why.into()));
+    pub fn refuse(self, reason: NotDelivered) {
+        self.send(Err(reason.into()));
     }
 
     /// Drops the ask without any reply, as if the receiving process had died.
     pub fn silence(mut self) {
-        if let Some(way) = self.0.take()
-            && way.stage().end()
+        if let Some(sink) = self.0.take()
+            && sink.stage().end()
         {
-            way.forget();
+            sink.forget();
         }
     }
 
     fn put(&mut self, result: AskResult) {
-        if let Some(way) = self.0.take()
-            && way.stage().end()
+        if let Some(sink) = self.0.take()
+            && sink.stage().end()
         {
-            way.put(result);
+            sink.put(result);
         }
     }
 }
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        let nothing = if self.has_started() {
+        let error = if self.has_started() {
             AskError::Unknown("the receiver ended without an answer".to_owned())
         } else {
             AskError::NotStarted("the receiver ended before its turn".to_owned())
         };
-        self.put(Err(nothing));
+        self.put(Err(error));
     }
 }
 
@@ -163,9 +163,9 @@ impl WayBack for Channel {
     }
 
     fn put(&self, result: AskResult) {
-        if let Some(tell) = self.take() {
+        if let Some(sender) = self.take() {
             // The caller may have stopped waiting.
-            drop(tell.send(result));
+            drop(sender.send(result));
         }
     }
 
@@ -179,76 +179,76 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Note {
+    struct RecordingSink {
         stage: Stage,
-        said: Mutex<Vec<AskResult>>,
+        results: Mutex<Vec<AskResult>>,
     }
 
-    impl WayBack for Note {
+    impl WayBack for RecordingSink {
         fn stage(&self) -> &Stage {
             &self.stage
         }
 
         fn put(&self, result: AskResult) {
-            self.said.lock().expect("lock").push(result);
+            self.results.lock().expect("lock").push(result);
         }
 
         fn forget(&self) {}
     }
 
-    fn said(act: impl FnOnce(&Arc<Note>, Answer)) -> Vec<AskResult> {
-        let note = Arc::new(Note::default());
-        act(&note, Answer::new(note.clone()));
-        note.said.lock().expect("lock").clone()
+    fn record_results(action: impl FnOnce(&Arc<RecordingSink>, Answer)) -> Vec<AskResult> {
+        let sink = Arc::new(RecordingSink::default());
+        action(&sink, Answer::new(sink.clone()));
+        sink.results.lock().expect("lock").clone()
     }
 
     #[test]
-    fn what_is_dropped_before_its_turn_was_not_started() {
-        let said = said(|_, answer| drop(answer));
-        assert!(matches!(said.as_slice(), [Err(AskError::NotStarted(_))]), "{said:?}");
+    fn drop_before_begin_reports_not_started() {
+        let results = record_results(|_, responder| drop(responder));
+        assert!(matches!(results.as_slice(), [Err(AskError::NotStarted(_))]), "{results:?}");
     }
 
     #[test]
-    fn what_is_dropped_after_its_beginning_is_unknown() {
-        let said = said(|_, answer| {
-            assert!(answer.begin());
-            drop(answer);
+    fn drop_after_begin_reports_unknown() {
+        let results = record_results(|_, responder| {
+            assert!(responder.begin());
+            drop(responder);
         });
-        assert!(matches!(said.as_slice(), [Err(AskError::Unknown(_))]), "{said:?}");
+        assert!(matches!(results.as_slice(), [Err(AskError::Unknown(_))]), "{results:?}");
     }
 
     #[test]
-    fn at_the_deadline_what_is_queued_may_not_start_any_more() {
-        let said = said(|note, answer| {
-            expire(note.as_ref());
-            assert!(!answer.begin());
-            answer.send(Ok(Bytes::new()));
+    fn queued_ask_cannot_start_after_deadline() {
+        let results = record_results(|sink, responder| {
+            expire(sink.as_ref());
+            assert!(!responder.begin());
+            responder.send(Ok(Bytes::new()));
         });
-        assert!(matches!(said.as_slice(), [Err(AskError::NotStarted(_))]), "{said:?}");
+        assert!(matches!(results.as_slice(), [Err(AskError::NotStarted(_))]), "{results:?}");
     }
 
     #[test]
-    fn at_the_deadline_what_has_started_may_still_be_answered() {
-        let said = said(|note, answer| {
-            assert!(answer.begin());
-            expire(note.as_ref());
-            answer.send(Ok(Bytes::new()));
+    fn started_ask_can_reply_after_deadline() {
+        let results = record_results(|sink, responder| {
+            assert!(responder.begin());
+            expire(sink.as_ref());
+            responder.send(Ok(Bytes::new()));
         });
-        assert_eq!(said, [Ok(Bytes::new())]);
+        assert_eq!(results, [Ok(Bytes::new())]);
     }
 
     #[test]
-    fn only_the_first_word_is_said() {
-        let said = said(|note, answer| {
-            assert!(answer.begin());
-            give_up(note.as_ref());
-            answer.send(Ok(Bytes::new()));
+    fn only_first_result_is_sent() {
+        let results = record_results(|sink, responder| {
+            assert!(responder.begin());
+            give_up(sink.as_ref());
+            responder.send(Ok(Bytes::new()));
         });
-        assert!(matches!(said.as_slice(), [Err(AskError::Unknown(_))]), "{said:?}");
+        assert!(matches!(results.as_slice(), [Err(AskError::Unknown(_))]), "{results:?}");
     }
 
     #[test]
-    fn the_dead_say_nothing() {
-        assert_eq!(said(|_, answer| answer.silence()), []);
+    fn discarded_ask_gets_no_reply() {
+        assert_eq!(record_results(|_, responder| responder.silence()), []);
     }
 }

@@ -61,18 +61,18 @@ pub trait Rig: Sync {
 }
 
 /// Runs all checks in sequence, each with its own nodes.
-pub async fn check(rig: &dyn Rig) {
-    order_and_at_most_once(&Pair::start(rig, 0).await).await;
-    asks_and_replies(&Pair::start(rig, 2).await).await;
-    both_dial_at_once(&Pair::start(rig, 4).await).await;
-    unknown_and_dead_peers(&Pair::start(rig, 6).await).await;
-    deadlines(&Pair::start(rig, 8).await).await;
-    sizes(&Pair::start(rig, 10).await).await;
-    goodbye(&Pair::start(rig, 12).await).await;
-    forgetting(&Pair::start(rig, 14).await).await;
-    silence(&Pair::start(rig, 16).await).await;
-    restart(&Pair::start(rig, 18).await).await;
-    bulk::check(rig, 20).await;
+pub async fn check(fixture: &dyn Rig) {
+    order_and_at_most_once(&Pair::start(fixture, 0).await).await;
+    asks_and_replies(&Pair::start(fixture, 2).await).await;
+    both_dial_at_once(&Pair::start(fixture, 4).await).await;
+    unknown_and_dead_peers(&Pair::start(fixture, 6).await).await;
+    deadlines(&Pair::start(fixture, 8).await).await;
+    sizes(&Pair::start(fixture, 10).await).await;
+    goodbye(&Pair::start(fixture, 12).await).await;
+    forgetting(&Pair::start(fixture, 14).await).await;
+    silence(&Pair::start(fixture, 16).await).await;
+    restart(&Pair::start(fixture, 18).await).await;
+    bulk::check(fixture, 20).await;
 }
 
 /// An [`Inbound`] that records messages and handles asks by the first segment of their path:
@@ -115,30 +115,30 @@ impl Recorder {
 
     /// Waits until `n_tells` tells have arrived.
     pub async fn wait_for_tells(&self, n_tells: usize) {
-        let mut told = self.told.subscribe();
-        let came = told.wait_for(|told| told.len() >= n_tells);
-        within("the tells to arrive", came).await.expect("the recorder outlives its waiters");
+        let mut tells = self.told.subscribe();
+        let arrived = tells.wait_for(|tells| tells.len() >= n_tells);
+        within("the tells to arrive", arrived).await.expect("the recorder outlives its waiters");
     }
 }
 
 impl Inbound for Recorder {
     fn tell(&self, _from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        self.told.send_modify(|told| told.push(envelope.body));
+        self.told.send_modify(|tells| tells.push(envelope.body));
         Ok(())
     }
 
-    fn ask(&self, _from: &Peer, envelope: Envelope, answer: Answer) {
+    fn ask(&self, _from: &Peer, envelope: Envelope, responder: Answer) {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(envelope.body.clone());
         match envelope.to.kind() {
-            "echo" => answer.send(Ok(envelope.body)),
-            "huge" => answer.send(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX + 1]))),
+            "echo" => responder.send(Ok(envelope.body)),
+            "huge" => responder.send(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX + 1]))),
             kind @ ("never" | "queued") => {
                 // A started ask has a different outcome than a queued one.
-                let _started = kind == "never" && answer.begin();
-                self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
+                let _started = kind == "never" && responder.begin();
+                self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).push(responder);
             }
-            "dropped" => drop(answer),
-            _ => answer.refuse(NotDelivered::NoSuchActor(envelope.to.to_string())),
+            "dropped" => drop(responder),
+            _ => responder.refuse(NotDelivered::NoSuchActor(envelope.to.to_string())),
         }
     }
 }
@@ -153,14 +153,14 @@ pub fn envelope(path: &str, body: impl Into<Bytes>, deadline_ms: u32) -> Envelop
 /// Waits for an event that matches `predicate`. Returns all events up to and including it.
 pub async fn await_event(
     events: &mut broadcast::Receiver<PeerEvent>,
-    what: &str,
-    wanted: impl Fn(&PeerEvent) -> bool,
+    description: &str,
+    predicate: impl Fn(&PeerEvent) -> bool,
 ) -> Vec<PeerEvent> {
     let mut seen = Vec::new();
     let wait = async {
         loop {
             let event = events.recv().await.expect("the link outlives its subscribers");
-            let found = wanted(&event);
+            let found = predicate(&event);
             seen.push(event);
             if found {
                 return;
@@ -169,36 +169,36 @@ pub async fn await_event(
     };
     match timeout(PATIENCE, wait).await {
         Ok(()) => seen,
-        Err(_) => panic!("waited in vain for {what}; saw {seen:?}"),
+        Err(_) => panic!("timed out waiting for {description}; saw {seen:?}"),
     }
 }
 
-async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+async fn within<T>(description: &str, future: impl Future<Output = T>) -> T {
     match timeout(PATIENCE, future).await {
         Ok(value) => value,
-        Err(_) => panic!("waited in vain for {what}"),
+        Err(_) => panic!("timed out waiting for {description}"),
     }
 }
 
 /// Two nodes that know each other.
 struct Pair<'a> {
-    rig: &'a dyn Rig,
+    fixture: &'a dyn Rig,
     a: Arc<dyn Link>,
     b: Arc<dyn Link>,
-    at_a: Arc<Recorder>,
-    at_b: Arc<Recorder>,
+    recorder_a: Arc<Recorder>,
+    recorder_b: Arc<Recorder>,
     b_number: usize,
 }
 
 impl<'a> Pair<'a> {
-    async fn start(rig: &'a dyn Rig, first: usize) -> Self {
-        let at_a = Recorder::new();
-        let at_b = Recorder::new();
-        let a = rig.start(first, at_a.clone()).await;
-        let b = rig.start(first + 1, at_b.clone()).await;
-        a.know(rig.id(first + 1), vec![rig.addr(first + 1)]);
-        b.know(rig.id(first), vec![rig.addr(first)]);
-        Self { rig, a, b, at_a, at_b, b_number: first + 1 }
+    async fn start(fixture: &'a dyn Rig, first: usize) -> Self {
+        let recorder_a = Recorder::new();
+        let recorder_b = Recorder::new();
+        let a = fixture.start(first, recorder_a.clone()).await;
+        let b = fixture.start(first + 1, recorder_b.clone()).await;
+        a.know(fixture.id(first + 1), vec![fixture.addr(first + 1)]);
+        b.know(fixture.id(first), vec![fixture.addr(first)]);
+        Self { fixture, a, b, recorder_a, recorder_b, b_number: first + 1 }
     }
 
     fn a_id(&self) -> NodeId {
@@ -216,24 +216,24 @@ impl<'a> Pair<'a> {
 
     /// Asks with a short deadline and expects an error that matches `predicate`. Retries in real
     /// time, because a busy machine may not send the ask or the reply before the deadline.
-    async fn outcome_at_deadline(&self, path: &str, wanted: impl Fn(&AskError) -> bool) {
-        let asked = async {
+    async fn outcome_at_deadline(&self, path: &str, predicate: impl Fn(&AskError) -> bool) {
+        let attempts = async {
             loop {
                 let ask = self.a.ask(self.b_id(), envelope(path, "", SHORT_DEADLINE_MS));
                 let outcome = ask.await.expect_err("nobody answers");
-                if wanted(&outcome) {
+                if predicate(&outcome) {
                     return;
                 }
-                assert!(!self.rig.is_punctual(), "{path}: {outcome:?}");
+                assert!(!self.fixture.is_punctual(), "{path}: {outcome:?}");
             }
         };
-        within(&format!("the right outcome of {path}"), asked).await;
+        within(&format!("the right outcome of {path}"), attempts).await;
     }
 }
 
 /// Asserts that at most `limit` has passed since `start`. Does nothing unless time is simulated.
-fn assert_within(rig: &dyn Rig, start: Instant, limit: Duration) {
-    assert!(!rig.is_punctual() || start.elapsed() <= limit, "{:?}", start.elapsed());
+fn assert_within(fixture: &dyn Rig, start: Instant, limit: Duration) {
+    assert!(!fixture.is_punctual() || start.elapsed() <= limit, "{:?}", start.elapsed());
 }
 
 async fn order_and_at_most_once(pair: &Pair<'_>) {
@@ -249,10 +249,10 @@ async fn order_and_at_most_once(pair: &Pair<'_>) {
     for (n, reply) in (0..N).zip(replies) {
         assert_eq!(reply.as_ref(), Ok(&body(n)), "an ask gets its own reply");
     }
-    pair.at_b.wait_for_tells(N as usize).await;
+    pair.recorder_b.wait_for_tells(N as usize).await;
     let expected: Vec<Bytes> = (0..N).map(body).collect();
-    assert_eq!(pair.at_b.told(), expected, "tells arrive once, in order");
-    assert_eq!(pair.at_b.asked(), expected, "asks arrive once, in order");
+    assert_eq!(pair.recorder_b.told(), expected, "tells arrive once, in order");
+    assert_eq!(pair.recorder_b.asked(), expected, "asks arrive once, in order");
 }
 
 async fn asks_and_replies(pair: &Pair<'_>) {
@@ -262,7 +262,7 @@ async fn asks_and_replies(pair: &Pair<'_>) {
         node: pair.b_id(),
         role: pair.a.peers()[0].role,
         boot: pair.b.boot(),
-        addr: pair.rig.addr(pair.b_number),
+        addr: pair.fixture.addr(pair.b_number),
         version: protocol_version(),
         features: FEATURES.iter().map(ToString::to_string).collect(),
         certificate: pair.a.peers()[0].certificate,
@@ -275,7 +275,7 @@ async fn asks_and_replies(pair: &Pair<'_>) {
 
     let refused = pair.a.ask(pair.b_id(), envelope("/absent", "", ASK_DEADLINE_MS)).await;
     let expected = AskError::NotDelivered(NotDelivered::NoSuchActor("/absent".to_owned()));
-    assert_eq!(refused, Err(expected), "an outcome of the receiver arrives as it is");
+    assert_eq!(refused, Err(expected), "the receiver's error arrives unchanged");
 
     let back = pair.b.ask(pair.a_id(), envelope("/echo", "back", ASK_DEADLINE_MS)).await;
     assert_eq!(back, Ok(Bytes::from_static(b"back")), "the connection serves both directions");
@@ -291,7 +291,7 @@ async fn both_dial_at_once(pair: &Pair<'_>) {
     for reply in within("asks in both directions", join_all(asks)).await {
         assert!(reply.is_ok(), "{reply:?}");
     }
-    assert_eq!((pair.at_a.asked().len(), pair.at_b.asked().len()), (N, N));
+    assert_eq!((pair.recorder_a.asked().len(), pair.recorder_b.asked().len()), (N, N));
     assert_eq!((pair.a.peers().len(), pair.b.peers().len()), (1, 1));
 }
 
@@ -299,21 +299,21 @@ async fn unknown_and_dead_peers(pair: &Pair<'_>) {
     let is_unreachable = |outcome: &Result<Bytes, AskError>| {
         matches!(outcome, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })))
     };
-    let stranger = NodeId(uuid::Uuid::from_u128(0xdead));
+    let unknown_node = NodeId(uuid::Uuid::from_u128(0xdead));
     let message = || envelope("/echo", "x", SHORT_DEADLINE_MS);
-    let told = pair.a.tell(stranger, message());
-    assert!(matches!(told, Err(NotDelivered::Unreachable { .. })), "{told:?}");
+    let tell_result = pair.a.tell(unknown_node, message());
+    assert!(matches!(tell_result, Err(NotDelivered::Unreachable { .. })), "{tell_result:?}");
     let start = Instant::now();
-    let asked = pair.a.ask(stranger, message()).await;
-    assert!(is_unreachable(&asked), "{asked:?}");
-    assert_within(pair.rig, start, Duration::ZERO);
+    let ask_result = pair.a.ask(unknown_node, message()).await;
+    assert!(is_unreachable(&ask_result), "{ask_result:?}");
+    assert_within(pair.fixture, start, Duration::ZERO);
 
-    pair.a.know(stranger, vec![pair.rig.dead_addr()]);
-    let asked = within("an ask to a dead address", pair.a.ask(stranger, message())).await;
-    assert!(is_unreachable(&asked), "nothing was sent, so nothing is unknown: {asked:?}");
+    pair.a.know(unknown_node, vec![pair.fixture.dead_addr()]);
+    let ask_result = within("an ask to a dead address", pair.a.ask(unknown_node, message())).await;
+    assert!(is_unreachable(&ask_result), "nothing was sent, so nothing is unknown: {ask_result:?}");
     let deadline = Duration::from_millis(u64::from(SHORT_DEADLINE_MS));
-    assert_within(pair.rig, start, deadline + GRACE);
-    assert!(pair.echo(b"others").await.is_ok(), "other peers do not suffer");
+    assert_within(pair.fixture, start, deadline + GRACE);
+    assert!(pair.echo(b"others").await.is_ok(), "other peers are unaffected");
 }
 
 async fn deadlines(pair: &Pair<'_>) {
@@ -323,13 +323,13 @@ async fn deadlines(pair: &Pair<'_>) {
     pair.outcome_at_deadline("/never", was_delivered).await;
     let deadline = Duration::from_millis(u64::from(SHORT_DEADLINE_MS));
     assert!(start.elapsed() >= deadline, "not before the deadline");
-    assert_within(pair.rig, start, deadline + GRACE);
+    assert_within(pair.fixture, start, deadline + GRACE);
     let never_began = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
     pair.outcome_at_deadline("/queued", never_began).await;
     let dropped = pair.a.ask(pair.b_id(), envelope("/dropped", "", ASK_DEADLINE_MS));
-    let outcome = within("an answer that is given up", dropped).await;
+    let outcome = within("the outcome of a dropped responder", dropped).await;
     assert!(matches!(outcome, Err(AskError::NotStarted(_))), "it never began: {outcome:?}");
-    assert!(pair.echo(b"after").await.is_ok(), "later asks do not suffer");
+    assert!(pair.echo(b"after").await.is_ok(), "later asks are unaffected");
 }
 
 async fn sizes(pair: &Pair<'_>) {
@@ -337,33 +337,35 @@ async fn sizes(pair: &Pair<'_>) {
     let echo = pair.a.ask(pair.b_id(), envelope("/echo", big.clone(), ASK_DEADLINE_MS));
     assert_eq!(within("a megabyte there and back", echo).await, Ok(big.clone()));
     pair.a.tell(pair.b_id(), envelope("/echo", big.clone(), ASK_DEADLINE_MS)).expect("accepted");
-    pair.at_b.wait_for_tells(1).await;
-    assert_eq!(pair.at_b.told(), [big]);
+    pair.recorder_b.wait_for_tells(1).await;
+    assert_eq!(pair.recorder_b.told(), [big]);
 
     let huge = || envelope("/echo", vec![0; FRAME_BYTES_MAX + 1], ASK_DEADLINE_MS);
-    let told = pair.a.tell(pair.b_id(), huge());
-    assert!(matches!(told, Err(NotDelivered::TooLarge { .. })), "{told:?}");
-    let asked = pair.a.ask(pair.b_id(), huge()).await;
-    let too_large = matches!(asked, Err(AskError::NotDelivered(NotDelivered::TooLarge { .. })));
-    assert!(too_large, "{asked:?}");
+    let tell_result = pair.a.tell(pair.b_id(), huge());
+    assert!(matches!(tell_result, Err(NotDelivered::TooLarge { .. })), "{tell_result:?}");
+    let ask_result = pair.a.ask(pair.b_id(), huge()).await;
+    let too_large =
+        matches!(ask_result, Err(AskError::NotDelivered(NotDelivered::TooLarge { .. })));
+    assert!(too_large, "{ask_result:?}");
 
-    let asked = pair.a.ask(pair.b_id(), envelope("/huge", "", ASK_DEADLINE_MS));
-    let outcome = within("a reply that is too large", asked).await;
+    let ask = pair.a.ask(pair.b_id(), envelope("/huge", "", ASK_DEADLINE_MS));
+    let outcome = within("a reply that is too large", ask).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "the handler ran: {outcome:?}");
-    assert!(pair.echo(b"after").await.is_ok(), "later asks do not suffer");
+    assert!(pair.echo(b"after").await.is_ok(), "later asks are unaffected");
 }
 
-fn is_down(event: &PeerEvent, of: BootId, with: Certainty) -> bool {
-    matches!(event, PeerEvent::Down { boot, certainty, .. } if *boot == of && *certainty == with)
+fn is_down(event: &PeerEvent, expected_boot: BootId, expected_certainty: Certainty) -> bool {
+    matches!(event, PeerEvent::Down { boot, certainty, .. }
+        if *boot == expected_boot && *certainty == expected_certainty)
 }
 
 /// Returns an ask that has reached its handler and has no reply.
 async fn ask_in_flight(pair: &Pair<'_>) -> BoxFuture<'static, Result<Bytes, AskError>> {
-    let before = pair.at_b.asked().len();
+    let before = pair.recorder_b.asked().len();
     let ask = pair.a.ask(pair.b_id(), envelope("/never", "", 60_000));
     // A later echo on the same lane proves that the ask has arrived.
     pair.echo(b"after it").await.expect("echo");
-    assert_eq!(pair.at_b.asked().len(), before + 2);
+    assert_eq!(pair.recorder_b.asked().len(), before + 2);
     ask
 }
 
@@ -376,18 +378,18 @@ async fn goodbye(pair: &Pair<'_>) {
     }
     within("the close", pair.b.close(Duration::from_secs(5))).await;
     let boot = pair.b.boot();
-    await_event(&mut events, "b to be gone", |e| is_down(e, boot, Certainty::Gone)).await;
-    let outcome = within("an ask to who said goodbye", in_flight).await;
+    await_event(&mut events, "b to be gone", |event| is_down(event, boot, Certainty::Gone)).await;
+    let outcome = within("an ask to a closed peer", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
-    let told: Vec<Bytes> = (0..100_u8).map(|n| Bytes::from(vec![n])).collect();
-    assert_eq!(pair.at_a.told(), told, "what was accepted before the close has arrived");
+    let expected: Vec<Bytes> = (0..100_u8).map(|n| Bytes::from(vec![n])).collect();
+    assert_eq!(pair.recorder_a.told(), expected, "what was accepted before the close has arrived");
     assert!(pair.a.peers().is_empty());
 
-    let told = pair.b.tell(pair.a_id(), envelope("/echo", "", ASK_DEADLINE_MS));
-    assert!(matches!(told, Err(NotDelivered::Stopped(_))), "{told:?}");
-    let asked = pair.b.ask(pair.a_id(), envelope("/echo", "", ASK_DEADLINE_MS)).await;
-    let stopped = matches!(asked, Err(AskError::NotDelivered(NotDelivered::Stopped(_))));
-    assert!(stopped, "{asked:?}");
+    let tell_result = pair.b.tell(pair.a_id(), envelope("/echo", "", ASK_DEADLINE_MS));
+    assert!(matches!(tell_result, Err(NotDelivered::Stopped(_))), "{tell_result:?}");
+    let ask_result = pair.b.ask(pair.a_id(), envelope("/echo", "", ASK_DEADLINE_MS)).await;
+    let stopped = matches!(ask_result, Err(AskError::NotDelivered(NotDelivered::Stopped(_))));
+    assert!(stopped, "{ask_result:?}");
 }
 
 async fn forgetting(pair: &Pair<'_>) {
@@ -396,14 +398,14 @@ async fn forgetting(pair: &Pair<'_>) {
     pair.a.forget(pair.b_id());
     let boot = pair.a.boot();
     let ended = |event: &PeerEvent| {
-        matches!(event, PeerEvent::Down { boot: of, certainty, .. }
-            if *of == boot && *certainty == Certainty::Silent)
+        matches!(event, PeerEvent::Down { boot: down_boot, certainty, .. }
+            if *down_boot == boot && *certainty == Certainty::Silent)
     };
     await_event(&mut events, "a to be down at b, not gone", ended).await;
-    let told = pair.a.tell(pair.b_id(), envelope("/echo", "", ASK_DEADLINE_MS));
+    let tell_result = pair.a.tell(pair.b_id(), envelope("/echo", "", ASK_DEADLINE_MS));
     // b may have reconnected to check whether a is alive, in which case the tell is accepted.
-    let refused = matches!(told, Err(NotDelivered::Unreachable { .. }));
-    assert!(refused || !pair.a.peers().is_empty(), "{told:?}");
+    let refused = matches!(tell_result, Err(NotDelivered::Unreachable { .. }));
+    assert!(refused || !pair.a.peers().is_empty(), "{tell_result:?}");
 }
 
 async fn silence(pair: &Pair<'_>) {
@@ -411,17 +413,17 @@ async fn silence(pair: &Pair<'_>) {
     let in_flight = ask_in_flight(pair).await;
     let boot = pair.b.boot();
     let start = Instant::now();
-    pair.rig.crash(pair.b_number).await;
+    pair.fixture.crash(pair.b_number).await;
     let seen = await_event(
         &mut events,
         "b to be silent",
-        |e| matches!(e, PeerEvent::Down { boot: of, .. } if *of == boot),
+        |event| matches!(event, PeerEvent::Down { boot: down_boot, .. } if *down_boot == boot),
     );
     let seen = seen.await;
     let last = seen.last().expect("one at least");
     assert!(is_down(last, boot, Certainty::Silent), "nobody proved that it is gone: {last:?}");
-    assert_within(pair.rig, start, pair.rig.silence() + GRACE);
-    let outcome = within("an ask to the dead", in_flight).await;
+    assert_within(pair.fixture, start, pair.fixture.silence() + GRACE);
+    let outcome = within("an ask to a crashed peer", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
 }
 
@@ -429,19 +431,22 @@ async fn restart(pair: &Pair<'_>) {
     let mut events = pair.a.events();
     let in_flight = ask_in_flight(pair).await;
     let old = pair.b.boot();
-    pair.rig.crash(pair.b_number).await;
-    let at_b = Recorder::new();
-    let b = pair.rig.start(pair.b_number, at_b.clone()).await;
+    pair.fixture.crash(pair.b_number).await;
+    let recorder_b = Recorder::new();
+    let b = pair.fixture.start(pair.b_number, recorder_b.clone()).await;
     assert_ne!(b.boot(), old);
     // a sends nothing to b, so it must detect the restart itself or from b's first message.
-    b.know(pair.a_id(), vec![pair.rig.addr(pair.b_number - 1)]);
+    b.know(pair.a_id(), vec![pair.fixture.addr(pair.b_number - 1)]);
     b.tell(pair.a_id(), envelope("/echo", "again", ASK_DEADLINE_MS)).expect("accepted");
     let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());
     let seen = await_event(&mut events, "the new boot", up).await;
-    assert!(seen.iter().any(|e| is_down(e, old, Certainty::Gone)), "the old is gone: {seen:?}");
+    assert!(
+        seen.iter().any(|event| is_down(event, old, Certainty::Gone)),
+        "the old is gone: {seen:?}"
+    );
     let outcome = within("an ask to the old boot", in_flight).await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
     let ask = pair.a.ask(b.this_node(), envelope("/echo", "new", ASK_DEADLINE_MS));
     assert_eq!(within("an echo of the new boot", ask).await, Ok(Bytes::from_static(b"new")));
-    assert_eq!(at_b.asked(), [Bytes::from_static(b"new")], "asks to the old boot stay there");
+    assert_eq!(recorder_b.asked(), [Bytes::from_static(b"new")], "asks to the old boot stay there");
 }

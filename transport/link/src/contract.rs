@@ -148,7 +148,7 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// Delivers a message that expects a reply through `responder`, now or later. The link enforces
     /// the deadline: after it, the message may no longer start and the reply is no longer awaited.
-    fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer);
+    fn ask(&self, from: &Peer, envelope: Envelope, responder: Answer);
 }
 
 /// The sending side.

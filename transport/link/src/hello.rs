@@ -102,7 +102,7 @@ pub(crate) struct BulkReply {
 pub(crate) fn common_features(theirs: &[String]) -> Features {
     FEATURES
         .iter()
-        .filter(|ours| theirs.iter().any(|f| f == *ours))
+        .filter(|ours| theirs.iter().any(|feature| feature == *ours))
         .map(ToString::to_string)
         .collect()
 }
@@ -122,8 +122,8 @@ pub(crate) fn derived_node_id(certificate_der: Option<&[u8]>, boot: BootId) -> N
     hash.update(certificate_der.unwrap_or_default());
     hash.update(boot.0.as_bytes());
     let digest: [u8; 32] = hash.finalize().into();
-    let half: [u8; 16] = *digest.first_chunk().expect("16 of 32 bytes");
-    NodeId(uuid::Builder::from_custom_bytes(half).into_uuid())
+    let prefix: [u8; 16] = *digest.first_chunk().expect("16 of 32 bytes");
+    NodeId(uuid::Builder::from_custom_bytes(prefix).into_uuid())
 }
 
 #[cfg(test)]
@@ -140,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn commands_of_one_certificate_get_different_ids() {
-        let one = BootId(Uuid::from_u128(1));
-        let two = BootId(Uuid::from_u128(2));
-        assert_ne!(derived_node_id(Some(b"cert"), one), derived_node_id(Some(b"cert"), two));
-        assert_eq!(derived_node_id(None, one), derived_node_id(None, one));
-        assert_ne!(derived_node_id(None, one), derived_node_id(Some(b"cert"), one));
+    fn clients_with_same_certificate_get_different_ids() {
+        let first = BootId(Uuid::from_u128(1));
+        let second = BootId(Uuid::from_u128(2));
+        assert_ne!(derived_node_id(Some(b"cert"), first), derived_node_id(Some(b"cert"), second));
+        assert_eq!(derived_node_id(None, first), derived_node_id(None, first));
+        assert_ne!(derived_node_id(None, first), derived_node_id(Some(b"cert"), first));
     }
 }

@@ -19,7 +19,7 @@ impl Tally {
     /// them: the first time, and then at most once a minute.
     pub fn add(&mut self) -> Option<u64> {
         self.count += 1;
-        if self.said.is_some_and(|said| said.elapsed() < SAID_EVERY) {
+        if self.said.is_some_and(|logged_at| logged_at.elapsed() < SAID_EVERY) {
             return None;
         }
         self.said = Some(Instant::now());
@@ -32,11 +32,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn many_are_said_as_a_number() {
-        let mut tally = Tally::default();
-        assert_eq!(tally.add(), Some(1));
-        assert!((0..500).all(|_| tally.add().is_none()));
+    async fn repeated_events_are_reported_as_a_count() {
+        let mut throttle = Tally::default();
+        assert_eq!(throttle.add(), Some(1));
+        assert!((0..500).all(|_| throttle.add().is_none()));
         tokio::time::advance(SAID_EVERY).await;
-        assert_eq!(tally.add(), Some(501));
+        assert_eq!(throttle.add(), Some(501));
     }
 }

@@ -93,7 +93,7 @@ pub enum BulkError {
         node: String,
         /// The receiver's reason.
         #[source]
-        why: BulkRefusal,
+        reason: BulkRefusal,
     },
     /// The header exceeds the size limit.
     #[error("header of {bytes} bytes exceeds the limit of {BULK_HEADER_BYTES_MAX}")]
@@ -142,8 +142,8 @@ pub(crate) struct Acceptors(Arc<RwLock<BTreeMap<String, Arc<dyn BulkAcceptor>>>>
 
 impl Acceptors {
     pub(crate) fn set(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        all.insert(kind.to_owned(), acceptor);
+        let mut acceptors = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        acceptors.insert(kind.to_owned(), acceptor);
     }
 
     /// Returns the acceptor for a transfer. This is the only place that checks the opener's access.
@@ -152,10 +152,11 @@ impl Acceptors {
         from: &Peer,
         open: &BulkOpen,
     ) -> Result<Arc<dyn BulkAcceptor>, BulkRefusal> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let acceptors = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let kind = || open.kind.to_string();
-        let acceptor =
-            all.get(open.kind.as_str()).ok_or_else(|| BulkRefusal::UnknownKind { kind: kind() })?;
+        let acceptor = acceptors
+            .get(open.kind.as_str())
+            .ok_or_else(|| BulkRefusal::UnknownKind { kind: kind() })?;
         if !from.role.may(acceptor.access()) {
             return Err(BulkRefusal::Forbidden { role: from.role.to_string(), kind: kind() });
         }

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_sent_keeps_to_the_rate() {
+    async fn reservations_follow_the_rate() {
         let start = Instant::now();
         let mut bucket = bucket(start);
         let last = (0..10).map(|_| bucket.reserve(MIB, start)).last();
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_earns_no_more_than_a_burst() {
+    async fn pause_earns_at_most_one_burst() {
         let start = Instant::now();
         let mut bucket = bucket(start);
         let later = start + Duration::from_secs(60);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_at_which_transfers_time_out_is_refused() {
+    fn rate_below_minimum_is_rejected() {
         assert_eq!(BulkRate::new(0), Err(BulkRateError { bytes_per_s: 0 }));
         assert!(BulkRate::new(RATE_MIN - 1).is_err());
         assert_eq!(BulkRate::new(RATE_MIN).map(BulkRate::bytes_per_s), Ok(RATE_MIN));

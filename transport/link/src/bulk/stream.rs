@@ -129,7 +129,7 @@ impl BulkReader {
     }
 }
 
-async fn in_time<T>(moving: impl Future<Output = Result<T, BulkError>>) -> Result<T, BulkError> {
-    const MS: u64 = Duration::as_millis(&BULK_IDLE) as u64;
-    timeout(BULK_IDLE, moving).await.unwrap_or(Err(BulkError::Idle { ms: MS }))
+async fn in_time<T>(io: impl Future<Output = Result<T, BulkError>>) -> Result<T, BulkError> {
+    const TIMEOUT_MS: u64 = Duration::as_millis(&BULK_IDLE) as u64;
+    timeout(BULK_IDLE, io).await.unwrap_or(Err(BulkError::Idle { ms: TIMEOUT_MS }))
 }

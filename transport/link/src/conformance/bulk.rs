@@ -19,19 +19,19 @@ const MIB: usize = 1024 * 1024;
 const SLOW: u64 = 4 * MIB as u64;
 
 /// Runs all bulk checks, each with its own nodes, numbered from `first`.
-pub(super) async fn check(rig: &dyn Rig, first: usize) {
-    bytes_arrive_in_both_directions(&Pair::start(rig, first).await).await;
-    refusals(&Pair::start(rig, first + 2).await).await;
-    messages_are_not_delayed_and_the_rate_is_kept(&Pair::start(rig, first + 4).await).await;
-    giving_up(&Pair::start(rig, first + 6).await).await;
-    death(&Pair::start(rig, first + 8).await).await;
-    no_more_than_so_many(&Pair::start(rig, first + 10).await).await;
+pub(super) async fn check(fixture: &dyn Rig, first: usize) {
+    bytes_arrive_in_both_directions(&Pair::start(fixture, first).await).await;
+    refusals(&Pair::start(fixture, first + 2).await).await;
+    messages_are_not_delayed_and_the_rate_is_kept(&Pair::start(fixture, first + 4).await).await;
+    giving_up(&Pair::start(fixture, first + 6).await).await;
+    death(&Pair::start(fixture, first + 8).await).await;
+    no_more_than_so_many(&Pair::start(fixture, first + 10).await).await;
 }
 
 /// Passes each transfer to the test, and declines those with the header `no`.
 struct Taker {
     access: Access,
-    taken: mpsc::UnboundedSender<(NodeId, Bytes, BulkStream)>,
+    sender: mpsc::UnboundedSender<(NodeId, Bytes, BulkStream)>,
 }
 
 impl BulkAcceptor for Taker {
@@ -48,7 +48,7 @@ impl BulkAcceptor for Taker {
 
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream) {
         // The test may have ended already.
-        drop(self.taken.send((from.node, header, stream)));
+        drop(self.sender.send((from.node, header, stream)));
     }
 }
 
@@ -57,9 +57,9 @@ pub type Taken = mpsc::UnboundedReceiver<(NodeId, Bytes, BulkStream)>;
 
 /// Accepts all transfers of `kind`, except those with the header `no`.
 pub fn take_transfers(link: &dyn Link, kind: &str, access: Access) -> Taken {
-    let (taken, all) = mpsc::unbounded_channel();
-    link.accept_bulk(kind, Arc::new(Taker { access, taken }));
-    all
+    let (sender, receiver) = mpsc::unbounded_channel();
+    link.accept_bulk(kind, Arc::new(Taker { access, sender }));
+    receiver
 }
 
 async fn open(pair: &Pair<'_>, kind: &'static str, header: &'static str) -> Opened {
@@ -71,19 +71,20 @@ type Opened = Result<BulkStream, BulkError>;
 
 /// Opens a transfer from a to b and returns both ends.
 async fn opened(pair: &Pair<'_>, header: &'static str) -> (BulkStream, BulkStream) {
-    let mut taken = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
+    let mut incoming = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let ours = open(pair, "volume", header).await.expect("it is taken");
-    let (from, told, theirs) = within("the transfer at b", taken.recv()).await.expect("it came");
-    assert_eq!((from, told), (pair.a_id(), Bytes::from_static(header.as_bytes())));
+    let (from, received_header, theirs) =
+        within("the transfer at b", incoming.recv()).await.expect("it came");
+    assert_eq!((from, received_header), (pair.a_id(), Bytes::from_static(header.as_bytes())));
     (ours, theirs)
 }
 
 async fn read_all(stream: &mut BulkStream) -> Result<Vec<u8>, BulkError> {
-    let mut all = Vec::new();
+    let mut data = Vec::new();
     while let Some(bytes) = within("bulk data", stream.reader.read()).await? {
-        all.extend_from_slice(&bytes);
+        data.extend_from_slice(&bytes);
     }
-    Ok(all)
+    Ok(data)
 }
 
 async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
@@ -91,46 +92,46 @@ async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
     let pattern: Vec<u8> = (0..=250).collect();
     let image = pattern.repeat(5 * MIB / 251 + 1);
     let sent = Bytes::from(image.clone());
-    let answer = Bytes::from_static(b"checked");
-    let near = async {
+    let reply = Bytes::from_static(b"checked");
+    let opener = async {
         ours.writer.write(sent).await.expect("it takes them");
         ours.writer.finish().await.expect("all of it arrives");
         assert_eq!(ours.writer.write(Bytes::new()).await, Err(BulkError::Finished));
         read_all(&mut ours).await.expect("the answer")
     };
-    let far = async {
-        let came = read_all(&mut theirs).await.expect("the image");
-        theirs.writer.write(answer.clone()).await.expect("it takes the answer");
+    let acceptor = async {
+        let received = read_all(&mut theirs).await.expect("the image");
+        theirs.writer.write(reply.clone()).await.expect("it takes the answer");
         theirs.writer.finish().await.expect("the answer arrives");
-        came
+        received
     };
-    let (back, came) = tokio::join!(near, far);
-    assert!(came == image, "{} of {} bytes, or others", came.len(), image.len());
-    assert_eq!(back, answer);
+    let (received_reply, received) = tokio::join!(opener, acceptor);
+    assert!(received == image, "{} of {} bytes, or others", received.len(), image.len());
+    assert_eq!(received_reply, reply);
 }
 
 async fn refusals(pair: &Pair<'_>) {
     let node = pair.b_id().to_string();
     let _volumes = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let _logs = take_transfers(pair.b.as_ref(), "log", Access::Consensus);
-    let refused = |why| BulkError::Refused { node: node.clone(), why };
+    let refused = |reason| BulkError::Refused { node: node.clone(), reason };
     let kind = || "picture".to_owned();
     let unknown = open(pair, "picture", "").await.expect_err("nobody takes it");
     assert_eq!(unknown, refused(BulkRefusal::UnknownKind { kind: kind() }));
     let declined = open(pair, "volume", "no").await.expect_err("declined");
     assert_eq!(declined, refused(BulkRefusal::Declined { reason: "not today".to_owned() }));
-    let forbidden = open(pair, "log", "").await.expect_err("only for holders of the log");
+    let forbidden = open(pair, "log", "").await.expect_err("only for Raft members");
     let role = "node".to_owned();
     let kind = "log".to_owned();
     assert_eq!(forbidden, refused(BulkRefusal::Forbidden { role, kind }));
-    let stranger = NodeId(uuid::Uuid::from_u128(0xdead));
-    let nobody = BulkOpen { kind: "volume".into(), header: Bytes::new() };
-    let unreachable = pair.a.open_bulk(stranger, nobody).await.expect_err("not known");
+    let unknown_node = NodeId(uuid::Uuid::from_u128(0xdead));
+    let request = BulkOpen { kind: "volume".into(), header: Bytes::new() };
+    let unreachable = pair.a.open_bulk(unknown_node, request).await.expect_err("not known");
     assert!(matches!(unreachable, BulkError::Unreachable { .. }), "{unreachable}");
     let large = BulkOpen { kind: "volume".into(), header: vec![0; MIB].into() };
     let large = pair.a.open_bulk(pair.b_id(), large).await.expect_err("too large");
     assert_eq!(large, BulkError::HeaderTooLarge { bytes: MIB });
-    assert!(pair.echo(b"after").await.is_ok(), "messages do not suffer");
+    assert!(pair.echo(b"after").await.is_ok(), "messages are unaffected");
 }
 
 async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
@@ -147,15 +148,15 @@ async fn messages_are_not_delayed_and_the_rate_is_kept(pair: &Pair<'_>) {
     let receive = async {
         // The bulk data is not read yet, so a message queued behind it would never arrive.
         for _ in 0..10 {
-            let asked = Instant::now();
+            let asked_at = Instant::now();
             pair.echo(b"meanwhile").await.expect("an echo");
-            assert_within(pair.rig, asked, at_rate / 2);
+            assert_within(pair.fixture, asked_at, at_rate / 2);
         }
         read_all(&mut theirs).await
     };
-    let (sent, came) = tokio::join!(send, receive);
+    let (sent, received) = tokio::join!(send, receive);
     sent.expect("sent");
-    assert_eq!(came.expect("read").len(), BYTES);
+    assert_eq!(received.expect("read").len(), BYTES);
     let took = start.elapsed();
     // The first chunk and one burst are sent without delay.
     assert!(took >= at_rate * 9 / 10, "faster than its rate: {took:?} for {at_rate:?}");
@@ -170,7 +171,7 @@ async fn giving_up(pair: &Pair<'_>) {
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     drop(ours);
     let read = read_all(&mut theirs).await;
-    assert!(is_cut(&read), "half a transfer is none: {read:?}");
+    assert!(is_cut(&read), "an aborted transfer must fail: {read:?}");
 
     let (mut ours, theirs) = opened(pair, "").await;
     drop(theirs);
@@ -179,7 +180,7 @@ async fn giving_up(pair: &Pair<'_>) {
             ours.writer.write(vec![0; MIB].into()).await?;
         }
     };
-    let written: Result<(), BulkError> = within("a write to who gave up", write).await;
+    let written: Result<(), BulkError> = within("a write to an aborted transfer", write).await;
     assert!(matches!(written, Err(BulkError::Cut { .. })), "{written:?}");
 }
 
@@ -187,32 +188,32 @@ async fn death(pair: &Pair<'_>) {
     let (mut ours, theirs) = opened(pair, "").await;
     ours.writer.write(Bytes::from_static(b"half")).await.expect("it takes it");
     let start = Instant::now();
-    pair.rig.crash(pair.b_number).await;
+    pair.fixture.crash(pair.b_number).await;
     let read = read_all(&mut ours).await;
     assert!(is_cut(&read), "{read:?}");
-    assert_within(pair.rig, start, BULK_SILENCE + GRACE);
+    assert_within(pair.fixture, start, BULK_SILENCE + GRACE);
     let mut theirs = theirs;
     let read = read_all(&mut theirs).await;
     assert!(is_cut(&read), "at the dead end too: {read:?}");
 }
 
 async fn no_more_than_so_many(pair: &Pair<'_>) {
-    let mut taken = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
+    let mut incoming = take_transfers(pair.b.as_ref(), "volume", Access::Peer);
     let mut held = Vec::new();
     for n in 0..BULK_OPEN_MAX {
         let ours = open(pair, "volume", "").await;
         let ours = ours.unwrap_or_else(|error| panic!("transfer {n} of the limit: {error}"));
-        held.push((ours, within("the transfer at b", taken.recv()).await.expect("it came")));
+        held.push((ours, within("the transfer at b", incoming.recv()).await.expect("it came")));
     }
     let beyond = open(pair, "volume", "").await.expect_err("beyond the limit");
-    let why = BulkRefusal::Busy { open: BULK_OPEN_MAX };
-    assert_eq!(beyond, BulkError::Refused { node: pair.b_id().to_string(), why });
-    assert!(pair.echo(b"meanwhile").await.is_ok(), "messages do not suffer");
+    let reason = BulkRefusal::Busy { open: BULK_OPEN_MAX };
+    assert_eq!(beyond, BulkError::Refused { node: pair.b_id().to_string(), reason });
+    assert!(pair.echo(b"meanwhile").await.is_ok(), "messages are unaffected");
 
     drop(held.pop());
-    let mut ours = open(pair, "volume", "").await.expect("the place of one that is over is free");
-    let (.., mut theirs) = within("the transfer at b", taken.recv()).await.expect("it came");
+    let mut ours = open(pair, "volume", "").await.expect("an ended transfer frees its slot");
+    let (.., mut theirs) = within("the transfer at b", incoming.recv()).await.expect("it came");
     ours.writer.write(Bytes::from_static(b"used")).await.expect("it takes them");
-    let (finished, came) = tokio::join!(ours.writer.finish(), read_all(&mut theirs));
-    assert_eq!((finished, came), (Ok(()), Ok(b"used".to_vec())));
+    let (finished, received) = tokio::join!(ours.writer.finish(), read_all(&mut theirs));
+    assert_eq!((finished, received), (Ok(()), Ok(b"used".to_vec())));
 }

@@ -103,8 +103,8 @@ impl<T: Ord + Clone> Slots<T> {
         } else {
             let slot = self.oldest;
             self.oldest = (slot + 1) % SLOTS_MAX;
-            let former = std::mem::replace(&mut self.in_order[slot], text.clone());
-            self.by_text.remove(&former);
+            let evicted = std::mem::replace(&mut self.in_order[slot], text.clone());
+            self.by_text.remove(&evicted);
             slot
         };
         self.by_text.insert(text.clone(), slot as u64);
@@ -125,15 +125,17 @@ impl EnvelopeWriter {
     }
 
     pub(super) fn put(&mut self, envelope: &Envelope, out: &mut BytesMut) {
-        let (path, puts_path) = self.paths.slot(&envelope.to);
-        let (name, puts_name) = self.names.slot(&envelope.message);
+        let (path, is_new_path) = self.paths.slot(&envelope.to);
+        let (name, is_new_name) = self.names.slot(&envelope.message);
         let extras = extras_of(envelope);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(
-            flag(puts_path, PUTS_PATH) | flag(puts_name, PUTS_NAME) | flag(extras != 0, HAS_EXTRAS),
+            flag(is_new_path, PUTS_PATH)
+                | flag(is_new_name, PUTS_NAME)
+                | flag(extras != 0, HAS_EXTRAS),
         );
-        put_text(path, puts_path.then_some(envelope.to.as_str()), out);
-        put_text(name, puts_name.then_some(envelope.message.as_str()), out);
+        put_text(path, is_new_path.then_some(envelope.to.as_str()), out);
+        put_text(name, is_new_name.then_some(envelope.message.as_str()), out);
         put_number(u64::from(envelope.deadline_ms), out);
         if extras != 0 {
             put_extras(extras, envelope, out);
@@ -219,30 +221,30 @@ impl EnvelopeReader {
 
 fn take_text<T: Clone>(
     slots: &mut Vec<T>,
-    puts: bool,
+    is_new: bool,
     frame: &mut Bytes,
-    what: &'static str,
-    check: impl FnOnce(&str) -> Option<T>,
+    field: &'static str,
+    parse: impl FnOnce(&str) -> Option<T>,
 ) -> Result<T, CompactError> {
-    let slot = take_number(frame, what)?;
-    let slot = usize::try_from(slot).map_err(|_| CompactError::OutOfRange(what))?;
-    if !puts {
-        return slots.get(slot).cloned().ok_or(CompactError::OutOfRange(what));
+    let slot = take_number(frame, field)?;
+    let slot = usize::try_from(slot).map_err(|_| CompactError::OutOfRange(field))?;
+    if !is_new {
+        return slots.get(slot).cloned().ok_or(CompactError::OutOfRange(field));
     }
     // Slots are filled in order, so a peer cannot force an allocation with a high slot number.
     if slot > slots.len() || slot >= SLOTS_MAX {
-        return Err(CompactError::OutOfRange(what));
+        return Err(CompactError::OutOfRange(field));
     }
-    let length = take_number(frame, what)?;
-    let length = usize::try_from(length).map_err(|_| CompactError::OutOfRange(what))?;
+    let length = take_number(frame, field)?;
+    let length = usize::try_from(length).map_err(|_| CompactError::OutOfRange(field))?;
     if length > frame.len() {
-        return Err(CompactError::Truncated(what));
+        return Err(CompactError::Truncated(field));
     }
     let text = frame.split_to(length);
-    let text = std::str::from_utf8(&text).ok().and_then(check);
-    let text = text.ok_or(CompactError::BadText(what))?;
+    let text = std::str::from_utf8(&text).ok().and_then(parse);
+    let text = text.ok_or(CompactError::BadText(field))?;
     match slots.get_mut(slot) {
-        Some(taken) => *taken = text.clone(),
+        Some(entry) => *entry = text.clone(),
         None => slots.push(text.clone()),
     }
     Ok(text)
@@ -279,12 +281,12 @@ fn take_extras(envelope: &mut Envelope, frame: &mut Bytes) -> Result<(), Compact
     Ok(())
 }
 
-pub(super) fn take_u8(frame: &mut Bytes, what: &'static str) -> Result<u8, CompactError> {
-    frame.try_get_u8().map_err(|_| CompactError::Truncated(what))
+pub(super) fn take_u8(frame: &mut Bytes, field: &'static str) -> Result<u8, CompactError> {
+    frame.try_get_u8().map_err(|_| CompactError::Truncated(field))
 }
 
-fn take_uuid(frame: &mut Bytes, what: &'static str) -> Result<Uuid, CompactError> {
-    frame.try_get_u128().map(Uuid::from_u128).map_err(|_| CompactError::Truncated(what))
+fn take_uuid(frame: &mut Bytes, field: &'static str) -> Result<Uuid, CompactError> {
+    frame.try_get_u128().map(Uuid::from_u128).map_err(|_| CompactError::Truncated(field))
 }
 
 pub(super) fn put_number(mut number: u64, out: &mut BytesMut) {
@@ -295,20 +297,20 @@ pub(super) fn put_number(mut number: u64, out: &mut BytesMut) {
     out.put_u8(number as u8);
 }
 
-pub(super) fn take_number(frame: &mut Bytes, what: &'static str) -> Result<u64, CompactError> {
+pub(super) fn take_number(frame: &mut Bytes, field: &'static str) -> Result<u64, CompactError> {
     let mut number = 0_u64;
     for shift in (0..u64::BITS).step_by(7) {
-        let byte = take_u8(frame, what)?;
+        let byte = take_u8(frame, field)?;
         let bits = u64::from(byte & 0x7f);
         if bits << shift >> shift != bits {
-            return Err(CompactError::OutOfRange(what));
+            return Err(CompactError::OutOfRange(field));
         }
         number |= bits << shift;
         if byte & 0x80 == 0 {
             return Ok(number);
         }
     }
-    Err(CompactError::OutOfRange(what))
+    Err(CompactError::OutOfRange(field))
 }
 
 #[cfg(test)]
@@ -322,54 +324,54 @@ mod tests {
         Envelope::new(to, name.into(), Bytes::from_static(b"body"), 1000)
     }
 
-    fn written(writer: &mut EnvelopeWriter, envelope: &Envelope) -> Bytes {
+    fn encode(writer: &mut EnvelopeWriter, envelope: &Envelope) -> Bytes {
         let mut out = BytesMut::new();
         writer.put(envelope, &mut out);
         out.freeze()
     }
 
     #[test]
-    fn texts_travel_once() {
+    fn strings_are_sent_once_per_stream() {
         let mut writer = EnvelopeWriter::new();
         let envelope = envelope("/instance/7", "instance.stop");
-        let first = written(&mut writer, &envelope).len();
-        let second = written(&mut writer, &envelope).len();
+        let first = encode(&mut writer, &envelope).len();
+        let second = encode(&mut writer, &envelope).len();
         // Only the first envelope contains the two strings and their lengths.
         assert_eq!(first - second, 2 + "/instance/7".len() + "instance.stop".len());
         assert!(second <= envelope.body.len() + 8, "{second}");
     }
 
     #[test]
-    fn more_texts_than_slots_still_arrive() {
+    fn more_strings_than_slots_round_trip() {
         let mut writer = EnvelopeWriter::new();
         let mut reader = EnvelopeReader::default();
         for round in 0..2 {
             for n in 0..SLOTS_MAX + 10 {
                 let sent = envelope(&format!("/job/{}", n * (1 + round)), "job.run");
-                assert_eq!(reader.take(written(&mut writer, &sent)), Ok(sent));
+                assert_eq!(reader.take(encode(&mut writer, &sent)), Ok(sent));
             }
         }
         assert_eq!(reader.paths.len(), SLOTS_MAX);
     }
 
     #[test]
-    fn a_slot_that_was_never_filled_is_refused() {
+    fn unfilled_slot_is_rejected() {
         let mut reader = EnvelopeReader::default();
-        let refused = reader.take(Bytes::from_static(&[0, 5, 0, 1]));
-        assert_eq!(refused, Err(CompactError::OutOfRange("path")));
+        let result = reader.take(Bytes::from_static(&[0, 5, 0, 1]));
+        assert_eq!(result, Err(CompactError::OutOfRange("path")));
         let far = reader.take(Bytes::from_static(&[PUTS_PATH, 9, 2, b'/', b'a', 0, 1]));
         assert_eq!(far, Err(CompactError::OutOfRange("path")));
     }
 
     #[test]
-    fn what_this_version_does_not_know_is_refused() {
+    fn unknown_flag_is_rejected() {
         let mut reader = EnvelopeReader::default();
-        let refused = reader.take(Bytes::from_static(&[0x80, 0, 0, 1]));
-        assert_eq!(refused, Err(CompactError::Unknown("flag")));
+        let result = reader.take(Bytes::from_static(&[0x80, 0, 0, 1]));
+        assert_eq!(result, Err(CompactError::Unknown("flag")));
     }
 
     #[test]
-    fn a_number_beyond_64_bits_is_refused() {
+    fn number_over_64_bits_is_rejected() {
         let mut eleven = Bytes::from_static(&[0xff; 11]);
         assert_eq!(take_number(&mut eleven, "id"), Err(CompactError::OutOfRange("id")));
     }
@@ -401,11 +403,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn envelopes_come_back(sent in proptest::collection::vec(envelopes(), 1..20)) {
+        fn envelopes_round_trip(sent in proptest::collection::vec(envelopes(), 1..20)) {
             let mut writer = EnvelopeWriter::new();
             let mut reader = EnvelopeReader::default();
             for envelope in sent {
-                let bytes = written(&mut writer, &envelope);
+                let bytes = encode(&mut writer, &envelope);
                 prop_assert_eq!(reader.take(bytes), Ok(envelope));
             }
         }
@@ -414,12 +416,12 @@ mod tests {
         fn any_bytes_give_an_envelope_or_an_error(frames: Vec<Vec<u8>>) {
             let mut reader = EnvelopeReader::default();
             for frame in frames {
-                let _either = reader.take(frame.into());
+                let _result = reader.take(frame.into());
             }
         }
 
         #[test]
-        fn numbers_come_back(number: u64) {
+        fn numbers_round_trip(number: u64) {
             let mut out = BytesMut::new();
             put_number(number, &mut out);
             let mut bytes = out.freeze();

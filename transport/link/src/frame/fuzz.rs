@@ -13,8 +13,8 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Frame>, bool) {
                 Ok(Some(frame)) => frames.push(frame),
                 Ok(None) => break,
                 Err(_) => {
-                    let held = reader.buffer.capacity();
-                    assert_eq!(held, 0, "bytes are kept after the end of the stream");
+                    let capacity = reader.buffer.capacity();
+                    assert_eq!(capacity, 0, "bytes are kept after the end of the stream");
                     return (frames, true);
                 }
             }

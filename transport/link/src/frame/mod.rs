@@ -200,7 +200,8 @@ pub(crate) fn append_reply(
     out: &mut BytesMut,
 ) -> Result<(), CodecError> {
     append(out, |out| {
-        let (kind, encoded);
+        let kind;
+        let encoded;
         let content: &[u8] = match result {
             Ok(body) => {
                 kind = REPLY;
@@ -239,8 +240,8 @@ pub(crate) fn append_reply_bounded(
     };
     if let Err(error) = append_reply(id, &result, out) {
         let text = format!("its reply of {bytes} bytes cannot be sent: {error}");
-        let instead = Err(AskError::Unknown(text));
-        append_reply(id, &instead, out).expect("a short text can be encoded");
+        let fallback = Err(AskError::Unknown(text));
+        append_reply(id, &fallback, out).expect("a short text can be encoded");
     }
 }
 
@@ -274,7 +275,9 @@ impl FrameWriter {
             }),
             Frame::Hello(hello) => append_greeting(&Greeting::Hello(hello.clone()), out),
             Frame::HelloReply(reply) => append_greeting(&Greeting::HelloReply(reply.clone()), out),
-            Frame::HelloRefused(no) => append_greeting(&Greeting::HelloRefused(no.clone()), out),
+            Frame::HelloRefused(refusal) => {
+                append_greeting(&Greeting::HelloRefused(refusal.clone()), out)
+            }
             Frame::Bulk(hello) => append_greeting(&Greeting::Bulk(hello.clone()), out),
             Frame::BulkReply(reply) => append_greeting(&Greeting::BulkReply(reply.clone()), out),
         }
@@ -395,9 +398,9 @@ impl FrameReader {
         if bytes > self.bytes_max {
             return Err(FrameError::TooLarge { bytes, bytes_max: self.bytes_max });
         }
-        let whole = LENGTH_BYTES + bytes;
-        if self.buffer.len() < whole {
-            self.buffer.reserve((whole - self.buffer.len()).min(RESERVE_BYTES));
+        let total = LENGTH_BYTES + bytes;
+        if self.buffer.len() < total {
+            self.buffer.reserve((total - self.buffer.len()).min(RESERVE_BYTES));
             return Ok(None);
         }
         self.buffer.advance(LENGTH_BYTES);
@@ -499,15 +502,15 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_claim_is_refused_before_its_bytes_come() {
+    fn oversized_length_is_rejected_immediately() {
         let mut reader = FrameReader::new(100);
         reader.extend(&101_u32.to_be_bytes());
-        let refused = reader.next_frame();
-        assert!(matches!(refused, Err(FrameError::TooLarge { bytes: 101, bytes_max: 100 })));
+        let result = reader.next_frame();
+        assert!(matches!(result, Err(FrameError::TooLarge { bytes: 101, bytes_max: 100 })));
     }
 
     #[test]
-    fn a_claim_reserves_little_until_bytes_come() {
+    fn length_prefix_alone_reserves_little_memory() {
         let mut reader = FrameReader::new(FRAME_BYTES_MAX);
         reader.extend(&u32::try_from(FRAME_BYTES_MAX).expect("fits").to_be_bytes());
         assert!(matches!(reader.next_frame(), Ok(None)));
@@ -515,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_stays_out_of_step_after_garbage() {
+    fn reader_stays_failed_after_invalid_frame() {
         let mut reader = FrameReader::new(100);
         reader.extend(&[0, 0, 0, 1, 0xc1]);
         assert!(matches!(reader.next_frame(), Err(FrameError::BadForm(_))));
@@ -524,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_inside_a_frame_is_told() {
+    fn truncated_frame_is_reported() {
         let mut reader = FrameReader::new(100);
         reader.extend(&[0, 0, 0]);
         assert!(matches!(reader.next_frame(), Ok(None)));
@@ -533,7 +536,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_come_back_however_their_bytes_are_split(
+        fn frames_round_trip_with_any_split(
             sent in proptest::collection::vec(frames(), 0..8),
             cuts in proptest::collection::vec(1_usize..200, 1..40),
         ) {
@@ -543,16 +546,16 @@ mod tests {
                 writer.append(frame, &mut bytes).expect("encodes");
             }
             let mut reader = FrameReader::new(FRAME_BYTES_MAX);
-            let mut came = Vec::new();
+            let mut received = Vec::new();
             let mut cuts = cuts.into_iter().cycle();
             while !bytes.is_empty() {
                 let n = cuts.next().unwrap_or(1).min(bytes.len());
                 reader.extend(&bytes.split_to(n));
                 while let Some(frame) = reader.next_frame().expect("no error") {
-                    came.push(frame);
+                    received.push(frame);
                 }
             }
-            prop_assert_eq!(came, sent);
+            prop_assert_eq!(received, sent);
             prop_assert!(reader.finish().is_ok());
         }
 
@@ -566,16 +569,16 @@ mod tests {
         }
 
         #[test]
-        fn any_body_of_the_claimed_length_gives_a_frame_or_garbage(body: Vec<u8>) {
+        fn complete_frame_decodes_or_gives_decode_error(body: Vec<u8>) {
             let mut reader = FrameReader::new(FRAME_BYTES_MAX);
             reader.extend(&u32::try_from(body.len()).expect("small").to_be_bytes());
             reader.extend(&body);
             let read = reader.next_frame();
-            let is_told = |error: &FrameError| {
+            let is_decode_error = |error: &FrameError| {
                 matches!(error, FrameError::Garbage(_) | FrameError::BadForm(_))
             };
-            let fits = read.as_ref().is_ok_and(Option::is_some);
-            prop_assert!(fits || read.as_ref().is_err_and(is_told), "{read:?}");
+            let is_frame = read.as_ref().is_ok_and(Option::is_some);
+            prop_assert!(is_frame || read.as_ref().is_err_and(is_decode_error), "{read:?}");
         }
     }
 }

@@ -76,8 +76,8 @@ impl CertificateLifetime {
     /// Whether two thirds of the validity period have passed.
     #[must_use]
     pub fn is_renewal_due(&self, now_unix_s: u64) -> bool {
-        let whole = self.not_after_unix_s.saturating_sub(self.not_before_unix_s);
-        now_unix_s >= self.not_before_unix_s.saturating_add(whole / 3 * 2)
+        let duration = self.not_after_unix_s.saturating_sub(self.not_before_unix_s);
+        now_unix_s >= self.not_before_unix_s.saturating_add(duration / 3 * 2)
     }
 }
 
@@ -91,22 +91,22 @@ pub fn valid_until(certificate_pem: &str) -> Option<u64> {
 #[must_use]
 pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
     let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
-    let (_, read) = X509Certificate::from_der(&block.contents).ok()?;
-    Some(CertificateLifetime::of(&read))
+    let (_, parsed) = X509Certificate::from_der(&block.contents).ok()?;
+    Some(CertificateLifetime::of(&parsed))
 }
 
 /// Returns when a DER certificate becomes valid, in Unix seconds, or `None` if it cannot be parsed.
 pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
-    let (_, read) = X509Certificate::from_der(certificate_der).ok()?;
-    Some(CertificateLifetime::of(&read).not_before_unix_s)
+    let (_, parsed) = X509Certificate::from_der(certificate_der).ok()?;
+    Some(CertificateLifetime::of(&parsed).not_before_unix_s)
 }
 
 /// Returns the revision of the cluster state at which a certificate was issued, or 0 if it has
 /// none. Revocation compares revisions, so it does not depend on clocks.
 #[must_use]
 pub fn revision_of(certificate_der: &[u8]) -> u64 {
-    let Ok((_, read)) = X509Certificate::from_der(certificate_der) else { return 0 };
-    match read.raw_serial() {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate_der) else { return 0 };
+    match parsed.raw_serial() {
         [SERIAL_MARK, rest @ ..] if rest.len() == SERIAL_BYTES - 1 => {
             let revision = rest.first_chunk::<REVISION_BYTES>();
             revision.map_or(0, |bytes| u64::from_be_bytes(*bytes))
@@ -258,16 +258,16 @@ impl CertificateAuthority {
     /// - [`IdentityError::Create`] if the key is unusable.
     /// - [`IdentityError::KeyMismatch`] if the key does not match the certificate.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
-        let refuse = |reason: String| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
+        let invalid = |reason: String| IdentityError::Certificate { reason };
+        let parsed = PemText::parse(text).map_err(|error| invalid(error.to_string()))?;
         let [certificate] = parsed.certificates.as_slice() else {
-            return Err(refuse("not exactly one certificate".to_owned()));
+            return Err(invalid("not exactly one certificate".to_owned()));
         };
-        let key = parsed.key.ok_or_else(|| refuse("no private key".to_owned()))?;
+        let key = parsed.key.ok_or_else(|| invalid("no private key".to_owned()))?;
         let key = KeyPair::try_from(&key)
             .map_err(|source| IdentityError::Create { what: "the authority's key", source })?;
-        let read = check_authority(cluster, certificate)?;
-        if read.public_key().subject_public_key.data != key.der_bytes() {
+        let x509 = check_authority(cluster, certificate)?;
+        if x509.public_key().subject_public_key.data != key.der_bytes() {
             return Err(IdentityError::KeyMismatch);
         }
         Ok(Self { cluster, certificate: certificate.clone(), key, revision: 0 })
@@ -285,14 +285,14 @@ pub(super) fn check_authority(
     cluster: ClusterUuid,
     certificate_der: &[u8],
 ) -> Result<X509Certificate<'_>, IdentityError> {
-    let refuse = |reason: String| IdentityError::Certificate { reason };
-    let (_, read) = X509Certificate::from_der(certificate_der)
-        .map_err(|_| refuse("cannot be read".to_owned()))?;
-    let subject = read.subject().iter_common_name().next().and_then(|cn| cn.as_str().ok());
-    if subject != Some(authority_subject(cluster).as_str()) || !read.is_ca() {
-        return Err(refuse(format!("not the authority of cluster {cluster}")));
+    let invalid = |reason: String| IdentityError::Certificate { reason };
+    let (_, parsed) = X509Certificate::from_der(certificate_der)
+        .map_err(|_| invalid("cannot be read".to_owned()))?;
+    let subject = parsed.subject().iter_common_name().next().and_then(|cn| cn.as_str().ok());
+    if subject != Some(authority_subject(cluster).as_str()) || !parsed.is_ca() {
+        return Err(invalid(format!("not the authority of cluster {cluster}")));
     }
-    Ok(read)
+    Ok(parsed)
 }
 
 fn authority_subject(cluster: ClusterUuid) -> String {

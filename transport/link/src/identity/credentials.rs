@@ -68,10 +68,10 @@ impl Credentials {
         chain: Vec<CertificateDer<'static>>,
         key: PrivatePkcs8KeyDer<'static>,
     ) -> Result<Self, IdentityError> {
-        let refuse = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
-        let leaf = chain.first().ok_or_else(|| refuse("the chain is empty"))?;
+        let invalid = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
+        let leaf = chain.first().ok_or_else(|| invalid("the chain is empty"))?;
         let name = peer_name_of(leaf)?;
-        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| refuse("cannot be read"))?;
+        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| invalid("cannot be read"))?;
         let lifetime = CertificateLifetime::of(&parsed);
         let pair = KeyPair::try_from(&key)
             .map_err(|source| IdentityError::Create { what: "the public key", source })?;
@@ -96,7 +96,7 @@ impl Credentials {
     /// The revision of the cluster state at which the certificate was issued.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.chain.first().map_or(0, |own| revision_of(own))
+        self.chain.first().map_or(0, |leaf| revision_of(leaf))
     }
 
     /// The chain in DER format, from the leaf to the CA certificate.
@@ -121,9 +121,9 @@ impl Credentials {
     /// [`IdentityError::Certificate`] if a part is missing or malformed,
     /// [`IdentityError::KeyMismatch`] if the key does not match the certificate.
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
-        let refuse = |reason| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
-        let key = parsed.key.ok_or_else(|| refuse("no private key".to_owned()))?;
+        let invalid = |reason| IdentityError::Certificate { reason };
+        let parsed = PemText::parse(text).map_err(|error| invalid(error.to_string()))?;
+        let key = parsed.key.ok_or_else(|| invalid("no private key".to_owned()))?;
         Self::new(parsed.certificates, key)
     }
 }
@@ -213,10 +213,10 @@ impl Trust {
     /// [`IdentityError::Certificate`] unless the text consists only of CA certificates of `cluster`
     /// and has at least one.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
-        let refuse = |reason: String| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
+        let invalid = |reason: String| IdentityError::Certificate { reason };
+        let parsed = PemText::parse(text).map_err(|error| invalid(error.to_string()))?;
         if parsed.certificates.is_empty() || parsed.key.is_some() {
-            return Err(refuse("not a list of authorities".to_owned()));
+            return Err(invalid("not a list of authorities".to_owned()));
         }
         for der in &parsed.certificates {
             check_authority(cluster, der)?;

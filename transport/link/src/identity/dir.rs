@@ -114,8 +114,8 @@ impl IdentityDir {
             .mode(DIR_MODE)
             .create(&path)
             .map_err(|source| fail("create", source))?;
-        let found = std::fs::metadata(&path).map_err(|source| fail("examine", source))?;
-        refuse_open_to_others(&path, &found)?;
+        let metadata = std::fs::metadata(&path).map_err(|source| fail("examine", source))?;
+        refuse_open_to_others(&path, &metadata)?;
         Ok(Self(path))
     }
 
@@ -253,12 +253,12 @@ impl IdentityDir {
             Err(source) if source.kind() == ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(IdentityError::File { action: "read", path, source }),
         };
-        let found = std::fs::metadata(&path).map_err(|source| IdentityError::File {
+        let metadata = std::fs::metadata(&path).map_err(|source| IdentityError::File {
             action: "examine",
             path: path.clone(),
             source,
         })?;
-        refuse_open_to_others(&path, &found)?;
+        refuse_open_to_others(&path, &metadata)?;
         parse(&text).map(Some).map_err(|error| damaged(&path, &error))
     }
 
@@ -293,7 +293,9 @@ impl IdentityDir {
         let credentials =
             [Role::Node, Role::Admin, Role::Reader, Role::Console].map(credentials_file);
         let others = [AUTHORITY_FILE, CLUSTER_KEY_FILE, ENDPOINT_KEYS_FILE];
-        credentials.into_iter().chain(others).try_for_each(|file| self.remove(file))?;
+        for file in credentials.into_iter().chain(others) {
+            self.remove(file)?;
+        }
         self.sync()
     }
 
@@ -340,12 +342,12 @@ fn credentials_file(role: Role) -> &'static str {
     }
 }
 
-fn refuse_open_to_others(path: &Path, found: &std::fs::Metadata) -> Result<(), IdentityError> {
-    let mode = found.permissions().mode() & 0o7777;
-    let open = if found.is_dir() { DIR_OPEN } else { GROUP_AND_OTHERS };
-    if mode & open == 0 {
+fn refuse_open_to_others(path: &Path, metadata: &std::fs::Metadata) -> Result<(), IdentityError> {
+    let mode = metadata.permissions().mode() & 0o7777;
+    let forbidden = if metadata.is_dir() { DIR_OPEN } else { GROUP_AND_OTHERS };
+    if mode & forbidden == 0 {
         return Ok(());
     }
-    let wanted = if found.is_dir() { 0o700 } else { 0o600 };
+    let wanted = if metadata.is_dir() { 0o700 } else { 0o600 };
     Err(IdentityError::OpenToOthers { path: path.to_owned(), mode, wanted })
 }

@@ -81,16 +81,16 @@ fn parse(name: &str) -> Option<PeerName> {
 /// [`IdentityError::Certificate`] if the certificate cannot be parsed or does not have exactly one
 /// URI as its alternative name; [`IdentityError::Name`] if that URI is not a Gantry name.
 pub fn peer_name_of(certificate_der: &[u8]) -> Result<PeerName, IdentityError> {
-    let refuse = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
+    let invalid = |reason: &str| IdentityError::Certificate { reason: reason.to_owned() };
     let (_, certificate) =
-        X509Certificate::from_der(certificate_der).map_err(|_| refuse("cannot be read"))?;
+        X509Certificate::from_der(certificate_der).map_err(|_| invalid("cannot be read"))?;
     let names = certificate
         .subject_alternative_name()
-        .map_err(|_| refuse("unreadable alternative names"))?
-        .ok_or_else(|| refuse("no alternative name"))?;
+        .map_err(|_| invalid("unreadable alternative names"))?
+        .ok_or_else(|| invalid("no alternative name"))?;
     match names.value.general_names.as_slice() {
         [GeneralName::URI(name)] => name.parse(),
-        _ => Err(refuse("its alternative name is not exactly one URI")),
+        _ => Err(invalid("its alternative name is not exactly one URI")),
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_comes_back_from_its_text() {
+    fn name_round_trips_through_its_uri() {
         for role in Role::ALL.into_iter().filter(|role| is_certified(*role)) {
             let text = name(role).to_string();
             assert_eq!(text.parse::<PeerName>().expect("parses"), name(role));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_not_names() {
+    fn malformed_names_are_rejected() {
         let good = name(Role::Node).to_string();
         for bad in [
             String::new(),

@@ -62,13 +62,13 @@ impl ClusterKey {
     pub fn seal(
         &self,
         nonce: [u8; NONCE_BYTES],
-        place: &[u8],
+        associated_data: &[u8],
         secret: &[u8],
     ) -> Result<Vec<u8>, SealError> {
         let mut sealed = secret.to_vec();
         let nonce = Nonce::assume_unique_for_key(nonce);
         self.aead()
-            .seal_in_place_append_tag(nonce, Aad::from(place), &mut sealed)
+            .seal_in_place_append_tag(nonce, Aad::from(associated_data), &mut sealed)
             .map_err(|_| SealError::Refused)?;
         Ok(sealed)
     }
@@ -78,12 +78,17 @@ impl ClusterKey {
     /// # Errors
     /// [`SealError::Length`] if the nonce has the wrong length; [`SealError::Refused`] if the key,
     /// nonce or associated data differs, or the ciphertext is corrupt.
-    pub fn open(&self, nonce: &[u8], place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, SealError> {
+    pub fn open(
+        &self,
+        nonce: &[u8],
+        associated_data: &[u8],
+        sealed: &[u8],
+    ) -> Result<Vec<u8>, SealError> {
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Length)?;
         let mut opened = sealed.to_vec();
         let length = self
             .aead()
-            .open_in_place(nonce, Aad::from(place), &mut opened)
+            .open_in_place(nonce, Aad::from(associated_data), &mut opened)
             .map_err(|_| SealError::Refused)?
             .len();
         opened.truncate(length);
@@ -91,7 +96,7 @@ impl ClusterKey {
     }
 
     fn aead(&self) -> LessSafeKey {
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).expect("the length is the key's");
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).expect("the key is 32 bytes long");
         LessSafeKey::new(key)
     }
 
@@ -129,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_can_be_opened_in_its_place_only() {
+    fn opening_requires_the_same_key_nonce_and_associated_data() {
         let sealed = key().seal(NONCE, b"here", b"the secret").expect("sealed");
         assert_eq!(key().open(&NONCE, b"here", &sealed).as_deref(), Ok(&b"the secret"[..]));
         assert!(!sealed.windows(6).any(|window| window == b"secret"));
@@ -142,18 +147,22 @@ mod tests {
     }
 
     #[test]
-    fn each_changed_or_missing_byte_is_noticed() {
+    fn modified_or_truncated_ciphertext_is_rejected() {
         let sealed = key().seal(NONCE, b"", b"x").expect("sealed");
-        for at in 0..sealed.len() {
+        for index in 0..sealed.len() {
             let mut changed = sealed.clone();
-            changed[at] ^= 1;
-            assert_eq!(key().open(&NONCE, b"", &changed), Err(SealError::Refused), "{at}");
-            assert_eq!(key().open(&NONCE, b"", &sealed[..at]), Err(SealError::Refused), "{at}");
+            changed[index] ^= 1;
+            assert_eq!(key().open(&NONCE, b"", &changed), Err(SealError::Refused), "{index}");
+            assert_eq!(
+                key().open(&NONCE, b"", &sealed[..index]),
+                Err(SealError::Refused),
+                "{index}"
+            );
         }
     }
 
     #[test]
-    fn a_key_prints_as_nothing() {
+    fn debug_hides_the_key() {
         assert_eq!(format!("{:?}", key()), "ClusterKey(private)");
     }
 }

@@ -12,7 +12,7 @@ use super::Fingerprint;
 
 /// Maximum number of endpoints in a token: three nodes with two addresses each, plus a margin. A
 /// lower limit omits usable nodes; a higher one only makes the token longer.
-const DOORS_MAX: usize = 8;
+const ENDPOINTS_MAX: usize = 8;
 
 const PREFIX: &str = "gantry-join-1.";
 const SECRET_BYTES: usize = 32;
@@ -52,7 +52,7 @@ pub enum JoinTokenError {
     #[error("join token is incomplete or mistyped")]
     Damaged,
     /// The token has no endpoints, or too many.
-    #[error("join token must have 1 to {DOORS_MAX} addresses")]
+    #[error("join token must have 1 to {ENDPOINTS_MAX} addresses")]
     Doors,
 }
 
@@ -64,12 +64,12 @@ impl JoinToken {
     pub fn new(
         authority: Fingerprint,
         secret: [u8; SECRET_BYTES],
-        doors: Vec<Door>,
+        endpoints: Vec<Door>,
     ) -> Result<Self, JoinTokenError> {
-        if doors.is_empty() || doors.len() > DOORS_MAX {
+        if endpoints.is_empty() || endpoints.len() > ENDPOINTS_MAX {
             return Err(JoinTokenError::Doors);
         }
-        Ok(Self { authority, doors, secret })
+        Ok(Self { authority, doors: endpoints, secret })
     }
 
     /// The secret. Send it only to the token's endpoints.
@@ -88,8 +88,8 @@ impl JoinToken {
     /// Whether the `secret` from a joiner matches the stored `hash`. Compares in constant time.
     #[must_use]
     pub fn secret_matches(secret: &[u8], hash: &[u8; 32]) -> bool {
-        let shown: [u8; 32] = Sha256::digest(secret).into();
-        shown.ct_eq(hash).into()
+        let presented: [u8; 32] = Sha256::digest(secret).into();
+        presented.ct_eq(hash).into()
     }
 }
 
@@ -123,7 +123,7 @@ impl std::fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("JoinToken")
             .field("authority", &self.authority)
-            .field("doors", &self.doors)
+            .field("endpoints", &self.doors)
             .finish_non_exhaustive()
     }
 }
@@ -139,14 +139,14 @@ impl FromStr for JoinToken {
         if checksum(body) != *sum {
             return Err(JoinTokenError::Damaged);
         }
-        let mut rest = Rest(body);
-        let authority = Fingerprint(rest.take().ok_or(JoinTokenError::Damaged)?);
-        let secret = rest.take().ok_or(JoinTokenError::Damaged)?;
-        let mut doors = Vec::new();
-        while !rest.0.is_empty() {
-            doors.push(rest.door().ok_or(JoinTokenError::Damaged)?);
+        let mut reader = Rest(body);
+        let authority = Fingerprint(reader.take().ok_or(JoinTokenError::Damaged)?);
+        let secret = reader.take().ok_or(JoinTokenError::Damaged)?;
+        let mut endpoints = Vec::new();
+        while !reader.0.is_empty() {
+            endpoints.push(reader.door().ok_or(JoinTokenError::Damaged)?);
         }
-        Self::new(authority, secret, doors)
+        Self::new(authority, secret, endpoints)
     }
 }
 
@@ -195,29 +195,28 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        let doors = [(3, "192.0.2.7:1811"), (4, "[2001:db8::1]:1811")].map(|(node, addr)| Door {
-            node: NodeId(Uuid::from_u128(node)),
-            addr: addr.parse().expect("address"),
+        let endpoints = [(3, "192.0.2.7:1811"), (4, "[2001:db8::1]:1811")].map(|(node, addr)| {
+            Door { node: NodeId(Uuid::from_u128(node)), addr: addr.parse().expect("address") }
         });
-        JoinToken::new(Fingerprint([1; 32]), [2; 32], doors.to_vec()).expect("two doors")
+        JoinToken::new(Fingerprint([1; 32]), [2; 32], endpoints.to_vec()).expect("two endpoints")
     }
 
     #[test]
-    fn a_token_comes_back_from_its_text() {
+    fn token_round_trips_through_its_text() {
         assert_eq!(token().to_string().parse(), Ok(token()));
         assert_eq!(format!(" {}\n", token()).parse(), Ok(token()));
     }
 
     #[test]
-    fn each_missing_or_changed_character_is_noticed() {
+    fn truncated_or_mistyped_token_is_rejected() {
         let text = token().to_string();
-        for at in PREFIX.len()..text.len() {
-            let short = &text[..at];
-            assert_eq!(short.parse::<JoinToken>(), Err(JoinTokenError::Damaged), "cut at {at}");
+        for index in PREFIX.len()..text.len() {
+            let short = &text[..index];
+            assert_eq!(short.parse::<JoinToken>(), Err(JoinTokenError::Damaged), "cut at {index}");
             let mut changed = text.clone().into_bytes();
-            changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
+            changed[index] = if changed[index] == b'0' { b'1' } else { b'0' };
             let changed = String::from_utf8(changed).expect("ASCII");
-            assert_eq!(changed.parse::<JoinToken>(), Err(JoinTokenError::Damaged), "at {at}");
+            assert_eq!(changed.parse::<JoinToken>(), Err(JoinTokenError::Damaged), "at {index}");
         }
         assert_eq!("gantry-join-2.00".parse::<JoinToken>(), Err(JoinTokenError::Prefix));
     }
@@ -238,7 +237,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_gives_a_token_or_an_error(text in "(gantry-join-1\\.)?[0-9a-fé]{0,200}") {
+        fn parsing_never_panics(text in "(gantry-join-1\\.)?[0-9a-fé]{0,200}") {
             let _ignored = text.parse::<JoinToken>();
         }
     }

@@ -94,12 +94,12 @@ impl LocalClient {
     pub async fn connect(
         path: &Path,
         boot: BootId,
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Result<Self, LocalDialError> {
         let no_hello = |reason: String| LocalDialError::NoHello { path: path.to_owned(), reason };
-        let (stream, rest) = timeout(patience, dial(path, boot))
+        let (stream, rest) = timeout(connect_timeout, dial(path, boot))
             .await
-            .map_err(|_| no_hello(format!("none within {} ms", patience.as_millis())))??;
+            .map_err(|_| no_hello(format!("none within {} ms", connect_timeout.as_millis())))??;
         let pid = stream.peer_cred().ok().and_then(|cred| cred.pid());
         let daemon_pid = pid.and_then(|pid| u32::try_from(pid).ok());
         let shared = Arc::new(Shared::default());
@@ -131,7 +131,7 @@ impl LocalClient {
     pub fn ask(&self, envelope: &Envelope) -> BoxFuture<'static, Result<Bytes, AskError>> {
         match begin_ask(&self.shared, envelope) {
             Ok(waiting) => waiting.outcome().boxed(),
-            Err(refusal) => std::future::ready(Err(refusal.into())).boxed(),
+            Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
     }
 }
@@ -159,7 +159,7 @@ pub(super) fn hello(boot: BootId) -> Hello {
 async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDialError> {
     let absent = || LocalDialError::Absent { path: path.to_owned() };
     let no_hello = |reason: String| LocalDialError::NoHello { path: path.to_owned(), reason };
-    let failed = |source: io::Error| match source.kind() {
+    let connect_error = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound
         | io::ErrorKind::NotADirectory
         | io::ErrorKind::ConnectionRefused => absent(),
@@ -170,7 +170,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
     if !fits(path) {
         return Err(absent());
     }
-    let mut stream = UnixStream::connect(path).await.map_err(failed)?;
+    let mut stream = UnixStream::connect(path).await.map_err(connect_error)?;
     let hello = Frame::Hello(hello(boot)).to_bytes().expect("a hello is small");
     // The daemon may refuse us without reading the hello. Its reason is more useful than the write
     // error, so read the reply first.
@@ -202,7 +202,7 @@ async fn dial(path: &Path, boot: BootId) -> Result<(UnixStream, Bytes), LocalDia
 
 fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, NotDelivered> {
     let deadline = deadline_of(envelope, Instant::now());
-    let (tell, outcome) = oneshot::channel();
+    let (reply_tx, outcome) = oneshot::channel();
     let mut state = shared.lock();
     if let Some(reason) = &state.lost {
         let node = "of this machine".to_owned();
@@ -223,7 +223,7 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
         }
     })?;
     *last_id = id;
-    asks.insert(id, tell);
+    asks.insert(id, reply_tx);
     drop(state);
     shared.wake.notify_one();
     Ok(WaitingAsk { book: shared.clone(), id, outcome, deadline })
@@ -251,9 +251,9 @@ impl Shared {
         state.lost.get_or_insert_with(|| reason.to_owned());
         let asks = std::mem::take(&mut state.asks);
         drop(state);
-        for tell in asks.into_values() {
+        for reply_tx in asks.into_values() {
             // The caller may have stopped waiting.
-            drop(tell.send(Err(AskError::Unknown(reason.to_owned()))));
+            drop(reply_tx.send(Err(AskError::Unknown(reason.to_owned()))));
         }
     }
 
@@ -275,8 +275,8 @@ impl Shared {
         loop {
             match frames.next_frame() {
                 Ok(Some(Frame::Reply { id, result })) => {
-                    if let Some(tell) = self.lock().asks.remove(&id) {
-                        drop(tell.send(result));
+                    if let Some(reply_tx) = self.lock().asks.remove(&id) {
+                        drop(reply_tx.send(result));
                     }
                     continue;
                 }

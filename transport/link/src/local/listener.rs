@@ -135,25 +135,25 @@ impl Drop for LocalListener {
 }
 
 fn bind(path: &Path, mode: u32) -> Result<UnixListener, LocalStartError> {
-    let failed = |action| {
+    let socket_error = |action| {
         let path = path.to_owned();
         move |source| LocalStartError::Socket { action, path, source }
     };
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(failed("remove the old socket")(error));
+            return Err(socket_error("remove the old socket")(error));
         }
         _ => {}
     }
-    let listener = UnixListener::bind(path).map_err(failed("listen on"))?;
+    let listener = UnixListener::bind(path).map_err(socket_error("listen on"))?;
     // The mode alone grants no access, so the window between `bind` and `chmod` is harmless.
     std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
-        .map_err(failed("set the permissions of"))?;
+        .map_err(socket_error("set the permissions of"))?;
     Ok(listener)
 }
 
 async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTracker) {
-    let seats = Seats::new();
+    let limiter = Seats::new();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -168,7 +168,7 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
                 continue;
             }
         };
-        let who = match stream.peer_cred() {
+        let credentials = match stream.peer_cred() {
             Ok(cred) => LocalCredentials { uid: cred.uid(), gid: cred.gid(), pid: cred.pid() },
             Err(error) => {
                 tracing::debug!(%error, "a local process has no credentials");
@@ -176,9 +176,14 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
             }
         };
         // Over the limit, drop the connection. The client treats that as a busy daemon.
-        let Some(seat) = seats.take(who.uid, shared.gate.is_owner(who.uid)) else {
-            if let Some(n_refused) = seats.refused() {
-                tracing::warn!(%who, n_refused, "too many commands from this user, or in total");
+        let Some(permit) = limiter.take(credentials.uid, shared.gate.is_owner(credentials.uid))
+        else {
+            if let Some(n_refused) = limiter.refused() {
+                tracing::warn!(
+                    %credentials,
+                    n_refused,
+                    "too many commands from this user, or in total"
+                );
             }
             continue;
         };
@@ -188,14 +193,19 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = admit(shared, stream, who, &seat) => {}
+                () = admit(shared, stream, credentials, &permit) => {}
             }
         }));
     }
 }
 
-async fn admit(shared: Arc<Shared>, stream: UnixStream, who: LocalCredentials, seat: &Seat) {
-    let verdict = match timeout(HELLO_TIMEOUT, shared.gate.role_of(who)).await {
+async fn admit(
+    shared: Arc<Shared>,
+    stream: UnixStream,
+    credentials: LocalCredentials,
+    permit: &Seat,
+) {
+    let verdict = match timeout(HELLO_TIMEOUT, shared.gate.role_of(credentials)).await {
         Ok(Ok(role)) => Ok(role),
         Ok(Err(error)) => Err(HelloRefused { reason: ErrorChain(&*error).to_string() }),
         Err(_) => {
@@ -203,9 +213,9 @@ async fn admit(shared: Arc<Shared>, stream: UnixStream, who: LocalCredentials, s
         }
     };
     if let Err(HelloRefused { reason }) = &verdict
-        && let Some(n_refused) = seat.refused()
+        && let Some(n_refused) = permit.refused()
     {
-        tracing::warn!(%who, reason, n_refused, "a local process was refused");
+        tracing::warn!(%credentials, reason, n_refused, "a local process was refused");
     }
-    serve(shared, stream, who, verdict, seat).await;
+    serve(shared, stream, credentials, verdict, permit).await;
 }

@@ -62,7 +62,7 @@ pub trait LocalGate: Send + Sync + 'static {
     fn is_owner(&self, uid: u32) -> bool;
 
     /// Looks up the role of a process. The error explains why it has none and how to get one.
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
+    fn role_of(&self, credentials: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
 }
 
 /// Whether `path` is short enough for a Unix socket address.

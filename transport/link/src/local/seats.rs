@@ -73,18 +73,18 @@ impl Seats {
 
     /// Acquires a permit for a connection of this user, unless a limit is reached.
     pub(super) fn take(self: &Arc<Self>, uid: u32, is_owner: bool) -> Option<Seat> {
-        let mut taken = self.lock();
-        let of_user = taken.by_user.get(&uid).map_or(0, |user| user.n_connections);
-        let has_room = if is_owner {
-            taken.by_owners < LOCAL_CLIENTS_MAX
+        let mut usage = self.lock();
+        let n_user_connections = usage.by_user.get(&uid).map_or(0, |user| user.n_connections);
+        let has_capacity = if is_owner {
+            usage.by_owners < LOCAL_CLIENTS_MAX
         } else {
-            taken.by_others < LOCAL_CLIENTS_MAX && of_user < LOCAL_CLIENTS_PER_USER_MAX
+            usage.by_others < LOCAL_CLIENTS_MAX && n_user_connections < LOCAL_CLIENTS_PER_USER_MAX
         };
-        if !has_room {
+        if !has_capacity {
             return None;
         }
-        *taken.of(is_owner) += 1;
-        let user = taken.by_user.entry(uid).or_default();
+        *usage.of(is_owner) += 1;
+        let user = usage.by_user.entry(uid).or_default();
         user.n_connections += 1;
         let frames = Arc::clone(&user.frames);
         Some(Seat { seats: Arc::clone(self), uid, is_owner, frames })
@@ -115,20 +115,20 @@ impl Seat {
     /// Waits until this connection may buffer a large frame.
     pub(super) async fn large_frame(&self) -> Option<LargeFrame> {
         // The semaphores are never closed.
-        let own = Arc::clone(&self.frames).acquire_owned().await.ok()?;
-        let all = if self.is_owner { &self.seats.owners } else { &self.seats.others };
-        Some((own, Arc::clone(all).acquire_owned().await.ok()?))
+        let user_permit = Arc::clone(&self.frames).acquire_owned().await.ok()?;
+        let pool = if self.is_owner { &self.seats.owners } else { &self.seats.others };
+        Some((user_permit, Arc::clone(pool).acquire_owned().await.ok()?))
     }
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let mut taken = self.seats.lock();
-        *taken.of(self.is_owner) -= 1;
-        if let Some(user) = taken.by_user.get_mut(&self.uid) {
+        let mut usage = self.seats.lock();
+        *usage.of(self.is_owner) -= 1;
+        if let Some(user) = usage.by_user.get_mut(&self.uid) {
             user.n_connections -= 1;
             if user.n_connections == 0 {
-                taken.by_user.remove(&self.uid);
+                usage.by_user.remove(&self.uid);
             }
         }
     }
@@ -140,29 +140,29 @@ mod tests {
 
     use super::*;
 
-    fn take_all(seats: &Arc<Seats>, uid: u32) -> Vec<Seat> {
-        std::iter::from_fn(|| seats.take(uid, uid == 0)).collect()
+    fn take_all(limiter: &Arc<Seats>, uid: u32) -> Vec<Seat> {
+        std::iter::from_fn(|| limiter.take(uid, uid == 0)).collect()
     }
 
     #[test]
-    fn no_user_keeps_another_out_and_nobody_root() {
-        let seats = Seats::new();
-        let greedy = take_all(&seats, 1000);
+    fn one_user_cannot_lock_out_another_and_nobody_can_lock_out_root() {
+        let limiter = Seats::new();
+        let greedy = take_all(&limiter, 1000);
         assert_eq!(greedy.len(), LOCAL_CLIENTS_PER_USER_MAX);
-        assert!(seats.take(1001, false).is_some());
-        let crowd: Vec<_> = (1001..3000).flat_map(|uid| take_all(&seats, uid)).collect();
+        assert!(limiter.take(1001, false).is_some());
+        let crowd: Vec<_> = (1001..3000).flat_map(|uid| take_all(&limiter, uid)).collect();
         assert_eq!(greedy.len() + crowd.len(), LOCAL_CLIENTS_MAX);
-        assert!(seats.take(3000, false).is_none());
-        assert_eq!(take_all(&seats, 0).len(), LOCAL_CLIENTS_MAX);
+        assert!(limiter.take(3000, false).is_none());
+        assert_eq!(take_all(&limiter, 0).len(), LOCAL_CLIENTS_MAX);
         drop((greedy, crowd));
-        assert!(seats.take(3000, false).is_some());
-        assert!(seats.lock().by_user.is_empty());
+        assert!(limiter.take(3000, false).is_some());
+        assert!(limiter.lock().by_user.is_empty());
     }
 
     #[tokio::test]
-    async fn one_user_does_not_keep_the_large_frames_of_others_waiting() {
-        let seats = Seats::new();
-        let [greedy, other] = [1000, 1001].map(|uid| seats.take(uid, false).expect("a seat"));
+    async fn one_user_cannot_block_the_large_frames_of_others() {
+        let limiter = Seats::new();
+        let [greedy, other] = [1000, 1001].map(|uid| limiter.take(uid, false).expect("a permit"));
         let mut held = Vec::new();
         while let Some(frame) = greedy.large_frame().now_or_never() {
             held.push(frame.expect("never closed"));

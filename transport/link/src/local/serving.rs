@@ -33,7 +33,7 @@ use crate::limits::{
 /// Timeout from the first to the last byte of a frame. Sending 16 MiB locally takes milliseconds. A
 /// lower value disconnects commands on a machine that swaps; a higher one lets a stalled command
 /// hold memory longer.
-const FRAME_TIME_MAX: Duration = Duration::from_secs(30);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ enum End {
     Frame(#[from] FrameError),
     #[error("the connection failed")]
     Stream(#[from] std::io::Error),
-    #[error("the command did not end a frame within {FRAME_TIME_MAX:?}")]
+    #[error("the command did not end a frame within {FRAME_TIMEOUT:?}")]
     Slow,
     #[error("the command has ended")]
     Finished,
@@ -52,9 +52,9 @@ enum End {
 pub(super) async fn serve(
     shared: Arc<Shared>,
     stream: UnixStream,
-    who: LocalCredentials,
+    credentials: LocalCredentials,
     verdict: Result<Role, HelloRefused>,
-    seat: &Seat,
+    permit: &Seat,
 ) {
     let (mut read, mut write) = stream.into_split();
     let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
@@ -64,15 +64,19 @@ pub(super) async fn serve(
             Err(HelloRefused { reason }) => return refuse(&mut write, reason).await,
         };
         match next_frame(&mut read, &mut reader).await? {
-            Frame::Hello(hello) => greet(&shared, &mut write, &hello, (who.uid, role)).await,
+            Frame::Hello(hello) => greet(&shared, &mut write, &hello, credentials.uid, role).await,
             other => Err(FrameError::Unexpected { frame: other.kind() }.into()),
         }
     };
     let peer = match timeout(HELLO_TIMEOUT, greeting).await {
         Ok(Ok(Some(peer))) => peer,
         Ok(Ok(None)) => return,
-        Ok(Err(error)) => return tracing::debug!(%who, %error, "no hello on the local socket"),
-        Err(_) => return tracing::debug!(%who, "no hello in time on the local socket"),
+        Ok(Err(error)) => {
+            return tracing::debug!(%credentials, %error, "no hello on the local socket");
+        }
+        Err(_) => {
+            return tracing::debug!(%credentials, "no hello in time on the local socket");
+        }
     };
     // Bytes that arrived after the hello belong to the following frames.
     let mut frames = FrameReader::new(FRAME_BYTES_MAX);
@@ -81,19 +85,19 @@ pub(super) async fn serve(
     let end = tokio::select! {
         biased;
         end = session.write(&mut write) => end,
-        end = session.read(&mut read, frames, seat) => end,
+        end = session.read(&mut read, frames, permit) => end,
         () = session.keep_time() => return,
     };
     match end {
         End::Finished => {}
-        error => tracing::debug!(%who, error = %gantry_wire::ErrorChain(&error),
+        error => tracing::debug!(%credentials, error = %gantry_wire::ErrorChain(&error),
             "a local connection ended"),
     }
 }
 
 async fn refuse(write: &mut OwnedWriteHalf, reason: String) -> Result<Option<Peer>, End> {
     let refused = Frame::HelloRefused(HelloRefused { reason });
-    write.write_all(&refused.to_bytes().expect("a text can be encoded")).await?;
+    write.write_all(&refused.to_bytes().expect("a string can be encoded")).await?;
     Ok(None)
 }
 
@@ -101,7 +105,8 @@ async fn greet(
     shared: &Shared,
     write: &mut OwnedWriteHalf,
     hello: &Hello,
-    (uid, role): (u32, Role),
+    uid: u32,
+    role: Role,
 ) -> Result<Option<Peer>, End> {
     let Some(version) = newest_common(PROTOCOL_VERSIONS, &hello.versions) else {
         let theirs = &hello.versions;
@@ -201,17 +206,17 @@ impl Session {
         self: &Arc<Self>,
         read: &mut OwnedReadHalf,
         mut frames: FrameReader,
-        seat: &Seat,
+        permit: &Seat,
     ) -> End {
         let mut buffer = vec![0; READ_CHUNK_BYTES];
-        let mut large = None;
-        let mut late_at = None;
+        let mut large_frame_permit = None;
+        let mut frame_deadline = None;
         loop {
             let now = Instant::now();
             loop {
                 match frames.next_frame() {
                     Ok(Some(frame)) => {
-                        late_at = None;
+                        frame_deadline = None;
                         if let Err(error) = self.take(frame, now) {
                             return error.into();
                         }
@@ -224,17 +229,18 @@ impl Session {
             tokio::task::consume_budget().await;
             // Buffering a large incomplete frame requires a permit.
             if frames.n_waiting() <= SMALL_FRAME_BYTES {
-                large = None;
-            } else if large.is_none() {
-                large = seat.large_frame().await;
-                late_at = None;
+                large_frame_permit = None;
+            } else if large_frame_permit.is_none() {
+                large_frame_permit = permit.large_frame().await;
+                frame_deadline = None;
             }
-            let more = read.read(&mut buffer);
+            let next_read = read.read(&mut buffer);
             let read = match frames.n_waiting() {
-                0 => Ok(more.await),
+                0 => Ok(next_read.await),
                 _ => {
-                    let late_at = *late_at.get_or_insert_with(|| Instant::now() + FRAME_TIME_MAX);
-                    timeout_at(late_at, more).await
+                    let frame_deadline =
+                        *frame_deadline.get_or_insert_with(|| Instant::now() + FRAME_TIMEOUT);
+                    timeout_at(frame_deadline, next_read).await
                 }
             };
             match read {
@@ -270,16 +276,16 @@ impl Session {
         let ask = Arc::new(LocalAsk { stage: Stage::default(), session, id, deadline });
         let mut state = self.lock();
         let n_asks = state.asks.len();
-        let is_taken = n_asks < INBOUND_ASKS_PER_PEER_MAX && !state.asks.contains_key(&id);
-        if is_taken {
+        let is_accepted = n_asks < INBOUND_ASKS_PER_PEER_MAX && !state.asks.contains_key(&id);
+        if is_accepted {
             state.asks.insert(id, ask.clone());
         } else {
             let full = format!("the link ({n_asks} requests from this command are in progress)");
-            let refusal = AskError::from(NotDelivered::MailboxFull(full));
-            append_reply_bounded(id, Err(refusal), REPLY_QUEUE_BYTES_MAX, &mut state.replies);
+            let error = AskError::from(NotDelivered::MailboxFull(full));
+            append_reply_bounded(id, Err(error), REPLY_QUEUE_BYTES_MAX, &mut state.replies);
         }
         drop(state);
-        if is_taken {
+        if is_accepted {
             self.shared.inbound.ask(&self.peer, envelope, Answer::new(ask))
         } else {
             self.wake.notify_one()

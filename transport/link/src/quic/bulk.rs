@@ -47,18 +47,18 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn begin(hub: &Arc<Hub>, line: Arc<Line>, place: Option<OwnedSemaphorePermit>) -> Arc<Self> {
-        let id = hub.transfers.keep(line.clone());
-        if let Some((code, words)) = hub.outdated(&line.connection, &line.tls) {
-            line.end(code, words, "certificates changed while it was opened");
+    fn begin(hub: &Arc<Hub>, bulk: Arc<Line>, permit: Option<OwnedSemaphorePermit>) -> Arc<Self> {
+        let id = hub.transfers.keep(bulk.clone());
+        if let Some((code, message)) = hub.outdated(&bulk.connection, &bulk.tls) {
+            bulk.end(code, message, "certificates changed while it was opened");
         }
         Arc::new(Self {
-            line,
+            line: bulk,
             hub: Arc::downgrade(hub),
             id,
-            is_opener: place.is_none(),
+            is_opener: permit.is_none(),
             read_all: AtomicBool::new(false),
-            _place: place,
+            _place: permit,
         })
     }
 
@@ -79,8 +79,8 @@ impl Transfer {
             {
                 given_up()
             }
-            (ConnectionError::LocallyClosed, Some(why)) => {
-                BulkError::Cut { reason: why.to_owned() }
+            (ConnectionError::LocallyClosed, Some(reason)) => {
+                BulkError::Cut { reason: reason.to_owned() }
             }
             (other, _) => BulkError::Cut { reason: other.to_string() },
         }
@@ -124,8 +124,8 @@ pub(super) async fn open(
     for addr in addrs {
         match timeout(BULK_OPEN_TIMEOUT, open_at(&hub, addr, node, &open)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(Failure::Refused(why))) => {
-                return Err(BulkError::Refused { node: node.to_string(), why });
+            Ok(Err(Failure::Refused(reason))) => {
+                return Err(BulkError::Refused { node: node.to_string(), reason });
             }
             Ok(Err(Failure::Unreachable(reason))) => failure = format!("{addr}: {reason}"),
             Err(_) => failure = format!("{addr}: no answer in time"),
@@ -151,14 +151,14 @@ async fn open_at(
     node: NodeId,
     open: &BulkOpen,
 ) -> Result<BulkStream, Failure> {
-    let refuse = |reason: &str| Failure::Unreachable(reason.to_owned());
-    let endpoint = hub.endpoint().ok_or_else(|| refuse("the link is closed"))?;
+    let unreachable = |reason: &str| Failure::Unreachable(reason.to_owned());
+    let endpoint = hub.endpoint().ok_or_else(|| unreachable("the link is closed"))?;
     let (config, tls) = hub.client_config(Purpose::Transfer);
     let connecting = endpoint.connect_with(config, addr, &server_name(Some(node)))?;
     let connection = connecting.await?;
     if certified_name(&connection).is_none_or(|(name, _)| name.node() != node) {
         connection.close(CloseCode::HelloRefused.number(), b"another node was meant");
-        return Err(refuse("another node answers there"));
+        return Err(unreachable("another node answers there"));
     }
     let (mut send, mut recv) = connection.open_bi().await?;
     let hello = BulkHello {
@@ -174,17 +174,19 @@ async fn open_at(
     let mut reader = FrameReader::new(UNPROVEN_FRAME_BYTES_MAX);
     let reply = match read_frame(&mut recv, &mut reader).await {
         Ok(Frame::BulkReply(reply)) => reply,
-        Ok(other) => return Err(refuse(&format!("{} frame instead of a reply", other.kind()))),
+        Ok(other) => {
+            return Err(unreachable(&format!("{} frame instead of a reply", other.kind())));
+        }
         Err(end) => match connection.close_reason() {
             Some(ConnectionError::ApplicationClosed(close)) => {
-                return Err(refuse(&String::from_utf8_lossy(&close.reason)));
+                return Err(unreachable(&String::from_utf8_lossy(&close.reason)));
             }
             _ => return Err(end.into()),
         },
     };
-    if let Some(why) = reply.refusal {
+    if let Some(reason) = reply.refusal {
         connection.close(CloseCode::BulkDone.number(), b"refused");
-        return Err(Failure::Refused(why));
+        return Err(Failure::Refused(reason));
     }
     let transfer = Transfer::begin(hub, Line::new(connection, tls), None);
     Ok(stream(hub, &transfer, send, recv, reader.into_rest()))
@@ -195,11 +197,13 @@ async fn open_at(
 /// Accepts a connection whose first frame was a bulk hello. `rest` holds the bytes after the hello.
 pub(super) async fn accept(
     hub: &Arc<Hub>,
-    line: Arc<Line>,
-    (mut send, recv): (SendStream, RecvStream),
-    (hello, rest): (BulkHello, Bytes),
+    bulk: Arc<Line>,
+    mut send: SendStream,
+    recv: RecvStream,
+    hello: BulkHello,
+    rest: Bytes,
 ) -> Result<(), Refusal> {
-    let connection = &line.connection;
+    let connection = &bulk.connection;
     let refuse = |reason: &str| Refusal(CloseCode::HelloRefused, reason.to_owned());
     let version = newest_common(PROTOCOL_VERSIONS, &hello.versions)
         .ok_or_else(|| refuse("no common protocol version"))?;
@@ -217,32 +221,32 @@ pub(super) async fn accept(
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
     let open = BulkOpen { kind: hello.kind, header: hello.header };
     let admitted = hub.acceptors.admit(&peer, &open).and_then(|acceptor| {
-        let place = hub.bulk_place().ok_or(BulkRefusal::Busy { open: BULK_OPEN_MAX })?;
-        Ok((acceptor, place))
+        let permit = hub.bulk_place().ok_or(BulkRefusal::Busy { open: BULK_OPEN_MAX })?;
+        Ok((acceptor, permit))
     });
     let refusal = admitted.as_ref().err().cloned();
     let reply = Frame::BulkReply(BulkReply { version, refusal }).to_bytes();
     let lost = |_| refuse("connection lost before the reply");
     send.write_chunk(reply.expect("a reply is small")).await.map_err(lost)?;
     match admitted {
-        Ok((acceptor, place)) => {
-            let transfer = Transfer::begin(hub, line, Some(place));
+        Ok((acceptor, permit)) => {
+            let transfer = Transfer::begin(hub, bulk, Some(permit));
             let stream = stream(hub, &transfer, send, recv, rest);
             acceptor.accept(&peer, open.header, stream);
         }
-        Err(why) => {
-            tracing::warn!(peer = %node, %role, kind = %open.kind, %why, "bulk data refused");
+        Err(reason) => {
+            tracing::warn!(peer = %node, %role, kind = %open.kind, %reason, "bulk data refused");
             drop(send.finish());
             // The opener closes the connection after reading the refusal. If it does not, it keeps
             // its handshake slot only until the refusal is acknowledged.
-            let heard = async {
+            let acknowledged = async {
                 tokio::select! {
                     biased;
-                    heard = send.stopped() => drop(heard),
+                    acknowledged = send.stopped() => drop(acknowledged),
                     cause = connection.closed() => drop(cause),
                 }
             };
-            drop(timeout(BULK_LINGER, heard).await);
+            drop(timeout(BULK_LINGER, acknowledged).await);
             connection.close(CloseCode::BulkDone.number(), b"refused");
         }
     }

@@ -78,7 +78,7 @@ pub(super) enum Admission {
 impl PeerCell {
     pub(super) fn new(
         node: NodeId,
-        us: NodeId,
+        our_node: NodeId,
         our_boot: BootId,
         events: broadcast::Sender<PeerEvent>,
     ) -> Self {
@@ -89,7 +89,7 @@ impl PeerCell {
             asks: BTreeMap::new(),
             next_ask: 0,
             session: None,
-            rivalry: Rivalry::new(us, our_boot, node),
+            rivalry: Rivalry::new(our_node, our_boot, node),
             last_down: None,
             dialing: false,
             probe_until: None,
@@ -149,10 +149,11 @@ impl PeerCell {
         }
         let id = state.next_ask;
         state.next_ask += 1;
-        let dial = state.enqueue(self.node, lane, Queued { ask: Some(id), envelope, deadline })?;
+        let needs_dial =
+            state.enqueue(self.node, lane, Queued { ask: Some(id), envelope, deadline })?;
         let (reply, outcome) = oneshot::channel();
         state.asks.insert(id, PendingAsk { reply: Some(reply), deadline, sent: None });
-        Ok((id, outcome, dial))
+        Ok((id, outcome, needs_dial))
     }
 
     /// Appends the next messages for a lane of `session` to `out`. Asks in the batch count as sent
@@ -174,8 +175,8 @@ impl PeerCell {
             if let Some(id) = queued.ask {
                 let Some(ask) = state.asks.get_mut(&id) else { continue };
                 ask.sent = Some((session, lane));
-                let nobody_waits = ask.reply.is_none();
-                if nobody_waits {
+                let is_abandoned = ask.reply.is_none();
+                if is_abandoned {
                     state.asks.remove(&id);
                 }
             }
@@ -200,9 +201,11 @@ impl PeerCell {
     /// Completes an ask with a reply, if the ask was sent on `session`.
     pub(super) fn complete(&self, session: u64, id: u64, result: AskResult) {
         let mut state = self.lock();
-        let is_of_session =
-            state.asks.get(&id).is_some_and(|ask| matches!(ask.sent, Some((s, _)) if s == session));
-        if is_of_session && let Some(ask) = state.asks.remove(&id) {
+        let was_sent_on_session = state
+            .asks
+            .get(&id)
+            .is_some_and(|ask| matches!(ask.sent, Some((sent_on, _)) if sent_on == session));
+        if was_sent_on_session && let Some(ask) = state.asks.remove(&id) {
             ask.answer(result);
         }
     }
@@ -229,9 +232,9 @@ impl PeerCell {
     /// Claims the right to dial this peer. Only one task may dial at a time.
     pub(super) fn claim_dialing(&self) -> bool {
         let mut state = self.lock();
-        let free = !state.dialing && state.session.is_none() && !state.closing;
-        state.dialing |= free;
-        free
+        let may_dial = !state.dialing && state.session.is_none() && !state.closing;
+        state.dialing |= may_dial;
+        may_dial
     }
 
     /// Returns the addresses to dial next. Returns `None` and releases the claim if the peer is
@@ -239,9 +242,10 @@ impl PeerCell {
     pub(super) fn dial_targets(&self, now: Instant) -> Option<Vec<SocketAddr>> {
         let mut state = self.lock();
         state.drop_expired(now);
-        let wanted = state.queues.iter().any(|queue| !queue.is_empty())
+        let needs_connection = state.queues.iter().any(|queue| !queue.is_empty())
             || state.probe_until.is_some_and(|until| now < until);
-        if state.session.is_none() && !state.closing && wanted && !state.addrs.is_empty() {
+        if state.session.is_none() && !state.closing && needs_connection && !state.addrs.is_empty()
+        {
             return Some(state.addrs.clone());
         }
         state.dialing = false;
@@ -291,12 +295,12 @@ impl PeerCell {
         if let Some(old) = &replaced {
             let certainty = if old.peer.boot == boot { Certainty::Silent } else { Certainty::Gone };
             self.down(state, old, certainty, "a newer connection replaced it");
-        } else if let Some((last, told)) = state.last_down
-            && last != boot
-            && told < Certainty::Gone
+        } else if let Some((last_boot, reported)) = state.last_down
+            && last_boot != boot
+            && reported < Certainty::Gone
         {
-            state.rivalry.boot_ended(last);
-            self.tell_down(last, Certainty::Gone, "it has restarted".to_owned());
+            state.rivalry.boot_ended(last_boot);
+            self.tell_down(last_boot, Certainty::Gone, "it has restarted".to_owned());
         }
         state.last_down = None;
         state.last_failure = None;
@@ -341,7 +345,7 @@ impl PeerCell {
     }
 
     fn down(&self, state: &mut PeerState, session: &Session, certainty: Certainty, reason: &str) {
-        state.fail_sent(reason, |(of, _)| of == session.id);
+        state.fail_sent(reason, |(sent_on, _)| sent_on == session.id);
         let boot = session.peer.boot;
         state.last_down = Some((boot, certainty));
         if session.peer.role != Role::Joiner {
@@ -454,10 +458,10 @@ impl PeerState {
     fn refuse_queued(&mut self, node: NodeId) -> usize {
         let queues = std::mem::take(&mut self.queues);
         self.queue_bytes = 0;
-        let mut tells = 0;
+        let mut n_tells = 0;
         for queued in queues.into_iter().flatten() {
             match queued.ask {
-                None => tells += 1,
+                None => n_tells += 1,
                 Some(id) => {
                     if let Some(ask) = self.asks.remove(&id) {
                         ask.answer(Err(lapsed(node).into()));
@@ -465,7 +469,7 @@ impl PeerState {
                 }
             }
         }
-        tells
+        n_tells
     }
 
     fn pop(&mut self, lane: Lane) -> Option<Queued> {
@@ -478,21 +482,21 @@ impl PeerState {
     /// The future that waits for an ask reports the ask's outcome itself.
     fn drop_expired(&mut self, now: Instant) -> usize {
         let asks = &self.asks;
-        let mut freed = 0;
-        let mut tells = 0;
+        let mut freed_bytes = 0;
+        let mut n_tells = 0;
         for queue in &mut self.queues {
             queue.retain(|queued| {
                 let withdrawn = queued.ask.is_some_and(|id| !asks.contains_key(&id));
                 let keep = queued.deadline > now && !withdrawn;
                 if !keep {
-                    freed += queued.envelope.cost_bytes();
-                    tells += usize::from(queued.ask.is_none());
+                    freed_bytes += queued.envelope.cost_bytes();
+                    n_tells += usize::from(queued.ask.is_none());
                 }
                 keep
             });
         }
-        self.queue_bytes -= freed;
-        tells
+        self.queue_bytes -= freed_bytes;
+        n_tells
     }
 
     fn fail_sent(&mut self, reason: &str, is_lost: impl Fn((u64, Lane)) -> bool) {

@@ -42,10 +42,10 @@ enum Answer {
 
 impl Door {
     /// Creates two pools of `n_slots` each: one for known nodes and one for all other peers.
-    pub(super) fn new(places: usize) -> Self {
+    pub(super) fn new(n_slots: usize) -> Self {
         Self {
-            nodes: Places::new(places),
-            strangers: Places::new(places),
+            nodes: Places::new(n_slots),
+            strangers: Places::new(n_slots),
             known: Mutex::default(),
             ignored: Mutex::default(),
         }
@@ -54,7 +54,7 @@ impl Door {
     /// Replaces a node's addresses. A node dials from the address on which it listens.
     pub(super) fn know(&self, node: NodeId, addrs: &[SocketAddr]) {
         let mut known = self.known();
-        known.retain(|_, at| *at != node);
+        known.retain(|_, owner| *owner != node);
         known.extend(addrs.iter().map(|addr| (canonical(*addr), node)));
     }
 
@@ -63,18 +63,18 @@ impl Door {
     }
 
     /// Decides how to handle a connection attempt from `from`.
-    fn answer(&self, from: SocketAddr, is_proven: bool) -> Answer {
+    fn answer(&self, from: SocketAddr, is_validated: bool) -> Answer {
         let from = canonical(from);
         let node = self.known().get(&from).copied();
-        let places = if node.is_some() { &self.nodes } else { &self.strangers };
-        if !is_proven && places.is_taken_to(UNPROVEN_ONE_OF) {
+        let pool = if node.is_some() { &self.nodes } else { &self.strangers };
+        if !is_validated && pool.is_taken_to(UNPROVEN_ONE_OF) {
             return Answer::Prove;
         }
-        let place = match node {
-            Some(node) => places.take(&[Claim::Node(node)]),
-            None => places.take(&claims_at(from.ip())),
+        let slot = match node {
+            Some(node) => pool.take(&[Claim::Node(node)]),
+            None => pool.take(&claims_at(from.ip())),
         };
-        place.map_or(Answer::Ignore, Answer::Begin)
+        slot.map_or(Answer::Ignore, Answer::Begin)
     }
 
     fn note_ignored(&self, from: SocketAddr) {
@@ -99,14 +99,14 @@ pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
     while let Some(incoming) = endpoint.accept().await {
         let from = incoming.remote_address();
         match hub.door.answer(from, incoming.remote_address_validated()) {
-            Answer::Begin(place) => {
-                let accepting = hub.clone();
-                let until = Instant::now() + HANDSHAKE_PLACE_MIN;
+            Answer::Begin(slot) => {
+                let task_hub = hub.clone();
+                let hold_until = Instant::now() + HANDSHAKE_PLACE_MIN;
                 hub.tasks.spawn(async move {
-                    if !accept(accepting, incoming).await {
-                        sleep_until(until).await;
+                    if !accept(task_hub, incoming).await {
+                        sleep_until(hold_until).await;
                     }
-                    drop(place);
+                    drop(slot);
                 });
             }
             // `retry` fails only if the address is already validated.
@@ -130,58 +130,58 @@ mod tests {
     }
 
     /// Starts handshakes from the addresses that `from` returns until one is not admitted.
-    fn crowd(door: &Door, mut from: impl FnMut(u16) -> SocketAddr) -> Vec<Place> {
-        let begun = (1..=1000).map_while(|port| match door.answer(from(port), true) {
-            Answer::Begin(place) => Some(place),
+    fn crowd(admission: &Door, mut from: impl FnMut(u16) -> SocketAddr) -> Vec<Place> {
+        let started = (1..=1000).map_while(|port| match admission.answer(from(port), true) {
+            Answer::Begin(slot) => Some(slot),
             Answer::Prove | Answer::Ignore => None,
         });
-        begun.collect()
+        started.collect()
     }
 
-    fn gets_in(door: &Door, from: &str) -> bool {
-        matches!(door.answer(at(from), true), Answer::Begin(_))
+    fn gets_in(admission: &Door, from: &str) -> bool {
+        matches!(admission.answer(at(from), true), Answer::Begin(_))
     }
 
     #[test]
-    fn a_user_of_this_machine_keeps_out_nobody_from_elsewhere_and_no_node() {
-        let door = Door::new(64);
-        door.know(NodeId(Uuid::from_u128(1)), &[at("127.0.0.1:1811")]);
+    fn local_user_cannot_lock_out_remote_clients_or_nodes() {
+        let admission = Door::new(64);
+        admission.know(NodeId(Uuid::from_u128(1)), &[at("127.0.0.1:1811")]);
         // A local user can send from any loopback address.
-        let held = crowd(&door, |n| SocketAddr::from(([127, 0, n.to_be_bytes()[1], 1], n)));
+        let held = crowd(&admission, |n| SocketAddr::from(([127, 0, n.to_be_bytes()[1], 1], n)));
         assert!((16..32).contains(&held.len()), "{}", held.len());
-        assert!(!gets_in(&door, "127.3.2.1:99"));
-        assert!(gets_in(&door, "10.0.0.1:99"), "an administrator from elsewhere");
-        assert!(gets_in(&door, "127.0.0.1:1811"), "a node that comes back");
+        assert!(!gets_in(&admission, "127.3.2.1:99"));
+        assert!(gets_in(&admission, "10.0.0.1:99"), "an administrator from elsewhere");
+        assert!(gets_in(&admission, "127.0.0.1:1811"), "a node that comes back");
     }
 
     #[test]
-    fn a_node_keeps_out_no_other() {
-        let door = Door::new(16);
+    fn one_node_cannot_lock_out_another() {
+        let admission = Door::new(16);
         let addrs = ["10.0.0.1:1811", "10.0.0.2:1811"];
         for (n, addr) in (0..).zip(addrs) {
-            door.know(NodeId(Uuid::from_u128(n)), &[at(addr)]);
+            admission.know(NodeId(Uuid::from_u128(n)), &[at(addr)]);
         }
-        let held = crowd(&door, |_| at(addrs[0]));
-        assert_eq!((held.len(), gets_in(&door, addrs[1])), (8, true));
-        door.know(NodeId(Uuid::from_u128(0)), &[]);
-        assert!(gets_in(&door, addrs[0]), "it is a stranger now");
+        let held = crowd(&admission, |_| at(addrs[0]));
+        assert_eq!((held.len(), gets_in(&admission, addrs[1])), (8, true));
+        admission.know(NodeId(Uuid::from_u128(0)), &[]);
+        assert!(gets_in(&admission, addrs[0]), "the address now uses the pool for unknown peers");
     }
 
     #[test]
-    fn an_address_is_proven_only_where_many_connect() {
-        let door = Door::new(16);
+    fn addresses_are_validated_only_under_load() {
+        let admission = Door::new(16);
         let mut held = Vec::new();
-        let asked_after = (0..16).find(|n| match door.answer(at("10.0.0.1:1"), false) {
-            Answer::Begin(place) => {
-                held.push(place);
+        let first_retry = (0..16).find(|n| match admission.answer(at("10.0.0.1:1"), false) {
+            Answer::Begin(slot) => {
+                held.push(slot);
                 false
             }
             Answer::Prove => true,
             Answer::Ignore => panic!("{n} without an answer"),
         });
-        assert_eq!(asked_after, Some(4));
-        assert!(gets_in(&door, "10.0.0.1:1"), "whoever is really there");
+        assert_eq!(first_retry, Some(4));
+        assert!(gets_in(&admission, "10.0.0.1:1"), "a validated address gets in");
         held.clear();
-        assert!(matches!(door.answer(at("10.0.0.1:1"), false), Answer::Begin(_)));
+        assert!(matches!(admission.answer(at("10.0.0.1:1"), false), Answer::Begin(_)));
     }
 }

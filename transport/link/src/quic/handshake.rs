@@ -82,7 +82,9 @@ impl DialError {
     pub fn is_tls(&self) -> bool {
         let code = match self {
             Self::Connection { source: ConnectionError::TransportError(error), .. } => error.code,
-            Self::Connection { source: ConnectionError::ConnectionClosed(it), .. } => it.error_code,
+            Self::Connection { source: ConnectionError::ConnectionClosed(close), .. } => {
+                close.error_code
+            }
             _ => return false,
         };
         // RFC 9001, section 4.8.
@@ -180,8 +182,7 @@ async fn dial_patiently(
         certificate: shown(&name, &chain),
         local_user: None,
     };
-    let made = (connection.clone(), tls);
-    let session = Arc::new(Session::new(hub.next_session(), peer, made, None));
+    let session = Arc::new(Session::new(hub.next_session(), peer, connection.clone(), tls, None));
     match cell.admit_dialed(attempt.dial, &session) {
         Admission::Admitted { replaced } => {
             hub.begin_session(&cell, &session, replaced.as_deref(), true);
@@ -222,7 +223,9 @@ async fn exchange_hello(connection: &Connection, hello: Hello) -> Result<HelloRe
 /// Builds the error for a failed hello, preferring the reason with which the peer closed.
 fn hello_failure(hub: &Hub, addr: SocketAddr, connection: &Connection, end: &LaneEnd) -> DialError {
     let cause = connection.close_reason();
-    cause.iter().for_each(|cause| hub.heed_close(cause));
+    if let Some(cause) = &cause {
+        hub.heed_close(cause);
+    }
     match cause {
         Some(ConnectionError::ApplicationClosed(close)) => {
             let reason = String::from_utf8_lossy(&close.reason).into_owned();
@@ -264,14 +267,14 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
             return false;
         }
     };
-    let greeted = if hub.is_revoked(&connection) {
+    let result = if hub.is_revoked(&connection) {
         Err(Refusal(CloseCode::Revoked, REVOKED.to_owned()))
     } else {
         greet(&hub, &connection, tls).await
     };
-    let Err(refused) = greeted else { return connection.peer_identity().is_some() };
-    tracing::warn!(%addr, reason = refused.1, "peer refused");
-    connection.close(refused.0.number(), refused.1.as_bytes());
+    let Err(rejection) = result else { return connection.peer_identity().is_some() };
+    tracing::warn!(%addr, reason = rejection.1, "peer refused");
+    connection.close(rejection.0.number(), rejection.1.as_bytes());
     false
 }
 
@@ -279,17 +282,17 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
 async fn greet(hub: &Arc<Hub>, connection: &Connection, tls: Arc<Tls>) -> Result<(), Refusal> {
     match timeout(HELLO_TIMEOUT, first_frame(connection)).await {
         Ok(Ok((Frame::Hello(hello), _, (send, _)))) => {
-            accept_hello(hub, (connection, tls), send, hello).await
+            accept_hello(hub, connection, tls, send, hello).await
         }
-        Ok(Ok((Frame::Bulk(hello), reader, streams))) => {
-            let line = Line::new(connection.clone(), tls);
-            bulk::accept(hub, line, streams, (hello, reader.into_rest())).await
+        Ok(Ok((Frame::Bulk(hello), reader, (send, recv)))) => {
+            let bulk_connection = Line::new(connection.clone(), tls);
+            bulk::accept(hub, bulk_connection, send, recv, hello, reader.into_rest()).await
         }
         Ok(Ok((other, ..))) => {
             let reason = format!("{} frame instead of a hello", other.kind());
             Err(Refusal(CloseCode::HelloRefused, reason))
         }
-        Ok(Err(refused)) => Err(refused),
+        Ok(Err(rejection)) => Err(rejection),
         Err(_) => Err(Refusal(CloseCode::HelloTimeout, "no hello in time".to_owned())),
     }
 }
@@ -312,7 +315,8 @@ async fn first_frame(
 
 async fn accept_hello(
     hub: &Arc<Hub>,
-    (connection, tls): (&Connection, Arc<Tls>),
+    connection: &Connection,
+    tls: Arc<Tls>,
     mut send: SendStream,
     hello: Hello,
 ) -> Result<(), Refusal> {
@@ -335,9 +339,9 @@ async fn accept_hello(
     let boot = hello.boot;
     let local_user = None;
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
-    let place = hub.place_for(&peer)?;
+    let slot = hub.place_for(&peer)?;
     let id = hub.next_session();
-    let session = Arc::new(Session::new(id, peer, (connection.clone(), tls), place));
+    let session = Arc::new(Session::new(id, peer, connection.clone(), tls, slot));
     let cell = hub.cell_or_new(node);
     let replaced = match cell.admit_accepted(&hello, &session) {
         Admission::Admitted { replaced } => replaced,
@@ -368,15 +372,15 @@ pub(super) fn identify(
             (hub.tls().role_of(&name, &chain), name.node(), shown(&name, &chain))
         }
         Some((name, chain)) => {
-            let own = chain.first().map(AsRef::as_ref);
-            (name.role, derived_node_id(own, boot), shown(&name, &chain))
+            let leaf = chain.first().map(AsRef::as_ref);
+            (name.role, derived_node_id(leaf, boot), shown(&name, &chain))
         }
         None => (Role::Joiner, derived_node_id(None, boot), ShownCertificate::NONE),
     }
 }
 
 pub(super) fn shown(name: &PeerName, chain: &[CertificateDer<'static>]) -> ShownCertificate {
-    let revision = chain.first().map_or(0, |own| revision_of(own));
+    let revision = chain.first().map_or(0, |leaf| revision_of(leaf));
     ShownCertificate { holder: name.id, revision }
 }
 

@@ -129,7 +129,9 @@ impl Hub {
     /// the port bound.
     pub(super) fn let_go(&self) {
         drop(self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take());
-        self.all_cells().iter().for_each(|cell| cell.drop_session());
+        for cell in self.all_cells() {
+            cell.drop_session();
+        }
         self.transfers.close("the link has ended");
     }
 
@@ -265,8 +267,8 @@ impl Hub {
             let task = accept_lanes(hub.clone(), cell.clone(), session.clone());
             self.tasks.spawn(session.tasks.track_future(task));
         }
-        if let Some((code, words)) = self.outdated(&session.connection, &session.tls) {
-            session.connection.close(code.number(), words.as_bytes());
+        if let Some((code, message)) = self.outdated(&session.connection, &session.tls) {
+            session.connection.close(code.number(), message.as_bytes());
         }
         self.tasks.spawn(watch_session(hub, cell, session));
     }
@@ -274,15 +276,15 @@ impl Hub {
     /// Acquires a slot from the pool for the peer's role. Nodes need no slot, because the number of
     /// issued certificates bounds them.
     pub(super) fn place_for(&self, peer: &Peer) -> Result<Option<Place>, Refusal> {
-        let own = [Claim::Certificate(peer.certificate.holder)];
-        let place = match peer.role {
+        let claims = [Claim::Certificate(peer.certificate.holder)];
+        let slot = match peer.role {
             Role::Candidate | Role::Node | Role::Lapsed => return Ok(None),
-            Role::Admin => self.admins.take(&own),
-            Role::Reader | Role::Console => self.viewers.take(&own),
+            Role::Admin => self.admins.take(&claims),
+            Role::Reader | Role::Console => self.viewers.take(&claims),
             Role::Joiner => self.joiners.take(&claims_at(peer.addr.ip())),
         };
         let reason = || format!("too many peers of role {} are connected", peer.role);
-        place.map(Some).ok_or_else(|| Refusal(CloseCode::TooBusy, reason()))
+        slot.map(Some).ok_or_else(|| Refusal(CloseCode::TooBusy, reason()))
     }
 
     /// Acquires a permit for an inbound transfer.
@@ -304,14 +306,14 @@ pub(super) fn server_config(
 }
 
 async fn keep_dialing(hub: Arc<Hub>, cell: Arc<PeerCell>) {
-    let mut pause = BACKOFF_FIRST;
+    let mut backoff = BACKOFF_FIRST;
     while let Some(addrs) = cell.dial_targets(Instant::now()) {
         if let Err(error) = dial_any(&hub, &addrs, Some(cell.node)).await {
             let reason = error.with_cause();
             tracing::debug!(peer = %cell.node, reason, "dial failed");
             cell.note_failure(reason);
-            sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF_MAX);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 }
@@ -365,7 +367,7 @@ async fn overstay(role: Role) {
 
 /// Derives from a connection's end how certain it is that the peer's process is gone, and why.
 fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String) {
-    let said =
+    let close_message =
         |close: &quinn::ApplicationClose| String::from_utf8_lossy(&close.reason).into_owned();
     match cause {
         ConnectionError::ApplicationClosed(close)
@@ -374,7 +376,9 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
             (Certainty::Gone, "it disconnected normally".to_owned())
         }
         _ if goodbye_seen => (Certainty::Gone, "it disconnected normally".to_owned()),
-        ConnectionError::ApplicationClosed(close) => (Certainty::Silent, closed(&said(close))),
+        ConnectionError::ApplicationClosed(close) => {
+            (Certainty::Silent, closed(&close_message(close)))
+        }
         ConnectionError::TimedOut => (
             Certainty::Silent,
             format!("nothing was received from it for {} ms", PEER_SILENCE.as_millis()),
@@ -388,11 +392,11 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
     }
 }
 
-fn closed(why: &str) -> String {
-    if why.is_empty() {
+fn closed(reason: &str) -> String {
+    if reason.is_empty() {
         "it closed the connection".to_owned()
     } else {
-        format!("it closed the connection: {why}")
+        format!("it closed the connection: {reason}")
     }
 }
 
@@ -402,7 +406,9 @@ pub(super) async fn sweep(hub: Arc<Hub>) {
     loop {
         ticks.tick().await;
         let now = Instant::now();
-        hub.all_cells().iter().for_each(|cell| cell.sweep(now));
+        for cell in hub.all_cells() {
+            cell.sweep(now);
+        }
     }
 }
 

@@ -80,24 +80,30 @@ impl InboundAsks {
         id: u64,
         deadline: Instant,
     ) -> Option<Answer> {
-        let mut places = session.asks.lock();
-        let place = places.free.pop().unwrap_or(places.taken.len());
-        if place >= INBOUND_ASKS_PER_PEER_MAX {
-            drop(places);
-            let full = format!("the link ({place} requests from this peer are in progress)");
-            let refusal: AskError = NotDelivered::MailboxFull(full).into();
-            session.push_reply(origin, id, Err(refusal));
+        let mut slots = session.asks.lock();
+        let index = slots.free.pop().unwrap_or(slots.taken.len());
+        if index >= INBOUND_ASKS_PER_PEER_MAX {
+            drop(slots);
+            let full = format!("the link ({index} requests from this peer are in progress)");
+            let error: AskError = NotDelivered::MailboxFull(full).into();
+            session.push_reply(origin, id, Err(error));
             return None;
         }
-        let way = Arc::downgrade(session);
         let stage = Stage::default();
-        let ask = InboundAsk { stage, session: way, origin, id, place, deadline };
+        let ask = InboundAsk {
+            stage,
+            session: Arc::downgrade(session),
+            origin,
+            id,
+            place: index,
+            deadline,
+        };
         let ask = Arc::new(ask);
-        match places.taken.get_mut(place) {
-            Some(free) => *free = Some(ask.clone()),
-            None => places.taken.push(Some(ask.clone())),
+        match slots.taken.get_mut(index) {
+            Some(slot) => *slot = Some(ask.clone()),
+            None => slots.taken.push(Some(ask.clone())),
         }
-        if !std::mem::replace(&mut places.is_watched, true) {
+        if !std::mem::replace(&mut slots.is_watched, true) {
             session.asks.first.notify_one();
         }
         Some(Answer::new(ask))
@@ -124,27 +130,27 @@ impl InboundAsks {
     }
 
     fn is_empty(&self) -> bool {
-        let places = self.lock();
-        places.free.len() == places.taken.len()
+        let slots = self.lock();
+        slots.free.len() == slots.taken.len()
     }
 
-    fn leave(&self, place: usize) {
-        let mut places = self.lock();
-        if let Some(taken) = places.taken.get_mut(place)
+    fn leave(&self, index: usize) {
+        let mut slots = self.lock();
+        if let Some(taken) = slots.taken.get_mut(index)
             && taken.take().is_some()
         {
-            places.free.push(place);
+            slots.free.push(index);
         }
-        if places.taken.len() > PLACES_KEPT && places.free.len() == places.taken.len() {
-            (places.taken, places.free) = Default::default();
+        if slots.taken.len() > PLACES_KEPT && slots.free.len() == slots.taken.len() {
+            (slots.taken, slots.free) = Default::default();
         }
     }
 
     /// Expires the asks whose deadline has passed.
     pub(super) fn sweep(&self, now: Instant) {
         let late: Vec<Arc<InboundAsk>> = {
-            let places = self.lock();
-            places.taken.iter().flatten().filter(|ask| ask.deadline <= now).cloned().collect()
+            let slots = self.lock();
+            slots.taken.iter().flatten().filter(|ask| ask.deadline <= now).cloned().collect()
         };
         for ask in late {
             if ask.deadline + ASK_GRACE <= now {

@@ -63,9 +63,9 @@ pub(super) async fn keep_lane(
         };
         let Ok((send, recv)) = opened else { return };
         let run = LaneRun::begin(hub.clone(), cell.clone(), session.clone(), lane);
-        let first = Frame::Lane(lane).to_bytes().expect("a number can be encoded").into();
+        let first_frame = Frame::Lane(lane).to_bytes().expect("a number can be encoded").into();
         let reader = FrameReader::new(FRAME_BYTES_MAX);
-        run.run(send, recv, reader, first).await;
+        run.run(send, recv, reader, first_frame).await;
         let is_over = session.stop.is_cancelled()
             || session.connection.close_reason().is_some()
             || session.goodbye_seen.load(Ordering::Relaxed);
@@ -89,8 +89,8 @@ pub(super) async fn accept_lanes(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Ar
         let cell = cell.clone();
         let session = session.clone();
         let tasks = session.tasks.clone();
-        let all = hub.tasks.clone();
-        all.spawn(tasks.track_future(accept_lane(hub, cell, session, send, recv)));
+        let link_tasks = hub.tasks.clone();
+        link_tasks.spawn(tasks.track_future(accept_lane(hub, cell, session, send, recv)));
     }
 }
 
@@ -106,13 +106,13 @@ async fn accept_lane(
         _ => FRAME_BYTES_MAX,
     };
     let mut reader = FrameReader::new(limit);
-    let first = async {
+    let read_lane = async {
         match read_frame(&mut recv, &mut reader).await? {
             Frame::Lane(lane) => Ok(lane),
             other => Err(LaneEnd::Frame(FrameError::Unexpected { frame: other.kind() })),
         }
     };
-    match timeout(HELLO_TIMEOUT, first).await {
+    match timeout(HELLO_TIMEOUT, read_lane).await {
         Ok(Ok(lane)) => {
             LaneRun::begin(hub, cell, session, lane).run(send, recv, reader, BytesMut::new()).await;
         }
@@ -220,12 +220,12 @@ impl LaneRun {
             loop {
                 match reader.next_frame() {
                     Ok(Some(frame)) => {
-                        if let Err(end) = self.take(frame, now) {
-                            return end.into();
+                        if let Err(error) = self.take(frame, now) {
+                            return error.into();
                         }
                     }
                     Ok(None) => break,
-                    Err(end) => return end.into(),
+                    Err(error) => return error.into(),
                 }
             }
             // Yield, so that a flooding peer cannot starve the other tasks.
@@ -322,7 +322,7 @@ impl LaneRun {
 
     /// Sends the final frame and waits for its acknowledgement.
     async fn say_goodbye(&self, send: &mut SendStream) -> LaneEnd {
-        let goodbye = Frame::Goodbye.to_bytes().expect("a word can be encoded");
+        let goodbye = Frame::Goodbye.to_bytes().expect("a goodbye can be encoded");
         if let Err(error) = send.write_chunk(goodbye).await {
             return error.into();
         }

@@ -168,17 +168,17 @@ impl QuicLink {
         let bind_error = |source| StartError::Bind { addr: config.bind, source };
         let socket = bind(config.bind).map_err(bind_error)?;
         let local_addr = socket.local_addr().map_err(bind_error)?;
-        let (ending, ended) = watch::channel(false);
+        let (ended_tx, ended) = watch::channel(false);
         let hub = match config.runtime.clone() {
             Some(handle) => {
                 let hub = {
                     let _entered = handle.enter();
                     make_hub(config, tls, socket, handle.clone())?
                 };
-                drop(handle.spawn(run_until_stopped(hub.clone(), ending)));
+                drop(handle.spawn(run_until_stopped(hub.clone(), ended_tx)));
                 hub
             }
-            None => start_thread(config, tls, socket, ending)?,
+            None => start_thread(config, tls, socket, ended_tx)?,
         };
         Ok(Self { hub, local_addr, ended })
     }
@@ -284,14 +284,14 @@ fn start_thread(
     config: QuicConfig,
     tls: Tls,
     socket: std::net::UdpSocket,
-    ending: watch::Sender<bool>,
+    ended_tx: watch::Sender<bool>,
 ) -> Result<Arc<Hub>, StartError> {
-    let (ready, started) = mpsc::sync_channel(1);
+    let (started_tx, started_rx) = mpsc::sync_channel(1);
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = match runtime {
             Ok(runtime) => runtime,
-            Err(error) => return drop(ready.send(Err(StartError::Thread(error)))),
+            Err(error) => return drop(started_tx.send(Err(StartError::Thread(error)))),
         };
         let hub = {
             let _entered = runtime.enter();
@@ -299,24 +299,24 @@ fn start_thread(
         };
         match hub {
             Ok(hub) => {
-                drop(ready.send(Ok(hub.clone())));
-                runtime.block_on(run_until_stopped(hub, ending));
+                drop(started_tx.send(Ok(hub.clone())));
+                runtime.block_on(run_until_stopped(hub, ended_tx));
             }
-            Err(error) => drop(ready.send(Err(error))),
+            Err(error) => drop(started_tx.send(Err(error))),
         }
     };
     let thread = std::thread::Builder::new().name(THREAD_NAME.to_owned());
     drop(thread.spawn(run).map_err(StartError::Thread)?);
     let gone = |_| StartError::Thread(std::io::Error::other("it ended at once"));
-    started.recv().map_err(gone)?
+    started_rx.recv().map_err(gone)?
 }
 
 /// Waits for the stop signal, shuts the link down and reports when the port is free.
-async fn run_until_stopped(hub: Arc<Hub>, ending: watch::Sender<bool>) {
+async fn run_until_stopped(hub: Arc<Hub>, ended_tx: watch::Sender<bool>) {
     hub.stop.cancelled().await;
     hub.let_go();
     hub.tasks.end().await;
-    ending.send_replace(true);
+    ended_tx.send_replace(true);
 }
 
 fn make_hub(
@@ -395,7 +395,7 @@ impl Link for QuicLink {
         // Queue now rather than at the first poll, so that messages are sent in call order.
         match self.begin_ask(to, envelope) {
             Ok(waiting) => waiting.outcome().boxed(),
-            Err(refusal) => std::future::ready(Err(refusal.into())).boxed(),
+            Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
     }
 
@@ -420,16 +420,16 @@ impl Link for QuicLink {
         to: NodeId,
         open: BulkOpen,
     ) -> BoxFuture<'static, Result<BulkStream, BulkError>> {
-        let (tell, told) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let hub = self.hub.clone();
         self.hub.tasks.spawn(async move {
             // If the caller has gone, the stream is dropped, which aborts the transfer.
-            drop(tell.send(bulk::open(hub, to, open).await));
+            drop(result_tx.send(bulk::open(hub, to, open).await));
         });
         let node = to.to_string();
-        let ended =
+        let link_closed =
             move |_| Err(BulkError::Unreachable { node, reason: "the link is closed".to_owned() });
-        async move { told.await.unwrap_or_else(ended) }.boxed()
+        async move { result_rx.await.unwrap_or_else(link_closed) }.boxed()
     }
 
     fn accept_bulk(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>) {
@@ -459,8 +459,8 @@ impl QuicLink {
     fn begin_ask(&self, to: NodeId, envelope: Envelope) -> Result<WaitingAsk, NotDelivered> {
         let deadline = deadline_of(&envelope, Instant::now());
         let (cell, lane) = self.hub.route(to, &envelope)?;
-        let (id, outcome, dial) = cell.enqueue_ask(lane, envelope, deadline)?;
-        if dial {
+        let (id, outcome, needs_dial) = cell.enqueue_ask(lane, envelope, deadline)?;
+        if needs_dial {
             self.hub.ensure_dialing(&cell);
         }
         Ok(WaitingAsk { book: cell, id, outcome, deadline })
@@ -479,16 +479,18 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     let mut sessions: Vec<Arc<Session>> = Vec::new();
     for cell in hub.all_cells() {
         if let Some(session) = cell.close(false, "the link is closing") {
-            Lane::ALL.into_iter().for_each(|lane| session.wake(lane));
+            for lane in Lane::ALL {
+                session.wake(lane);
+            }
             sessions.push(session);
         }
     }
-    let lanes = u32::try_from(Lane::ALL.len()).expect("two");
+    let n_lanes = u32::try_from(Lane::ALL.len()).expect("two");
     for session in &sessions {
         let arrived = async {
             tokio::select! {
                 biased;
-                permits = session.goodbyes_sent.acquire_many(lanes) => drop(permits),
+                permits = session.goodbyes_sent.acquire_many(n_lanes) => drop(permits),
                 cause = session.connection.closed() => drop(cause),
             }
         };
@@ -499,16 +501,16 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     hub.transfers.close("the link is closing");
     let Some(endpoint) = hub.endpoint() else { return };
     endpoint.close(CloseCode::Goodbye.number(), b"goodbye");
-    let left = until.saturating_duration_since(Instant::now()).min(CLOSE_LINGER);
+    let linger = until.saturating_duration_since(Instant::now()).min(CLOSE_LINGER);
     // A peer that misses the close packet still has the goodbye frame and will time out.
-    let gone = async {
+    let closed = async {
         if endpoint.open_connections() > sessions.len() {
             endpoint.wait_idle().await
         } else {
             closes_have_left(&sessions).await
         }
     };
-    drop(timeout(left, gone).await);
+    drop(timeout(linger, closed).await);
 }
 
 /// Waits until each session has sent its `CONNECTION_CLOSE`. The connection drivers are tasks on
@@ -516,8 +518,9 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
 async fn closes_have_left(sessions: &[Arc<Session>]) {
     for Session { connection, .. } in sessions.iter().map(Arc::as_ref) {
         // Nothing is sent to a peer that closed the connection first.
-        let closes = || connection.close_reason() == Some(quinn::ConnectionError::LocallyClosed);
-        while closes() && connection.stats().frame_tx.connection_close == 0 {
+        let closed_locally =
+            || connection.close_reason() == Some(quinn::ConnectionError::LocallyClosed);
+        while closed_locally() && connection.stats().frame_tx.connection_close == 0 {
             tokio::task::yield_now().await;
         }
     }

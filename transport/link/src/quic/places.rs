@@ -63,20 +63,20 @@ impl Places {
     }
 
     /// Whether at least `1 / divisor` of the slots are in use.
-    pub(super) fn is_taken_to(&self, one_of: usize) -> bool {
-        self.lock().n * one_of >= self.max
+    pub(super) fn is_taken_to(&self, divisor: usize) -> bool {
+        self.lock().n * divisor >= self.max
     }
 
     /// Acquires a slot, unless `claims` together already hold as many as remain free.
     pub(super) fn take(&self, claims: &[Claim]) -> Option<Place> {
-        let mut held = self.lock();
-        let own: usize = claims.iter().filter_map(|claim| held.by_claim.get(claim)).sum();
-        if own >= self.max.saturating_sub(held.n) {
+        let mut usage = self.lock();
+        let n_claimed: usize = claims.iter().filter_map(|claim| usage.by_claim.get(claim)).sum();
+        if n_claimed >= self.max.saturating_sub(usage.n) {
             return None;
         }
-        held.n += 1;
+        usage.n += 1;
         for claim in claims {
-            *held.by_claim.entry(*claim).or_default() += 1;
+            *usage.by_claim.entry(*claim).or_default() += 1;
         }
         Some(Place { places: self.clone(), claims: claims.to_vec() })
     }
@@ -88,13 +88,13 @@ impl Places {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut held = self.places.lock();
-        held.n -= 1;
+        let mut usage = self.places.lock();
+        usage.n -= 1;
         for claim in &self.claims {
-            if let Some(n) = held.by_claim.get_mut(claim) {
+            if let Some(n) = usage.by_claim.get_mut(claim) {
                 *n -= 1;
                 if *n == 0 {
-                    held.by_claim.remove(claim);
+                    usage.by_claim.remove(claim);
                 }
             }
         }
@@ -110,61 +110,61 @@ mod tests {
     }
 
     /// Acquires as many slots as `claims` can get.
-    fn take_all(places: &Places, claims: &[Claim]) -> Vec<Place> {
-        std::iter::from_fn(|| places.take(claims)).collect()
+    fn take_all(pool: &Places, claims: &[Claim]) -> Vec<Place> {
+        std::iter::from_fn(|| pool.take(claims)).collect()
     }
 
     #[test]
-    fn who_takes_all_it_can_leaves_places_to_whoever_comes_next() {
-        let places = Places::new(64);
+    fn greedy_peer_leaves_slots_for_the_next() {
+        let pool = Places::new(64);
         let mut held = Vec::new();
         for greedy in 0..6 {
-            let taken = take_all(&places, &certificate(greedy));
+            let taken = take_all(&pool, &certificate(greedy));
             assert!(!taken.is_empty(), "nothing was left for number {greedy}");
             held.push(taken);
         }
         assert_eq!((held[0].len(), held[1].len()), (32, 16));
-        assert!(places.take(&certificate(0)).is_none());
+        assert!(pool.take(&certificate(0)).is_none());
     }
 
     #[test]
-    fn places_are_given_back() {
-        let places = Places::new(8);
-        drop(take_all(&places, &certificate(1)));
-        assert_eq!(take_all(&places, &certificate(1)).len(), 4);
-        assert!(places.lock().by_claim.is_empty() && places.lock().n == 0);
+    fn slots_are_released_on_drop() {
+        let pool = Places::new(8);
+        drop(take_all(&pool, &certificate(1)));
+        assert_eq!(take_all(&pool, &certificate(1)).len(), 4);
+        assert!(pool.lock().by_claim.is_empty() && pool.lock().n == 0);
     }
 
     #[test]
-    fn there_are_never_more_than_there_are() {
-        let places = Places::new(8);
-        let held: Vec<_> = (0..20).filter_map(|n| places.take(&certificate(n))).collect();
+    fn pool_never_exceeds_its_size() {
+        let pool = Places::new(8);
+        let held: Vec<_> = (0..20).filter_map(|n| pool.take(&certificate(n))).collect();
         assert_eq!(held.len(), 8);
     }
 
     #[test]
-    fn one_address_leaves_places_in_its_network_and_a_network_to_the_others() {
-        let places = Places::new(90);
-        let at = |text: &str| claims_at(text.parse().expect("an address"));
-        let greedy = take_all(&places, &at("10.0.0.1"));
+    fn neither_an_address_nor_a_network_can_exhaust_the_pool() {
+        let pool = Places::new(90);
+        let claims = |text: &str| claims_at(text.parse().expect("an address"));
+        let greedy = take_all(&pool, &claims("10.0.0.1"));
         assert_eq!(greedy.len(), 30);
-        assert!(places.take(&at("10.0.0.2")).is_some());
+        assert!(pool.take(&claims("10.0.0.2")).is_some());
         let crowd: Vec<_> =
-            (2..=255).flat_map(|n| take_all(&places, &at(&format!("10.0.0.{n}")))).collect();
-        assert!(places.take(&at("10.0.0.1")).is_none());
-        assert!(places.take(&at("10.0.1.1")).is_some(), "{} hold all", crowd.len());
+            (2..=255).flat_map(|n| take_all(&pool, &claims(&format!("10.0.0.{n}")))).collect();
+        assert!(pool.take(&claims("10.0.0.1")).is_none());
+        assert!(pool.take(&claims("10.0.1.1")).is_some(), "{} hold all", crowd.len());
     }
 
     #[test]
-    fn addresses_are_those_of_whoever_has_them() {
-        let at = |text: &str| claims_at(text.parse().expect("an address"));
+    fn addresses_are_grouped_by_host_and_network() {
+        let claims = |text: &str| claims_at(text.parse().expect("an address"));
         for loopback in ["127.0.0.1", "127.9.8.7", "::1", "::ffff:127.0.0.2"] {
-            assert_eq!(at(loopback), at("127.0.0.1"), "{loopback}");
+            assert_eq!(claims(loopback), claims("127.0.0.1"), "{loopback}");
         }
-        assert_eq!(at("::ffff:10.0.0.1"), at("10.0.0.1"));
-        let [one, other] = ["2001:db8::1", "2001:db8::2"].map(at);
-        assert_ne!(one[0], other[0]);
-        assert_eq!(one[1], other[1]);
-        assert_ne!(one[1], at("2001:db8:0:1::1")[1]);
+        assert_eq!(claims("::ffff:10.0.0.1"), claims("10.0.0.1"));
+        let [first, second] = ["2001:db8::1", "2001:db8::2"].map(claims);
+        assert_ne!(first[0], second[0]);
+        assert_eq!(first[1], second[1]);
+        assert_ne!(first[1], claims("2001:db8:0:1::1")[1]);
     }
 }

@@ -67,19 +67,19 @@ impl QuicLink {
         hub.replace_tls(tls.clone());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now_unix_s));
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
-            if let Some(ended) = judge(&session.connection, &session.tls, &tls, now) {
-                let reason = ended.reason();
+            if let Some(untrusted) = judge(&session.connection, &session.tls, &tls, now) {
+                let reason = untrusted.reason();
                 tracing::info!(peer = %session.peer.node, reason, "connection ended by renewal");
-                let words = ended.words().as_bytes();
-                session.connection.close(CloseCode::Untrusted.number(), words);
+                let message = untrusted.words().as_bytes();
+                session.connection.close(CloseCode::Untrusted.number(), message);
             }
         }
-        for line in hub.transfers.all() {
-            if let Some(ended) = judge(&line.connection, &line.tls, &tls, now) {
-                let addr = line.connection.remote_address();
-                let reason = ended.reason();
+        for bulk in hub.transfers.all() {
+            if let Some(untrusted) = judge(&bulk.connection, &bulk.tls, &tls, now) {
+                let addr = bulk.connection.remote_address();
+                let reason = untrusted.reason();
                 tracing::info!(%addr, reason, "bulk transfer ended by renewal");
-                line.end(CloseCode::Untrusted, ended.words(), reason);
+                bulk.end(CloseCode::Untrusted, untrusted.words(), reason);
             }
         }
         Ok(())
@@ -100,9 +100,9 @@ impl QuicLink {
                 session.connection.close(CloseCode::Revoked.number(), REVOKED.as_bytes());
             }
         }
-        for line in hub.transfers.all() {
-            if hub.is_revoked(&line.connection) {
-                line.end(CloseCode::Revoked, REVOKED, "the other end's certificate was revoked");
+        for bulk in hub.transfers.all() {
+            if hub.is_revoked(&bulk.connection) {
+                bulk.end(CloseCode::Revoked, REVOKED, "the other end's certificate was revoked");
             }
         }
     }
@@ -119,12 +119,12 @@ impl QuicLink {
     pub fn leave_old_certificate(&self) {
         let hub = self.hub();
         let tls = hub.tls();
-        let present = tls.own_chain().first();
+        let current = tls.own_chain().first();
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
-            if session.tls.own_chain().first() != present {
-                let words = "reconnecting with a newer certificate";
-                tracing::debug!(peer = %session.peer.node, words, "connection ended");
-                session.connection.close(CloseCode::Untrusted.number(), words.as_bytes());
+            if session.tls.own_chain().first() != current {
+                let reason = "reconnecting with a newer certificate";
+                tracing::debug!(peer = %session.peer.node, reason, "connection ended");
+                session.connection.close(CloseCode::Untrusted.number(), reason.as_bytes());
             }
         }
     }
@@ -148,7 +148,9 @@ impl Hub {
         };
         let certificate = shown(&name, &chain);
         let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner);
-        revoked.get(&certificate.holder).is_some_and(|good_from| certificate.revision < *good_from)
+        revoked
+            .get(&certificate.holder)
+            .is_some_and(|valid_from| certificate.revision < *valid_from)
     }
 
     /// Checks whether a renewal or revocation during the handshake has invalidated a connection.
@@ -157,25 +159,25 @@ impl Hub {
     pub(super) fn outdated(
         &self,
         connection: &Connection,
-        made_with: &Arc<Tls>,
+        handshake_tls: &Arc<Tls>,
     ) -> Option<(CloseCode, &'static str)> {
         if self.is_revoked(connection) {
             return Some((CloseCode::Revoked, REVOKED));
         }
         let tls = self.tls();
-        if Arc::ptr_eq(&tls, made_with) {
+        if Arc::ptr_eq(&tls, handshake_tls) {
             return None;
         }
         // Use the system clock, as the TLS handshake does.
-        let ended = judge(connection, made_with, &tls, UnixTime::now())?;
-        Some((CloseCode::Untrusted, ended.words()))
+        let untrusted = judge(connection, handshake_tls, &tls, UnixTime::now())?;
+        Some((CloseCode::Untrusted, untrusted.words()))
     }
 }
 
 /// Checks a connection made with `handshake_tls` against `tls`. Returns `None` if it may stay open.
-fn judge(connection: &Connection, made_with: &Tls, tls: &Tls, now: UnixTime) -> Option<Ended> {
+fn judge(connection: &Connection, handshake_tls: &Tls, tls: &Tls, now: UnixTime) -> Option<Ended> {
     let trust = tls.trust()?;
-    if !accepts(trust, made_with.own_chain(), now) {
+    if !accepts(trust, handshake_tls.own_chain(), now) {
         return Some(Ended::Ours);
     }
     // A joiner presents no certificate and is not trusted anyway.

@@ -49,12 +49,20 @@ pub(super) struct Rivalry {
     pending: Option<u64>,
     accepted: Option<AcceptedDial>,
     live: Option<Live>,
-    ended: Vec<BootId>,
+    ended_boots: Vec<BootId>,
 }
 
 impl Rivalry {
     pub(super) fn new(us: NodeId, our_boot: BootId, them: NodeId) -> Self {
-        Self { us, our_boot, them, pending: None, accepted: None, live: None, ended: Vec::new() }
+        Self {
+            us,
+            our_boot,
+            them,
+            pending: None,
+            accepted: None,
+            live: None,
+            ended_boots: Vec::new(),
+        }
     }
 
     /// Records that we are about to send a hello. `dial` must be greater than all earlier numbers
@@ -81,7 +89,7 @@ impl Rivalry {
             return Verdict::Duplicate;
         }
         self.pending = None;
-        if self.ended.contains(&boot) {
+        if self.ended_boots.contains(&boot) {
             return Verdict::Stale;
         }
         self.become_live(Live { boot, dial, dialed_by_us: true });
@@ -111,19 +119,20 @@ impl Rivalry {
 
     /// Records that `boot` has certainly ended, so that its connections are rejected from now on.
     pub(super) fn boot_ended(&mut self, boot: BootId) {
-        if !self.ended.contains(&boot) {
-            if self.ended.len() == ENDED_BOOTS_MAX {
-                self.ended.remove(0);
+        if !self.ended_boots.contains(&boot) {
+            if self.ended_boots.len() == ENDED_BOOTS_MAX {
+                self.ended_boots.remove(0);
             }
-            self.ended.push(boot);
+            self.ended_boots.push(boot);
         }
     }
 
     fn judge(&self, boot: BootId, dial: u64, accepted: Option<AcceptedDial>) -> Verdict {
-        if self.ended.contains(&boot) {
+        if self.ended_boots.contains(&boot) {
             return Verdict::Stale;
         }
-        let knows_ours = |ours| accepted.is_some_and(|a| a.boot == self.our_boot && a.dial >= ours);
+        let knows_ours =
+            |ours| accepted.is_some_and(|last| last.boot == self.our_boot && last.dial >= ours);
         match self.live {
             Some(live) if live.boot != boot => {}
             Some(live) if live.dialed_by_us && !knows_ours(live.dial) => return Verdict::Duplicate,
@@ -137,10 +146,10 @@ impl Rivalry {
     }
 
     fn become_live(&mut self, live: Live) {
-        if let Some(before) = self.live
-            && before.boot != live.boot
+        if let Some(previous) = self.live
+            && previous.boot != live.boot
         {
-            self.boot_ended(before.boot);
+            self.boot_ended(previous.boot);
         }
         self.live = Some(live);
     }

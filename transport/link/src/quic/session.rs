@@ -60,8 +60,9 @@ impl Session {
     pub(super) fn new(
         id: u64,
         peer: Peer,
-        (connection, tls): (quinn::Connection, Arc<Tls>),
-        place: Option<Place>,
+        connection: quinn::Connection,
+        tls: Arc<Tls>,
+        slot: Option<Place>,
     ) -> Self {
         let stop = CancellationToken::new();
         let lane = || LaneOut {
@@ -85,7 +86,7 @@ impl Session {
             goodbyes_sent: Semaphore::new(0),
             asks: InboundAsks::default(),
             n_unwelcome: AtomicU32::new(0),
-            _place: place,
+            _place: slot,
         }
     }
 
@@ -115,20 +116,20 @@ impl Session {
     }
 
     /// Counts a refused message against the peer if its role forbids that message.
-    pub(super) fn note_refused(&self, why: &NotDelivered) {
-        if self.peer.role != Role::Joiner && matches!(why, NotDelivered::Forbidden { .. }) {
+    pub(super) fn note_refused(&self, reason: &NotDelivered) {
+        if self.peer.role != Role::Joiner && matches!(reason, NotDelivered::Forbidden { .. }) {
             self.bears(REFUSED_MESSAGES_MAX);
         }
     }
 
     /// Counts a message against the peer. Above `n_max`, disconnects it and returns `false`.
     fn bears(&self, n_max: u32) -> bool {
-        let n_unwelcome = self.n_unwelcome.fetch_add(1, Ordering::Relaxed) + 1;
-        if n_unwelcome == n_max + 1 {
-            let why = b"too many messages that this peer may not send";
-            self.connection.close(CloseCode::TooBusy.number(), why);
+        let n_counted = self.n_unwelcome.fetch_add(1, Ordering::Relaxed) + 1;
+        if n_counted == n_max + 1 {
+            let reason = b"too many messages that this peer may not send";
+            self.connection.close(CloseCode::TooBusy.number(), reason);
         }
-        n_unwelcome <= n_max
+        n_counted <= n_max
     }
 
     /// Wakes the lane's writer.
@@ -173,8 +174,8 @@ impl Session {
     /// Queues the reply to an ask. Drops the reply if the ask's stream is gone, because the caller
     /// has already received "unknown" by then.
     pub(super) fn push_reply(&self, origin: Origin, id: u64, result: AskResult) {
-        if let Err(AskError::NotDelivered(why)) = &result {
-            self.note_refused(why);
+        if let Err(AskError::NotDelivered(reason)) = &result {
+            self.note_refused(reason);
         }
         let Origin { lane, generation } = origin;
         let mut stream = self.stream(lane);

@@ -198,9 +198,10 @@ type Chain<'a, 'b> = (&'a CertificateDer<'b>, &'a [CertificateDer<'b>]);
 /// The time at which to validate a chain: `now`, or the chain's start of validity if that is in the
 /// future. In that case a clock is or was wrong, and rejecting the chain would leave the cluster
 /// without connections until that date.
-fn time_to_check((own, rest): Chain<'_, '_>, now: UnixTime) -> UnixTime {
-    let begins = std::iter::once(own).chain(rest).filter_map(|der| valid_from(der));
-    let latest = begins.map(Duration::from_secs).max().unwrap_or_default();
+fn time_to_check(chain: Chain<'_, '_>, now: UnixTime) -> UnixTime {
+    let (leaf, intermediates) = chain;
+    let starts = std::iter::once(leaf).chain(intermediates).filter_map(|der| valid_from(der));
+    let latest = starts.map(Duration::from_secs).max().unwrap_or_default();
     UnixTime::since_unix_epoch(latest.max(Duration::from_secs(now.as_secs())))
 }
 
@@ -209,22 +210,23 @@ fn signed_by(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
     side: Side,
-    (own, rest): Chain<'_, '_>,
+    chain: Chain<'_, '_>,
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
-    let now = time_to_check((own, rest), now);
+    let now = time_to_check(chain, now);
+    let (leaf, intermediates) = chain;
     match side {
         Side::Server => {
             let algorithms = provider.signature_verification_algorithms.all;
-            let own = ParsedCertificate::try_from(own)?;
-            verify_server_cert_signed_by_trust_anchor(&own, roots, rest, now, algorithms)
+            let leaf = ParsedCertificate::try_from(leaf)?;
+            verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, algorithms)
         }
         Side::Client => {
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
                     .build()
                     .map_err(|error| rustls::Error::General(error.to_string()))?;
-            verifier.verify_client_cert(own, rest, now).map(|_| ())
+            verifier.verify_client_cert(leaf, intermediates, now).map(|_| ())
         }
     }
 }
@@ -419,7 +421,7 @@ mod tests {
     const DAY: u64 = 24 * 3600;
 
     #[test]
-    fn what_was_certified_while_a_clock_was_ahead_is_good_after_its_correction() {
+    fn certificate_issued_by_a_fast_clock_stays_valid_after_the_clock_is_corrected() {
         let cluster = ClusterUuid(Uuid::from_u128(1));
         let ahead = NOW + 300 * DAY;
         let authority = CertificateAuthority::create(cluster, ahead).expect("a new authority");
@@ -428,6 +430,6 @@ mod tests {
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let accepted = |seconds| accepts(&authority.trust(), node.chain(), at(seconds));
         assert!(accepted(NOW));
-        assert!(!accepted(ahead + 400 * DAY), "but not after its end");
+        assert!(!accepted(ahead + 400 * DAY), "but not after it expires");
     }
 }

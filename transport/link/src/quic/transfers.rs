@@ -21,9 +21,9 @@ impl Line {
     }
 
     /// Aborts the transfer. The peer receives `message`; local readers and writers get `reason`.
-    pub(super) fn end(&self, code: CloseCode, words: &str, reason: &str) {
+    pub(super) fn end(&self, code: CloseCode, message: &str, reason: &str) {
         self.ended.get_or_init(|| reason.to_owned());
-        self.connection.close(code.number(), words.as_bytes());
+        self.connection.close(code.number(), message.as_bytes());
     }
 
     /// The reason passed to [`Line::end`], if it was called.
@@ -44,26 +44,28 @@ struct Kept {
 
 impl Transfers {
     /// Registers a connection and returns the id with which to unregister it.
-    pub(super) fn keep(&self, line: Arc<Line>) -> u64 {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.last += 1;
-        let id = kept.last;
-        kept.lines.insert(id, line);
+    pub(super) fn keep(&self, connection: Arc<Line>) -> u64 {
+        let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        registry.last += 1;
+        let id = registry.last;
+        registry.lines.insert(id, connection);
         id
     }
 
     pub(super) fn forget(&self, id: u64) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(kept.lines.remove(&id));
+        let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(registry.lines.remove(&id));
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Line>> {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.lines.values().cloned().collect()
+        let registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        registry.lines.values().cloned().collect()
     }
 
     /// Aborts all transfers. Their readers and writers get an error with `reason`.
     pub(super) fn close(&self, reason: &str) {
-        self.all().iter().for_each(|line| line.end(CloseCode::BulkGivenUp, reason, reason));
+        for connection in self.all() {
+            connection.end(CloseCode::BulkGivenUp, reason, reason);
+        }
     }
 }

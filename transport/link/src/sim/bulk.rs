@@ -101,11 +101,11 @@ struct SimSink {
 }
 
 impl SimSink {
-    async fn put(&self, piece: impl FnOnce(Instant) -> Piece) -> Result<(), BulkError> {
+    async fn put(&self, make_item: impl FnOnce(Instant) -> Piece) -> Result<(), BulkError> {
         let latency = self.ends.clear().await?;
-        let place = self.queue.reserve().await;
-        let Ok(place) = place else { return Err(self.ends.given_up().await) };
-        place.send(piece(Instant::now() + latency));
+        let permit = self.queue.reserve().await;
+        let Ok(permit) = permit else { return Err(self.ends.given_up().await) };
+        permit.send(make_item(Instant::now() + latency));
         Ok(())
     }
 }
@@ -136,20 +136,20 @@ struct SimSource {
 impl BulkSource for SimSource {
     fn read(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, BulkError>> {
         async move {
-            let piece = loop {
+            let item = loop {
                 // A dead peer sends no notification, so poll the path.
-                let look = match self.ends.line() {
+                let poll_delay = match self.ends.line() {
                     Line::Clear { .. } => Duration::from_millis(100),
                     Line::Still { .. } => self.ends.clear().await?,
                     Line::Dead { reason } => return Err(cut(reason)),
                 };
                 tokio::select! {
                     biased;
-                    piece = self.queue.recv() => break piece,
-                    () = sleep(look) => {}
+                    item = self.queue.recv() => break item,
+                    () = sleep(poll_delay) => {}
                 }
             };
-            let (bytes, arrives) = match piece {
+            let (bytes, arrives) = match item {
                 Some(Piece::Chunk { bytes, arrives }) => (Some(bytes), arrives),
                 Some(Piece::End { arrives }) => (None, arrives),
                 None => return Err(self.ends.given_up().await),
@@ -164,15 +164,17 @@ impl BulkSource for SimSource {
 
 impl World {
     fn line(&mut self, here: BulkEnd, there: BulkEnd) -> Line {
-        let lives = |end: BulkEnd| {
-            self.ends.get(&end.node).is_some_and(|live| live.boot == end.boot && !live.closed)
+        let is_alive = |end: BulkEnd| {
+            self.ends
+                .get(&end.node)
+                .is_some_and(|process| process.boot == end.boot && !process.closed)
         };
-        if !lives(here) {
+        if !is_alive(here) {
             return Line::Dead { reason: "this process has ended" };
         }
         let again = self.config().latency_max.max(Duration::from_millis(10));
         // A dead peer looks the same as an unreachable one.
-        if !lives(there) || self.is_cut(Between::new(here.node, there.node)) {
+        if !is_alive(there) || self.is_cut(Between::new(here.node, there.node)) {
             Line::Still { again }
         } else {
             Line::Clear { latency: self.latency() }
@@ -191,11 +193,12 @@ pub(super) async fn open(
     let node = to.to_string();
     let unreachable =
         |reason: &str| BulkError::Unreachable { node: node.clone(), reason: reason.to_owned() };
-    let boot = network.with(|world, _| world.ends.get(&to).map(|end| end.boot));
+    let boot = network.with(|world, _| world.ends.get(&to).map(|process| process.boot));
     let there = BulkEnd { node: to, boot: boot.ok_or_else(|| unreachable("nobody answers"))? };
     let known = network.with(|world, _| {
-        let toward = world.ends.get(&here.node).and_then(|end| end.toward.get(&to));
-        toward.is_some_and(|toward| !toward.addrs.is_empty()) || world.is_up(here.node, to)
+        let peer_state = world.ends.get(&here.node).and_then(|process| process.toward.get(&to));
+        peer_state.is_some_and(|peer_state| !peer_state.addrs.is_empty())
+            || world.is_up(here.node, to)
     });
     if !known {
         return Err(unreachable("it is not known"));
@@ -209,32 +212,32 @@ pub(super) async fn open(
     let (sink, back_source) = mpsc::channel(SIM_BULK_CHUNKS_MAX);
     let admitted = network.with(|world, _| {
         let from = world.ends.get(&here.node)?.as_peer();
-        let end = world.ends.get(&to)?;
+        let process = world.ends.get(&to)?;
         // The process itself holds one reference.
-        let is_full = Arc::strong_count(&end.bulk_seat) > BULK_OPEN_MAX;
-        let admitted = end.acceptors.admit(&from, &open).and_then(|acceptor| {
+        let is_full = Arc::strong_count(&process.bulk_seat) > BULK_OPEN_MAX;
+        let admitted = process.acceptors.admit(&from, &open).and_then(|acceptor| {
             if is_full {
                 Err(BulkRefusal::Busy { open: BULK_OPEN_MAX })
             } else {
-                Ok((acceptor, end.bulk_seat.clone()))
+                Ok((acceptor, process.bulk_seat.clone()))
             }
         });
-        Some((admitted, from, end.bulk_limiter.clone()))
+        Some((admitted, from, process.bulk_limiter.clone()))
     });
     let Some((admitted, from, limiter)) = admitted else {
         return Err(unreachable("it ended just now"));
     };
-    let refused = |why| BulkError::Refused { node: node.clone(), why };
-    let (acceptor, seat) = admitted.map_err(refused)?;
+    let refused = |reason| BulkError::Refused { node: node.clone(), reason };
+    let (acceptor, permit) = admitted.map_err(refused)?;
     let their_ends = ends.reversed();
     let theirs = BulkStream::new(
         SimSink { ends: their_ends.clone(), queue: back_sink },
-        SimSource { ends: their_ends, queue: back_source, _seat: Some(seat) },
+        SimSource { ends: their_ends, queue: back_source, _seat: Some(permit) },
         limiter,
     );
     acceptor.accept(&from, open.header, theirs);
-    let ours =
-        network.with(|world, _| world.ends.get(&here.node).map(|end| end.bulk_limiter.clone()));
+    let ours = network
+        .with(|world, _| world.ends.get(&here.node).map(|process| process.bulk_limiter.clone()));
     let limiter = ours.ok_or_else(|| unreachable("this process has ended"))?;
     Ok(BulkStream::new(
         SimSink { ends: ends.clone(), queue: sink },

@@ -14,7 +14,7 @@ impl Dice {
     }
 
     /// Returns the next 64 random bits.
-    #[expect(clippy::should_implement_trait, reason = "it has no end")]
+    #[expect(clippy::should_implement_trait, reason = "the sequence never ends")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -41,8 +41,8 @@ impl Dice {
     }
 
     /// Returns a random element, or `None` if `items` is empty.
-    pub fn one_of<T: Copy>(&mut self, all: &[T]) -> Option<T> {
-        all.get(self.below(all.len())).copied()
+    pub fn one_of<T: Copy>(&mut self, items: &[T]) -> Option<T> {
+        items.get(self.below(items.len())).copied()
     }
 }
 
@@ -51,20 +51,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_means_the_same_for_ever() {
+    fn output_matches_the_reference_values() {
         // The published first outputs of SplitMix64 for this seed.
-        let mut dice = Dice::new(1_234_567);
-        assert_eq!(dice.next(), 6_457_827_717_110_365_317);
-        assert_eq!(dice.next(), 3_203_168_211_198_807_973);
+        let mut rng = Dice::new(1_234_567);
+        assert_eq!(rng.next(), 6_457_827_717_110_365_317);
+        assert_eq!(rng.next(), 3_203_168_211_198_807_973);
     }
 
     #[test]
-    fn a_range_is_kept() {
-        let mut dice = Dice::new(1);
+    fn between_covers_its_range_and_stays_within_it() {
+        let mut rng = Dice::new(1);
         let min = Duration::from_micros(10);
         let max = Duration::from_micros(12);
-        let drawn: Vec<_> = (0..200).map(|_| dice.between(min, max)).collect();
-        assert!(drawn.iter().all(|d| (min..=max).contains(d)));
+        let drawn: Vec<_> = (0..200).map(|_| rng.between(min, max)).collect();
+        assert!(drawn.iter().all(|duration| (min..=max).contains(duration)));
         assert!(drawn.contains(&min) && drawn.contains(&max));
     }
 }

@@ -120,15 +120,15 @@ impl End {
         now: Instant,
     ) -> Result<(), NotDelivered> {
         self.drop_expired(to, now);
-        let toward = self.toward.entry(to).or_default();
+        let peer_state = self.toward.entry(to).or_default();
         let cost = queued.envelope.cost_bytes();
-        let is_full = toward.queue.len() >= SEND_QUEUE_MESSAGES_MAX
-            || toward.queue_bytes + cost > SEND_QUEUE_BYTES_MAX;
+        let is_full = peer_state.queue.len() >= SEND_QUEUE_MESSAGES_MAX
+            || peer_state.queue_bytes + cost > SEND_QUEUE_BYTES_MAX;
         if is_full {
             return Err(NotDelivered::MailboxFull(format!("the link to node {to}")));
         }
-        toward.queue_bytes += cost;
-        toward.queue.push_back(queued);
+        peer_state.queue_bytes += cost;
+        peer_state.queue.push_back(queued);
         Ok(())
     }
 
@@ -152,10 +152,10 @@ impl End {
 
     /// Takes the next message for `to`, skipping withdrawn asks, and marks it as sent.
     pub(super) fn pop(&mut self, to: NodeId, connection: u64) -> Option<Queued> {
-        let toward = self.toward.get_mut(&to)?;
+        let peer_state = self.toward.get_mut(&to)?;
         loop {
-            let queued = toward.queue.pop_front()?;
-            toward.queue_bytes -= queued.envelope.cost_bytes();
+            let queued = peer_state.queue.pop_front()?;
+            peer_state.queue_bytes -= queued.envelope.cost_bytes();
             let Some(id) = queued.ask else { return Some(queued) };
             let Some(ask) = self.asks.get_mut(&id) else { continue };
             ask.sent = Some(connection);
@@ -168,26 +168,26 @@ impl End {
 
     /// Discards expired messages and abandoned asks.
     pub(super) fn drop_expired(&mut self, to: NodeId, now: Instant) {
-        let Some(toward) = self.toward.get_mut(&to) else { return };
+        let Some(peer_state) = self.toward.get_mut(&to) else { return };
         let asks = &self.asks;
-        let mut freed = 0;
-        toward.queue.retain(|queued| {
+        let mut freed_bytes = 0;
+        peer_state.queue.retain(|queued| {
             let withdrawn = queued.ask.is_some_and(|id| !asks.contains_key(&id));
             let keep = queued.deadline > now && !withdrawn;
-            freed += if keep { 0 } else { queued.envelope.cost_bytes() };
+            freed_bytes += if keep { 0 } else { queued.envelope.cost_bytes() };
             keep
         });
-        toward.queue_bytes -= freed;
+        peer_state.queue_bytes -= freed_bytes;
         self.asks.retain(|_, ask| ask.reply.is_some() || ask.deadline > now);
     }
 
     /// Whether a connection to `to` is needed.
     pub(super) fn wants(&self, to: NodeId, now: Instant) -> bool {
         !self.closed
-            && self.toward.get(&to).is_some_and(|toward| {
-                !toward.addrs.is_empty()
-                    && (!toward.queue.is_empty()
-                        || toward.probe_until.is_some_and(|until| now < until))
+            && self.toward.get(&to).is_some_and(|peer_state| {
+                !peer_state.addrs.is_empty()
+                    && (!peer_state.queue.is_empty()
+                        || peer_state.probe_until.is_some_and(|until| now < until))
             })
     }
 
@@ -215,9 +215,9 @@ impl End {
 
     /// Fails all pending asks to the peer `to`, or to every peer if `to` is `None`.
     pub(super) fn stop_asks(&mut self, to: Option<NodeId>, reason: &str) {
-        let concerned = |ask: &PendingAsk| to.is_none_or(|to| ask.to == to);
+        let is_affected = |ask: &PendingAsk| to.is_none_or(|to| ask.to == to);
         let ids: Vec<u64> =
-            self.asks.iter().filter(|(_, ask)| concerned(ask)).map(|(id, _)| *id).collect();
+            self.asks.iter().filter(|(_, ask)| is_affected(ask)).map(|(id, _)| *id).collect();
         for ask in ids.into_iter().filter_map(|id| self.asks.remove(&id)) {
             let outcome = match ask.sent {
                 None => NotDelivered::Stopped(reason.to_owned()).into(),

@@ -41,18 +41,21 @@ impl SimLink {
     }
 
     /// Runs `action` on the world if this boot is still alive.
-    fn alive<T>(&self, work: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
+    fn alive<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
         let node = self.node;
         let boot = self.boot;
         self.network.with(|world, now| {
-            let lives = world.ends.get(&node).is_some_and(|end| end.boot == boot && !end.closed);
-            lives.then(|| work(world, now))
+            let is_alive = world
+                .ends
+                .get(&node)
+                .is_some_and(|process| process.boot == boot && !process.closed);
+            is_alive.then(|| action(world, now))
         })
     }
 
-    fn with_end<T>(&self, work: impl FnOnce(&mut End) -> T) -> Option<T> {
+    fn with_end<T>(&self, action: impl FnOnce(&mut End) -> T) -> Option<T> {
         let node = self.node;
-        self.alive(|world, _| world.ends.get_mut(&node).map(work)).flatten()
+        self.alive(|world, _| world.ends.get_mut(&node).map(action)).flatten()
     }
 
     /// Queues a message. `begin` registers the pending ask, if the message is an ask.
@@ -73,22 +76,22 @@ impl SimLink {
             let known = world
                 .ends
                 .get(&from)
-                .and_then(|end| end.toward.get(&to))
-                .is_some_and(|toward| !toward.addrs.is_empty());
+                .and_then(|process| process.toward.get(&to))
+                .is_some_and(|peer_state| !peer_state.addrs.is_empty());
             if to == from || !(known || is_up) {
                 let reason = "it is not known and not connected".to_owned();
                 return Err(NotDelivered::Unreachable { node: to.to_string(), reason });
             }
-            let (ask, begun) = begin(world, now)?;
+            let (ask, output) = begin(world, now)?;
             let deadline = deadline_of(&envelope, now);
-            let end = world.ends.get_mut(&from).expect("checked to be alive");
-            end.enqueue(to, Queued { ask, lane, envelope, deadline }, now)?;
+            let process = world.ends.get_mut(&from).expect("checked to be alive");
+            process.enqueue(to, Queued { ask, lane, envelope, deadline }, now)?;
             if is_up {
                 world.flush(from, to, now)
             } else {
                 world.ensure_dialing(from, to, now)
             }
-            Ok(begun)
+            Ok(output)
         };
         let stopped = || NotDelivered::Stopped("the link is closed".to_owned());
         self.alive(queue).ok_or_else(stopped)?
@@ -107,8 +110,8 @@ impl Link for SimLink {
     fn know(&self, node: NodeId, addrs: Vec<SocketAddr>) {
         let from = self.node;
         self.alive(|world, _| {
-            if let Some(end) = world.ends.get_mut(&from) {
-                end.toward.entry(node).or_default().addrs = addrs;
+            if let Some(process) = world.ends.get_mut(&from) {
+                process.toward.entry(node).or_default().addrs = addrs;
             }
         });
     }
@@ -125,18 +128,18 @@ impl Link for SimLink {
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, AskResult> {
         let from = self.node;
         let timeout_ms = envelope.deadline_ms;
-        let begun = self.enqueue(to, envelope, |world, now| {
+        let queued = self.enqueue(to, envelope, |world, now| {
             let deadline = now + Duration::from_millis(u64::from(timeout_ms));
-            let end = world.ends.get_mut(&from).expect("checked to be alive");
-            let (id, outcome) = end.begin_ask(to, deadline)?;
+            let process = world.ends.get_mut(&from).expect("checked to be alive");
+            let (id, outcome) = process.begin_ask(to, deadline)?;
             Ok((Some(id), (id, outcome, deadline)))
         });
-        match begun {
+        match queued {
             Ok((id, outcome, deadline)) => {
                 let book = Arc::new(self.clone());
                 WaitingAsk { book, id, outcome, deadline }.outcome().boxed()
             }
-            Err(refusal) => std::future::ready(Err(refusal.into())).boxed(),
+            Err(error) => std::future::ready(Err(error.into())).boxed(),
         }
     }
 
@@ -164,14 +167,14 @@ impl Link for SimLink {
     }
 
     fn accept_bulk(&self, kind: &str, acceptor: Arc<dyn BulkAcceptor>) {
-        let acceptors = self.with_end(|end| end.acceptors.clone());
+        let acceptors = self.with_end(|process| process.acceptors.clone());
         if let Some(acceptors) = acceptors {
             acceptors.set(kind, acceptor);
         }
     }
 
     fn set_bulk_rate(&self, rate: BulkRate) {
-        self.with_end(|end| end.bulk_limiter.set(rate));
+        self.with_end(|process| process.bulk_limiter.set(rate));
     }
 
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()> {
@@ -180,9 +183,9 @@ impl Link for SimLink {
             let peers: Vec<NodeId> = world.peers(node).iter().map(|peer| peer.node).collect();
             let goodbye = |to| world.close(node, to, Farewell::Goodbye, now);
             let arrived = peers.into_iter().filter_map(goodbye).max().unwrap_or(now);
-            if let Some(end) = world.ends.get_mut(&node) {
-                end.stop_asks(None, "the link is closing");
-                end.closed = true;
+            if let Some(process) = world.ends.get_mut(&node) {
+                process.stop_asks(None, "the link is closing");
+                process.closed = true;
             }
             // Allow time for the acknowledgement to come back.
             (arrived + world.config().latency_max).min(now + grace)
@@ -203,7 +206,7 @@ impl AskBook for SimLink {
         let node = self.node;
         let boot = self.boot;
         self.network.with(|world, _| match world.ends.get_mut(&node) {
-            Some(end) if end.boot == boot => end.at_deadline(id),
+            Some(process) if process.boot == boot => process.at_deadline(id),
             _ => AtDeadline::Sent,
         })
     }
@@ -212,8 +215,9 @@ impl AskBook for SimLink {
         let node = self.node;
         let boot = self.boot;
         self.network.with(|world, _| {
-            if let Some(end) = world.ends.get_mut(&node).filter(|end| end.boot == boot) {
-                end.abandon(id);
+            if let Some(process) = world.ends.get_mut(&node).filter(|process| process.boot == boot)
+            {
+                process.abandon(id);
             }
         });
     }

@@ -106,9 +106,9 @@ impl SimNetwork {
         inbound: Arc<dyn Inbound>,
     ) -> SimLink {
         let events = self.with(|world, now| {
-            let end = End::new(node, boot, role, world.addr(node), inbound);
-            let events = end.events.clone();
-            world.start(end, now);
+            let process = End::new(node, boot, role, world.addr(node), inbound);
+            let events = process.events.clone();
+            world.start(process, now);
             events
         });
         SimLink::new(self.clone(), node, boot, events)
@@ -171,20 +171,20 @@ impl SimNetwork {
     /// Removes a process that has finished its graceful shutdown.
     fn end(&self, node: NodeId, boot: BootId) {
         self.with(|world, now| {
-            if world.ends.get(&node).is_some_and(|end| end.boot == boot) {
+            if world.ends.get(&node).is_some_and(|process| process.boot == boot) {
                 world.crash(node, now);
             }
         });
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut World, Instant) -> T) -> T {
+    fn with<T>(&self, action: impl FnOnce(&mut World, Instant) -> T) -> T {
         let mut world = self.0.world.lock().unwrap_or_else(PoisonError::into_inner);
         let before = world.next();
-        let done = work(&mut world, Instant::now());
+        let result = action(&mut world, Instant::now());
         if world.next() != before {
             self.0.changed.notify_one();
         }
-        done
+        result
     }
 }
 
@@ -196,15 +196,15 @@ struct SimAsk {
 }
 
 impl SimAsk {
-    fn new(network: &SimNetwork, back: Back) -> (Self, oneshot::Receiver<()>) {
-        let (tell, answered) = oneshot::channel();
+    fn new(network: &SimNetwork, route: Back) -> (Self, oneshot::Receiver<()>) {
+        let (answered_tx, answered) = oneshot::channel();
         let network = Arc::downgrade(&network.0);
-        let back = Mutex::new(Some((back, tell)));
-        (Self { stage: Stage::default(), network, back }, answered)
+        let route = Mutex::new(Some((route, answered_tx)));
+        (Self { stage: Stage::default(), network, back: route }, answered)
     }
 
     fn take(&self) -> Option<Back> {
-        self.back.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(back, _)| back)
+        self.back.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(route, _)| route)
     }
 }
 
@@ -214,13 +214,13 @@ impl WayBack for SimAsk {
     }
 
     fn put(&self, result: Result<Bytes, AskError>) {
-        let Some(back) = self.take() else { return };
+        let Some(route) = self.take() else { return };
         // A dead process sends nothing, not even the error for a dropped answer.
-        if back.life.is_cancelled() {
+        if route.life.is_cancelled() {
             return;
         }
         if let Some(network) = self.network.upgrade().map(SimNetwork) {
-            network.with(|world, now| world.reply(back, result, now));
+            network.with(|world, now| world.reply(route, result, now));
         }
     }
 
@@ -266,14 +266,14 @@ fn make_call(network: &SimNetwork, call: Call) {
                 tracing::debug!(peer = %from.node, %to, %message, %reason, "tell not accepted");
             }
         }
-        Call::Ask { inbound, from, envelope, back } => {
+        Call::Ask { inbound, from, envelope, back: route } => {
             let deadline = deadline_of(&envelope, Instant::now());
-            let life = back.life.clone();
-            let (ask, answered) = SimAsk::new(network, back);
+            let life = route.life.clone();
+            let (ask, answered) = SimAsk::new(network, route);
             let ask = Arc::new(ask);
             inbound.ask(&from, envelope, Answer::new(ask.clone()));
             drop(tokio::spawn(async move {
-                let until_late = async {
+                let enforce_deadline = async {
                     sleep_until(deadline).await;
                     expire(ask.as_ref());
                     sleep_until(deadline + ASK_GRACE).await;
@@ -284,7 +284,7 @@ fn make_call(network: &SimNetwork, call: Call) {
                     () = life.cancelled() => {}
                     // The ask was answered or silenced, so the deadline no longer matters.
                     _ = answered => {}
-                    () = until_late => {}
+                    () = enforce_deadline => {}
                 }
             }));
         }

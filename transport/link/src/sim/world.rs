@@ -191,8 +191,8 @@ impl World {
                 self.connected(between, connection, side, now);
             }
             Entry::Arrive(flight) => return Some(self.arrive(flight, now)),
-            Entry::Lost { between, connection, side, why } => {
-                self.lost(between, connection, side, why, now);
+            Entry::Lost { between, connection, side, why: cause } => {
+                self.lost(between, connection, side, cause, now);
             }
         }
         Some(None)
@@ -252,12 +252,12 @@ impl World {
         *self.addrs.entry(node).or_insert(SocketAddr::from(([10, 0, high, low], 1811)))
     }
 
-    pub(super) fn start(&mut self, end: End, now: Instant) {
-        let node = end.node;
+    pub(super) fn start(&mut self, process: End, now: Instant) {
+        let node = process.node;
         self.crash(node, now);
         self.note(now, node, node, TraceKind::Started);
-        self.pictures.insert(node, end.as_peer());
-        self.ends.insert(node, end);
+        self.pictures.insert(node, process.as_peer());
+        self.ends.insert(node, process);
         // Peers still connected to the previous boot get a reset at their next keep-alive.
         for (between, connection) in self.connections_of(node) {
             if self.cut_number(between).is_none() {
@@ -269,15 +269,15 @@ impl World {
     }
 
     pub(super) fn certify(&mut self, node: NodeId, certificate: ShownCertificate) {
-        let Some(end) = self.ends.get_mut(&node) else { return };
-        end.certificate = certificate;
-        self.pictures.insert(node, end.as_peer());
+        let Some(process) = self.ends.get_mut(&node) else { return };
+        process.certificate = certificate;
+        self.pictures.insert(node, process.as_peer());
     }
 
     pub(super) fn crash(&mut self, node: NodeId, now: Instant) {
-        let Some(mut end) = self.ends.remove(&node) else { return };
-        end.life.cancel();
-        end.stop_asks(None, "the process was killed");
+        let Some(mut process) = self.ends.remove(&node) else { return };
+        process.life.cancel();
+        process.stop_asks(None, "the process was killed");
         self.note(now, node, node, TraceKind::Crashed);
         for (between, connection) in self.connections_of(node) {
             let at = now + self.config.silence + self.keep_alive();
@@ -288,8 +288,11 @@ impl World {
     }
 
     fn connections_of(&self, node: NodeId) -> Vec<(Between, u64)> {
-        let concerned = |between: &Between| between.0.contains(&node);
-        self.connections.iter().filter(|(b, _)| concerned(b)).map(|(b, c)| (*b, c.id)).collect()
+        self.connections
+            .iter()
+            .filter(|(between, _)| between.0.contains(&node))
+            .map(|(between, connection)| (*between, connection.id))
+            .collect()
     }
 
     pub(super) fn is_up(&self, from: NodeId, to: NodeId) -> bool {
@@ -371,15 +374,17 @@ impl World {
     /// Schedules the idle timeouts for a partition. A side that receives nothing times out first;
     /// the other side then stops receiving and times out as well.
     fn expect_silence(&mut self, between: Between, now: Instant) {
-        let Some(connection) = self.connections.get(&between).map(|c| c.id) else { return };
+        let Some(connection) = self.connections.get(&between).map(|current| current.id) else {
+            return;
+        };
         let Some(Cut { number, lost }) = self.cut_between(between) else { return };
         for side in 0..2 {
             let mut at = now + self.config.silence + self.keep_alive();
             if !lost[1 - side] {
                 at += self.config.silence + self.keep_alive();
             }
-            let why = Why::Cut { number };
-            self.enter(at, Entry::Lost { between, connection, side, why });
+            let cause = Why::Cut { number };
+            self.enter(at, Entry::Lost { between, connection, side, why: cause });
         }
     }
 
@@ -398,7 +403,7 @@ impl World {
         for flight in std::mem::take(&mut connection.stalled) {
             // A dead process does not retransmit.
             let from = between.0[flight.from];
-            if self.ends.get(&from).is_some_and(|end| end.boot == boots[flight.from]) {
+            if self.ends.get(&from).is_some_and(|process| process.boot == boots[flight.from]) {
                 self.send(flight, now);
             }
         }
@@ -419,8 +424,12 @@ impl World {
         if !self.is_up(from, to) {
             return;
         }
-        let Some(connection) = self.connections.get(&between).map(|c| c.id) else { return };
-        while let Some(queued) = self.ends.get_mut(&from).and_then(|end| end.pop(to, connection)) {
+        let Some(connection) = self.connections.get(&between).map(|current| current.id) else {
+            return;
+        };
+        while let Some(queued) =
+            self.ends.get_mut(&from).and_then(|process| process.pop(to, connection))
+        {
             let mut envelope = queued.envelope;
             envelope.deadline_ms = remaining_ms(queued.deadline, now);
             let load = match queued.ask {
@@ -432,13 +441,13 @@ impl World {
     }
 
     fn send(&mut self, flight: Flight, now: Instant) {
-        let mut takes = self.latency();
+        let mut delay = self.latency();
         let from = flight.between.0[flight.from];
         let to = flight.between.0[1 - flight.from];
         let mut losses = 0;
         while losses < LOSSES_IN_A_ROW_MAX && self.dice.hits(self.config.loss_per_mille) {
             losses += 1;
-            takes += self.config.latency_max * 2;
+            delay += self.config.latency_max * 2;
             self.note(now, from, to, TraceKind::Retransmitted);
         }
         if self.dice.hits(self.config.duplicate_per_mille) {
@@ -446,7 +455,7 @@ impl World {
         }
         let Some(connection) = self.connections.get_mut(&flight.between) else { return };
         let last = &mut connection.arrivals[flight.from][flight.lane.index()];
-        *last = (now + takes).max(*last);
+        *last = (now + delay).max(*last);
         let at = *last;
         self.enter(at, Entry::Arrive(flight));
     }
@@ -455,10 +464,13 @@ impl World {
         let from = flight.between.0[flight.from];
         let to = flight.between.0[1 - flight.from];
         let is_lost = self.cut_between(flight.between).is_some_and(|cut| cut.lost[flight.from]);
-        let current =
-            self.connections.get_mut(&flight.between).filter(|c| c.id == flight.connection);
+        let current = self
+            .connections
+            .get_mut(&flight.between)
+            .filter(|connection| connection.id == flight.connection);
         let side = 1 - flight.from;
-        let Some(connection) = current.filter(|c| c.sides[side] == Side::Up) else {
+        let Some(connection) = current.filter(|connection| connection.sides[side] == Side::Up)
+        else {
             self.note(now, from, to, TraceKind::Dropped);
             return None;
         };
@@ -486,8 +498,8 @@ impl World {
             Load::Reply(_, result) => {
                 (TraceKind::Reply, String::new(), result.as_ref().map_or(0, bytes::Bytes::len))
             }
-            Load::Close(word) => {
-                let (certainty, reason) = match word {
+            Load::Close(close_reason) => {
+                let (certainty, reason) = match close_reason {
                     Farewell::Goodbye => (Certainty::Gone, "it disconnected normally"),
                     Farewell::Forgotten => (Certainty::Silent, "it forgot this node"),
                 };
@@ -497,17 +509,17 @@ impl World {
         };
         self.note_message(now, from, to, kind, &message, bytes);
         let peer = self.peer_of(from, from_boot);
-        let end = self.ends.get_mut(&to)?;
-        let inbound = end.inbound.clone();
+        let process = self.ends.get_mut(&to)?;
+        let inbound = process.inbound.clone();
         match load {
             Load::Tell(envelope) => Some(Call::Tell { inbound, from: peer?, envelope }),
             Load::Ask(id, envelope) => {
-                let life = end.life.clone();
-                let back = Back { between, connection, side, lane, id, life };
-                Some(Call::Ask { inbound, from: peer?, envelope, back })
+                let life = process.life.clone();
+                let route = Back { between, connection, side, lane, id, life };
+                Some(Call::Ask { inbound, from: peer?, envelope, back: route })
             }
             Load::Reply(id, result) => {
-                end.complete(connection, id, result);
+                process.complete(connection, id, result);
                 None
             }
             Load::Close(_) => None,
@@ -516,14 +528,15 @@ impl World {
 
     /// The [`Peer`] for a boot of a node, whether or not that boot is still alive.
     fn peer_of(&self, node: NodeId, boot: BootId) -> Option<Peer> {
-        self.pictures.get(&node).map(|picture| Peer { boot, ..picture.clone() })
+        self.pictures.get(&node).map(|peer| Peer { boot, ..peer.clone() })
     }
 
     /// Sends a handler's reply.
-    pub(super) fn reply(&mut self, back: Back, result: AskResult, now: Instant) {
-        let current = self.connections.get(&back.between);
-        let is_up =
-            current.is_some_and(|c| c.id == back.connection && c.sides[back.side] == Side::Up);
+    pub(super) fn reply(&mut self, route: Back, result: AskResult, now: Instant) {
+        let current = self.connections.get(&route.between);
+        let is_up = current.is_some_and(|connection| {
+            connection.id == route.connection && connection.sides[route.side] == Side::Up
+        });
         if !is_up {
             return;
         }
@@ -534,7 +547,7 @@ impl World {
             }
             other => other,
         };
-        let Back { between, connection, side, lane, id, .. } = back;
+        let Back { between, connection, side, lane, id, .. } = route;
         let load = Load::Reply(id, result);
         self.send(Flight { between, connection, from: side, lane, load }, now);
     }

@@ -34,15 +34,15 @@ async fn simulated() -> ([SimLink; 2], [BulkStream; 2]) {
     let start = |node: NodeId| network.start(node, Role::Node, BootId(node.0), Recorder::new());
     let links = ids.map(start);
     links[0].know(ids[1], vec![network.addr(ids[1])]);
-    let mut taken: Taken = take_transfers(&links[1], "volume", Access::Peer);
+    let mut incoming: Taken = take_transfers(&links[1], "volume", Access::Peer);
     let open = BulkOpen { kind: "volume".into(), header: Bytes::new() };
     let ours = links[0].open_bulk(ids[1], open).await.expect("it is taken");
-    let (.., theirs) = taken.recv().await.expect("it came");
+    let (.., theirs) = incoming.recv().await.expect("it came");
     (links, [ours, theirs])
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_to_whom_nothing_comes_gives_up() {
+async fn reader_times_out_without_data() {
     let (_links, [mut ours, mut theirs]) = simulated().await;
     let start = Instant::now();
     assert_eq!(theirs.reader.read().await, Err(idle()));
@@ -53,18 +53,18 @@ async fn a_reader_to_whom_nothing_comes_gives_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_from_whom_nothing_is_taken_gives_up() {
+async fn writer_times_out_if_the_peer_does_not_read() {
     let (_links, [mut ours, theirs]) = simulated().await;
     let start = Instant::now();
     let written = ours.writer.write(vec![0; FLOOD_BYTES].into()).await;
     assert_eq!(written, Err(idle()));
     assert!(start.elapsed() >= IDLE, "{:?}", start.elapsed());
-    assert_eq!(ours.writer.finish().await, Err(idle()), "nor is its end taken");
+    assert_eq!(ours.writer.finish().await, Err(idle()), "finishing times out as well");
     drop(theirs);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_that_moves_now_and_then_is_not_idle() {
+async fn slow_transfer_does_not_time_out() {
     let (_links, [mut ours, mut theirs]) = simulated().await;
     let send = async {
         for n in 0..5 {
@@ -74,32 +74,36 @@ async fn a_transfer_that_moves_now_and_then_is_not_idle() {
         ours.writer.finish().await
     };
     let receive = async {
-        let mut came = Vec::new();
+        let mut received = Vec::new();
         while let Some(bytes) = theirs.reader.read().await? {
-            came.extend_from_slice(&bytes);
+            received.extend_from_slice(&bytes);
         }
-        Ok::<_, BulkError>(came)
+        Ok::<_, BulkError>(received)
     };
-    let (sent, came) = tokio::join!(send, receive);
-    assert_eq!((sent, came), (Ok(()), Ok(vec![0, 1, 2, 3, 4])));
+    let (sent, received) = tokio::join!(send, receive);
+    assert_eq!((sent, received), (Ok(()), Ok(vec![0, 1, 2, 3, 4])));
 }
 
 #[tokio::test]
-async fn who_is_refused_and_stays_is_closed_when_it_has_heard_why() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
+async fn refused_opener_is_disconnected_once_it_has_read_the_refusal() {
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicRig::node_id(1))));
     // How long the link waits for an opener that does not read the refusal. A busy machine can be
     // that slow anyway, so the test retries.
     let linger = Duration::from_secs(5);
-    let begun = Instant::now();
+    let test_start = Instant::now();
     loop {
         let start = Instant::now();
         refused_and_closed(&endpoint, ours.local_addr()).await;
         if start.elapsed() < linger {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "its place is always held for {:?}", start.elapsed());
+        assert!(
+            test_start.elapsed() < PATIENCE,
+            "its slot is always held for {:?}",
+            start.elapsed()
+        );
     }
 }
 
@@ -118,15 +122,17 @@ async fn refused_and_closed(endpoint: &quinn::Endpoint, addr: SocketAddr) {
 
 /// Runs `work` while `socket` relays packets between two addresses.
 async fn connected<T>(
-    (cable, [a, b]): (&UdpSocket, [SocketAddr; 2]),
+    socket: &UdpSocket,
+    addrs: [SocketAddr; 2],
     work: impl Future<Output = T>,
 ) -> T {
+    let [a, b] = addrs;
     let relay = async {
         let mut packet = vec![0; 64 * 1024];
         loop {
-            let (n_bytes, from) = cable.recv_from(&mut packet).await.expect("receives");
+            let (n_bytes, from) = socket.recv_from(&mut packet).await.expect("receives");
             let to = if from == a { b } else { a };
-            cable.send_to(&packet[..n_bytes], to).await.expect("sends");
+            socket.send_to(&packet[..n_bytes], to).await.expect("sends");
         }
     };
     tokio::select! {
@@ -137,25 +143,25 @@ async fn connected<T>(
 }
 
 #[tokio::test]
-async fn a_transfer_outlasts_a_pause_in_which_its_peer_counts_as_silent() {
-    let rig = QuicRig::new();
+async fn transfer_survives_a_pause_that_marks_its_peer_silent() {
+    let fixture = QuicRig::new();
     let peer = QuicRig::node_id(1);
-    let [a, b] = [0, 1].map(|n| rig.start_node(n, Recorder::new()));
+    let [a, b] = [0, 1].map(|n| fixture.start_node(n, Recorder::new()));
     let socket = UdpSocket::bind(loopback(0)).await.expect("binds");
-    let cable = (&socket, [a.local_addr(), b.local_addr()]);
+    let addrs = [a.local_addr(), b.local_addr()];
     a.know(peer, vec![socket.local_addr().expect("bound")]);
-    let mut taken = take_transfers(&*b, "volume", Access::Peer);
+    let mut incoming = take_transfers(&*b, "volume", Access::Peer);
     let open = async {
         a.ask(peer, envelope("/echo", "x", ASK_DEADLINE_MS)).await.expect("connects");
         a.open_bulk(peer, BulkOpen { kind: "volume".into(), header: Bytes::new() }).await
     };
-    let mut ours = connected(cable, open).await.expect("it is taken");
-    let (.., mut theirs) = taken.recv().await.expect("it came");
+    let mut ours = connected(&socket, addrs, open).await.expect("it is accepted");
+    let (.., mut theirs) = incoming.recv().await.expect("it came");
 
     await_event(&mut a.events(), "silence", |event| matches!(event, PeerEvent::Down { .. })).await;
     a.ask(peer, envelope("/echo", "x", 2000)).await.expect_err("the pause goes on");
 
     ours.writer.write(Bytes::from_static(b"later")).await.expect("it takes it");
-    let read = connected(cable, theirs.reader.read()).await;
+    let read = connected(&socket, addrs, theirs.reader.read()).await;
     assert_eq!(read, Ok(Some(Bytes::from_static(b"later"))));
 }

@@ -15,25 +15,25 @@ use uuid::Uuid;
 use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, raw};
 
 /// Starts node 0 with the given limits.
-fn limited(rig: &QuicRig, limits: PeerLimits) -> QuicLink {
-    let credentials = rig.issue(Role::Node, QuicRig::node_id(0));
-    let config = QuicConfig { limits, ..rig.config(credentials, Recorder::new()) };
+fn limited(fixture: &QuicRig, limits: PeerLimits) -> QuicLink {
+    let credentials = fixture.issue(Role::Node, QuicRig::node_id(0));
+    let config = QuicConfig { limits, ..fixture.config(credentials, Recorder::new()) };
     QuicLink::start(config).expect("starts")
 }
 
-fn operator(rig: &QuicRig, role: Role, id: u128) -> Credentials {
-    rig.issue(role, NodeId(Uuid::from_u128(id)))
+fn operator(fixture: &QuicRig, role: Role, id: u128) -> Credentials {
+    fixture.issue(role, NodeId(Uuid::from_u128(id)))
 }
 
 /// Connects a new client, as a joiner if `credentials` is `None`. Fails with the peer's reason.
 async fn command(
-    rig: &QuicRig,
+    fixture: &QuicRig,
     to: &QuicLink,
     credentials: Option<&Credentials>,
 ) -> Result<QuicLink, String> {
     let identity = match credentials {
         Some(credentials) => LinkIdentity::certified(credentials.clone()),
-        None => LinkIdentity::Joiner { authority: rig.authority.fingerprint() },
+        None => LinkIdentity::Joiner { authority: fixture.authority.fingerprint() },
     };
     let link = QuicLink::client(identity, new_boot(), Recorder::new()).expect("starts");
     loop {
@@ -41,19 +41,19 @@ async fn command(
             Ok(_) => return Ok(link),
             Err(DialError::Hello { reason, .. }) => return Err(reason),
             // A busy machine may exceed the dial timeout.
-            Err(late) => assert!(matches!(late, DialError::Timeout { .. }), "{late}"),
+            Err(error) => assert!(matches!(error, DialError::Timeout { .. }), "{error}"),
         }
     }
 }
 
 #[tokio::test]
-async fn unfinished_connections_keep_out_no_node() {
+async fn half_open_connections_do_not_lock_out_a_node() {
     let endpoint = raw::dialer(None);
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
-        let rig = QuicRig::new();
-        let ours = limited(&rig, PeerLimits { handshakes: 12, ..PeerLimits::default() });
-        let node = rig.start_node(1, Recorder::new());
+        let fixture = QuicRig::new();
+        let ours = limited(&fixture, PeerLimits { handshakes: 12, ..PeerLimits::default() });
+        let node = fixture.start_node(1, Recorder::new());
         ours.know(node.this_node(), vec![node.local_addr()]);
         node.know(ours.this_node(), vec![ours.local_addr()]);
         // These never send a hello. The ones beyond this machine's share wait for a slot.
@@ -66,14 +66,14 @@ async fn unfinished_connections_keep_out_no_node() {
             return;
         }
         // On a busy machine, the half-open connections may have timed out first. Try again.
-        assert!(begun.elapsed() < PATIENCE, "it always has to wait for them");
+        assert!(start.elapsed() < PATIENCE, "it always has to wait for them");
     }
 }
 
 #[tokio::test]
-async fn who_found_no_place_gets_the_next_one_without_asking_again() {
-    let rig = QuicRig::new();
-    let ours = limited(&rig, PeerLimits { handshakes: 3, ..PeerLimits::default() });
+async fn waiting_peer_gets_the_next_free_slot_without_redialing() {
+    let fixture = QuicRig::new();
+    let ours = limited(&fixture, PeerLimits { handshakes: 3, ..PeerLimits::default() });
     let endpoint = raw::dialer(None);
     let first = raw::connect(&endpoint, ours.local_addr()).await;
     let second = raw::connect(&endpoint, ours.local_addr());
@@ -82,74 +82,74 @@ async fn who_found_no_place_gets_the_next_one_without_asking_again() {
 }
 
 #[tokio::test]
-async fn a_readers_certificate_keeps_out_no_other_reader_and_no_administrator() {
-    let rig = QuicRig::new();
-    let ours = limited(&rig, PeerLimits { viewers: 4, ..PeerLimits::default() });
-    let greedy = operator(&rig, Role::Reader, 1);
+async fn one_reader_cannot_lock_out_other_readers_or_administrators() {
+    let fixture = QuicRig::new();
+    let ours = limited(&fixture, PeerLimits { viewers: 4, ..PeerLimits::default() });
+    let greedy = operator(&fixture, Role::Reader, 1);
     let mut held = Vec::new();
     let refused = loop {
-        match command(&rig, &ours, Some(&greedy)).await {
+        match command(&fixture, &ours, Some(&greedy)).await {
             Ok(link) => held.push(link),
             Err(reason) => break reason,
         }
     };
     assert_eq!((held.len(), refused.contains("too many")), (2, true), "{refused}");
     for (role, id) in [(Role::Reader, 2), (Role::Admin, 3)] {
-        let other = command(&rig, &ours, Some(&operator(&rig, role, id))).await;
+        let other = command(&fixture, &ours, Some(&operator(&fixture, role, id))).await;
         held.push(other.unwrap_or_else(|reason| panic!("{role}: {reason}")));
     }
 }
 
 #[tokio::test]
-async fn joiners_keep_out_no_operator() {
-    let rig = QuicRig::new();
-    let ours = limited(&rig, PeerLimits { joiners: 6, ..PeerLimits::default() });
+async fn joiners_cannot_lock_out_operators() {
+    let fixture = QuicRig::new();
+    let ours = limited(&fixture, PeerLimits { joiners: 6, ..PeerLimits::default() });
     let mut held = Vec::new();
-    while let Ok(link) = command(&rig, &ours, None).await {
+    while let Ok(link) = command(&fixture, &ours, None).await {
         held.push(link);
     }
     assert_eq!(held.len(), 2, "the share of one address");
-    command(&rig, &ours, Some(&operator(&rig, Role::Reader, 1))).await.expect("gets in");
+    command(&fixture, &ours, Some(&operator(&fixture, Role::Reader, 1))).await.expect("gets in");
 }
 
 #[tokio::test]
-async fn a_revoked_certificate_is_closed_at_once_and_holds_no_place() {
-    let mut rig = QuicRig::new();
-    let ours = limited(&rig, PeerLimits { viewers: 2, ..PeerLimits::default() });
-    let stolen = operator(&rig, Role::Reader, 1);
-    let admin = operator(&rig, Role::Admin, 2);
-    let thief = command(&rig, &ours, Some(&stolen)).await.expect("gets in");
-    let _admin = command(&rig, &ours, Some(&admin)).await.expect("gets in");
+async fn revoked_certificate_is_disconnected_and_frees_its_slot() {
+    let mut fixture = QuicRig::new();
+    let ours = limited(&fixture, PeerLimits { viewers: 2, ..PeerLimits::default() });
+    let stolen = operator(&fixture, Role::Reader, 1);
+    let admin = operator(&fixture, Role::Admin, 2);
+    let thief = command(&fixture, &ours, Some(&stolen)).await.expect("gets in");
+    let _admin = command(&fixture, &ours, Some(&admin)).await.expect("gets in");
     let mut events = ours.events();
     ours.refuse_revoked(BTreeMap::from([(Uuid::from_u128(1), 7)]));
     let id = thief.this_node();
     let ended = |event: &PeerEvent| matches!(event, PeerEvent::Down { node, .. } if *node == id);
     await_event(&mut events, "its end", ended).await;
-    let refused = command(&rig, &ours, Some(&stolen)).await.map(drop);
-    assert!(refused.as_ref().is_err_and(|why| why.contains("revoked")), "{refused:?}");
+    let refused = command(&fixture, &ours, Some(&stolen)).await.map(drop);
+    assert!(refused.as_ref().is_err_and(|reason| reason.contains("revoked")), "{refused:?}");
     let roles: Vec<Role> = ours.peers().iter().map(|peer| peer.role).collect();
     assert_eq!(roles, [Role::Admin], "others stay");
 
-    rig.authority = rig.authority.at_revision(7);
-    let replacement = operator(&rig, Role::Reader, 1);
-    let begun = Instant::now();
-    while let Err(reason) = command(&rig, &ours, Some(&replacement)).await {
+    fixture.authority = fixture.authority.at_revision(7);
+    let replacement = operator(&fixture, Role::Reader, 1);
+    let start = Instant::now();
+    while let Err(reason) = command(&fixture, &ours, Some(&replacement)).await {
         // The slot is released only when the session's last task has ended.
-        assert!(reason.contains("too many") && begun.elapsed() < PATIENCE, "{reason}");
+        assert!(reason.contains("too many") && start.elapsed() < PATIENCE, "{reason}");
     }
 }
 
 #[tokio::test]
-async fn who_has_no_certificate_sends_a_few_messages_and_no_more() {
-    let rig = QuicRig::new();
+async fn unauthenticated_peer_is_disconnected_after_a_few_messages() {
+    let fixture = QuicRig::new();
     let recorder = Recorder::new();
-    let credentials = rig.issue(Role::Node, QuicRig::node_id(0));
-    let ours = QuicLink::start(rig.config(credentials, recorder.clone())).expect("starts");
-    let stranger = command(&rig, &ours, None).await.expect("connects");
-    let mut events = stranger.events();
+    let credentials = fixture.issue(Role::Node, QuicRig::node_id(0));
+    let ours = QuicLink::start(fixture.config(credentials, recorder.clone())).expect("starts");
+    let joiner = command(&fixture, &ours, None).await.expect("connects");
+    let mut events = joiner.events();
     for _ in 0..100 {
         // This fails once the connection is closed.
-        drop(stranger.tell(ours.this_node(), envelope("/echo", "let me in", ASK_DEADLINE_MS)));
+        drop(joiner.tell(ours.this_node(), envelope("/echo", "let me in", ASK_DEADLINE_MS)));
     }
     await_event(&mut events, "it is disconnected", |event| matches!(event, PeerEvent::Down { .. }))
         .await;

@@ -37,7 +37,7 @@ fn a_certificate_carries_the_name_it_was_issued_for() {
 }
 
 #[test]
-fn a_certificate_says_what_its_issuer_knew() {
+fn certificate_records_the_revision_at_which_it_was_issued() {
     for revision in [0, 1, 0x00ff_ffff_ffff_ffff, u64::MAX] {
         let issued = authority().at_revision(revision).issue_new(Role::Node, id(), NOW);
         assert_eq!(issued.expect("issues").revision(), revision);
@@ -46,7 +46,7 @@ fn a_certificate_says_what_its_issuer_knew() {
 }
 
 #[test]
-fn nobody_is_certified_as_a_joiner() {
+fn joiner_role_cannot_be_certified() {
     let refused = authority().issue_new(Role::Joiner, id(), NOW);
     assert!(matches!(refused, Err(IdentityError::Role { role: Role::Joiner })), "{refused:?}");
 }
@@ -87,9 +87,9 @@ fn renewal_is_due_after_two_thirds_and_changes_the_certificate() {
 }
 
 #[test]
-fn what_is_saved_is_loaded_and_nobody_else_may_read_it() {
-    let place = tempfile::tempdir().expect("directory");
-    let dir = IdentityDir::open(place.path().join("state/identity")).expect("opens");
+fn saved_identity_loads_again_and_is_private() {
+    let temp_dir = tempfile::tempdir().expect("directory");
+    let dir = IdentityDir::open(temp_dir.path().join("state/identity")).expect("opens");
     let authority = authority();
     let node = authority.issue_new(Role::Candidate, id(), NOW).expect("issues");
     dir.save_authority(&authority).expect("saves");
@@ -97,14 +97,14 @@ fn what_is_saved_is_loaded_and_nobody_else_may_read_it() {
     dir.save_trust(&authority.trust()).expect("saves");
     let keys = dir.endpoint_keys().expect("makes");
 
-    let again = IdentityDir::open(dir.path()).expect("opens");
-    let loaded = again.load_credentials(Role::Node).expect("loads").expect("is there");
+    let reopened = IdentityDir::open(dir.path()).expect("opens");
+    let loaded = reopened.load_credentials(Role::Node).expect("loads").expect("is there");
     assert_eq!((loaded.name(), loaded.to_pem()), (node.name(), node.to_pem()));
-    assert_eq!(again.load_trust(cluster()).expect("loads"), Some(authority.trust()));
-    let loaded = again.load_authority(cluster()).expect("loads").expect("is there");
+    assert_eq!(reopened.load_trust(cluster()).expect("loads"), Some(authority.trust()));
+    let loaded = reopened.load_authority(cluster()).expect("loads").expect("is there");
     assert_eq!(loaded.to_pem(), authority.to_pem());
-    assert_eq!(again.endpoint_keys().expect("loads"), keys);
-    assert!(again.load_credentials(Role::Admin).expect("looks").is_none());
+    assert_eq!(reopened.endpoint_keys().expect("loads"), keys);
+    assert!(reopened.load_credentials(Role::Admin).expect("looks").is_none());
     for entry in std::fs::read_dir(dir.path()).expect("lists") {
         let entry = entry.expect("entry");
         let mode = entry.metadata().expect("metadata").permissions().mode();
@@ -115,8 +115,8 @@ fn what_is_saved_is_loaded_and_nobody_else_may_read_it() {
 
 #[test]
 fn a_key_file_that_others_may_read_is_refused() {
-    let place = tempfile::tempdir().expect("directory");
-    let dir = IdentityDir::open(place.path().join("identity")).expect("opens");
+    let temp_dir = tempfile::tempdir().expect("directory");
+    let dir = IdentityDir::open(temp_dir.path().join("identity")).expect("opens");
     dir.save_authority(&authority()).expect("saves");
     let file = dir.path().join("authority.pem");
     std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).expect("changes");
@@ -130,18 +130,18 @@ fn a_key_file_that_others_may_read_is_refused() {
 }
 
 #[test]
-fn a_leftover_of_a_crash_is_replaced() {
-    let place = tempfile::tempdir().expect("directory");
-    let dir = IdentityDir::open(place.path().join("identity")).expect("opens");
+fn temporary_file_left_by_a_crash_is_replaced() {
+    let temp_dir = tempfile::tempdir().expect("directory");
+    let dir = IdentityDir::open(temp_dir.path().join("identity")).expect("opens");
     std::fs::write(dir.path().join("endpoint.keys.new"), "half").expect("writes");
     let keys = dir.endpoint_keys().expect("makes");
     assert_eq!(dir.endpoint_keys().expect("loads"), keys);
 }
 
 #[test]
-fn a_damaged_file_is_told_and_not_replaced() {
-    let place = tempfile::tempdir().expect("directory");
-    let dir = IdentityDir::open(place.path().join("identity")).expect("opens");
+fn damaged_file_is_reported_and_not_replaced() {
+    let temp_dir = tempfile::tempdir().expect("directory");
+    let dir = IdentityDir::open(temp_dir.path().join("identity")).expect("opens");
     dir.endpoint_keys().expect("makes");
     std::fs::write(dir.path().join("endpoint.keys"), "reset 00\n").expect("writes");
     assert!(matches!(dir.endpoint_keys(), Err(IdentityError::Damaged { .. })));

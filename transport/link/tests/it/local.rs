@@ -74,7 +74,7 @@ impl Rig {
         self.dir.path().join("s")
     }
 
-    fn try_listen(&self, path: &Path, says: Says) -> Result<LocalListener, LocalStartError> {
+    fn try_listen(&self, path: &Path, gate: Says) -> Result<LocalListener, LocalStartError> {
         LocalListener::start(LocalConfig {
             path: path.to_owned(),
             mode: 0o600,
@@ -82,7 +82,7 @@ impl Rig {
             node: NodeId(Uuid::from_u128(1)),
             boot: new_boot(),
             inbound: self.echo.clone(),
-            gate: Arc::new(says),
+            gate: Arc::new(gate),
             runtime: tokio::runtime::Handle::current(),
         })
     }
@@ -112,44 +112,44 @@ async fn ask(client: &LocalClient, body: &'static [u8]) -> Result<Bytes, AskErro
 #[tokio::test]
 async fn a_message_carries_the_role_that_the_gate_gave() {
     for role in [Role::Admin, Role::Reader] {
-        let rig = Rig::new();
-        let listener = rig.listen(role);
-        let client = rig.connect().await;
+        let fixture = Rig::new();
+        let listener = fixture.listen(role);
+        let client = fixture.connect().await;
         assert_eq!(ask(&client, b"who am I").await, Ok(role.as_str().into()));
         listener.close().await;
     }
 }
 
 #[tokio::test]
-async fn who_has_no_role_is_told_why() {
-    let rig = Rig::new();
-    let listener = rig.try_listen(&rig.path(), Says(Err("you are nobody".to_owned())));
-    let refused = rig.dial().await.err().expect("refused");
-    let is_told = matches!(&refused, LocalDialError::Refused { reason, .. }
+async fn process_without_a_role_receives_the_reason() {
+    let fixture = Rig::new();
+    let listener = fixture.try_listen(&fixture.path(), Says(Err("you are nobody".to_owned())));
+    let refused = fixture.dial().await.err().expect("refused");
+    let has_reason = matches!(&refused, LocalDialError::Refused { reason, .. }
         if reason == "you are nobody");
-    assert!(is_told, "{refused:?}");
+    assert!(has_reason, "{refused:?}");
     drop(listener);
 }
 
 #[tokio::test]
-async fn many_asks_of_one_command_find_their_answers() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
-    let client = rig.connect().await;
-    let asked = (0..500).map(|number: u32| {
+async fn concurrent_asks_get_their_own_replies() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
+    let client = fixture.connect().await;
+    let asks = (0..500).map(|number: u32| {
         let body = Bytes::from(number.to_string());
         let answer = client.ask(&Envelope { body: body.clone(), ..envelope(b"", ASK_DEADLINE_MS) });
         async move { assert_eq!(answer.await, Ok(body)) }
     });
-    futures_util::future::join_all(asked.collect::<Vec<_>>()).await;
+    futures_util::future::join_all(asks.collect::<Vec<_>>()).await;
     listener.close().await;
 }
 
 #[tokio::test]
 async fn a_large_message_arrives_whole() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
-    let client = rig.connect().await;
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
+    let client = fixture.connect().await;
     let body = Bytes::from(vec![7; 3 << 20]);
     let sent = Envelope { body: body.clone(), ..envelope(b"", ASK_DEADLINE_MS) };
     assert_eq!(client.ask(&sent).await, Ok(body));
@@ -157,26 +157,26 @@ async fn a_large_message_arrives_whole() {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_there_is_no_daemon() {
-    let rig = Rig::new();
-    assert!(matches!(rig.dial().await, Err(LocalDialError::Absent { .. })));
+async fn missing_or_stale_socket_reports_an_absent_daemon() {
+    let fixture = Rig::new();
+    assert!(matches!(fixture.dial().await, Err(LocalDialError::Absent { .. })));
     // A stale socket, as left by a killed daemon.
-    let left = std::os::unix::net::UnixListener::bind(rig.path()).expect("bound");
-    drop(left);
-    assert!(rig.path().exists());
-    assert!(matches!(rig.dial().await, Err(LocalDialError::Absent { .. })));
+    let stale = std::os::unix::net::UnixListener::bind(fixture.path()).expect("bound");
+    drop(stale);
+    assert!(fixture.path().exists());
+    assert!(matches!(fixture.dial().await, Err(LocalDialError::Absent { .. })));
     // The next daemon replaces it.
-    let listener = rig.listen(Role::Reader);
-    assert!(rig.dial().await.is_ok());
+    let listener = fixture.listen(Role::Reader);
+    assert!(fixture.dial().await.is_ok());
     listener.close().await;
-    assert!(!rig.path().exists(), "it goes with its daemon");
+    assert!(!fixture.path().exists(), "closing the listener removes the socket");
 }
 
 #[tokio::test]
-async fn a_daemon_that_ends_while_it_is_dialled_has_not_answered() {
-    let rig = Rig::new();
-    let listening = std::os::unix::net::UnixListener::bind(rig.path()).expect("bound");
-    let mut dialling = std::pin::pin!(rig.dial());
+async fn daemon_that_exits_during_the_dial_gives_no_hello() {
+    let fixture = Rig::new();
+    let listening = std::os::unix::net::UnixListener::bind(fixture.path()).expect("bound");
+    let mut dialling = std::pin::pin!(fixture.dial());
     assert!(futures_util::poll!(dialling.as_mut()).is_pending());
     drop(listening);
     let error = dialling.await.err().expect("nobody is there");
@@ -184,30 +184,30 @@ async fn a_daemon_that_ends_while_it_is_dialled_has_not_answered() {
 }
 
 #[tokio::test]
-async fn the_socket_has_the_mode_that_it_was_given() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
+async fn socket_has_the_configured_mode() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
     let mode = std::fs::metadata(listener.path()).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
 
 #[tokio::test]
-async fn a_path_that_the_kernel_has_no_room_for_is_refused_as_that() {
-    let rig = Rig::new();
-    let long = rig.dir.path().join("x".repeat(120));
-    let refused = rig.try_listen(&long, Says(Ok(Role::Admin))).err().expect("refused");
+async fn overlong_socket_path_is_rejected() {
+    let fixture = Rig::new();
+    let long = fixture.dir.path().join("x".repeat(120));
+    let refused = fixture.try_listen(&long, Says(Ok(Role::Admin))).err().expect("refused");
     assert!(matches!(refused, LocalStartError::PathTooLong { .. }), "{refused}");
     let absent = LocalClient::connect(&long, new_boot(), PATIENCE).await;
     assert!(matches!(absent, Err(LocalDialError::Absent { .. })));
 }
 
 #[tokio::test]
-async fn an_ask_that_had_begun_when_the_daemon_went_has_an_unknown_outcome() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
-    let client = rig.connect().await;
+async fn ask_in_progress_has_an_unknown_outcome_when_the_daemon_stops() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
+    let client = fixture.connect().await;
     let answer = client.ask(&envelope(b"keep", ASK_DEADLINE_MS));
-    rig.echo.has_kept.notified().await;
+    fixture.echo.has_kept.notified().await;
     listener.close().await;
     assert!(matches!(answer.await, Err(AskError::Unknown(_))));
     let next = ask(&client, b"hello").await;
@@ -221,33 +221,33 @@ async fn an_ask_that_had_begun_when_the_daemon_went_has_an_unknown_outcome() {
 async fn at_the_deadline(
     client: &LocalClient,
     body: &'static [u8],
-    wanted: impl Fn(&AskError) -> bool,
+    is_expected: impl Fn(&AskError) -> bool,
 ) {
-    let asked = async {
-        while !wanted(&client.ask(&envelope(body, 100)).await.expect_err("nobody answers")) {}
+    let retry = async {
+        while !is_expected(&client.ask(&envelope(body, 100)).await.expect_err("nobody answers")) {}
     };
-    tokio::time::timeout(PATIENCE, asked).await.expect("the right outcome");
+    tokio::time::timeout(PATIENCE, retry).await.expect("the right outcome");
 }
 
 #[tokio::test]
-async fn at_the_deadline_the_daemon_says_whether_it_had_begun() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
-    let client = rig.connect().await;
-    let has_begun = |outcome: &AskError| matches!(outcome, AskError::Unknown(_));
-    let has_not = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
-    at_the_deadline(&client, b"queue", has_not).await;
-    at_the_deadline(&client, b"keep", has_begun).await;
+async fn daemon_reports_at_the_deadline_whether_the_ask_had_started() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
+    let client = fixture.connect().await;
+    let is_unknown = |outcome: &AskError| matches!(outcome, AskError::Unknown(_));
+    let is_not_started = |outcome: &AskError| matches!(outcome, AskError::NotStarted(_));
+    at_the_deadline(&client, b"queue", is_not_started).await;
+    at_the_deadline(&client, b"keep", is_unknown).await;
     listener.close().await;
 }
 
 #[tokio::test]
-async fn bad_bytes_end_their_connection_and_no_other() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
-    let client = rig.connect().await;
+async fn invalid_bytes_close_only_their_connection() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
+    let client = fixture.connect().await;
     for bytes in [&[0xff; 64][..], &[0, 0, 0, 1, 0xc1], &[0, 0, 0, 1, 6]] {
-        let mut stream = tokio::net::UnixStream::connect(rig.path()).await.expect("connected");
+        let mut stream = tokio::net::UnixStream::connect(fixture.path()).await.expect("connected");
         stream.write_all(bytes).await.expect("written");
         let mut rest = Vec::new();
         let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
@@ -259,12 +259,12 @@ async fn bad_bytes_end_their_connection_and_no_other() {
 }
 
 #[tokio::test]
-async fn two_commands_with_one_boot_do_not_meet() {
-    let rig = Rig::new();
-    let listener = rig.listen(Role::Admin);
+async fn commands_with_the_same_boot_id_do_not_interfere() {
+    let fixture = Rig::new();
+    let listener = fixture.listen(Role::Admin);
     let boot = BootId(Uuid::from_u128(5));
-    let first = LocalClient::connect(&rig.path(), boot, PATIENCE).await.expect("connected");
-    let second = LocalClient::connect(&rig.path(), boot, PATIENCE).await.expect("connected");
+    let first = LocalClient::connect(&fixture.path(), boot, PATIENCE).await.expect("connected");
+    let second = LocalClient::connect(&fixture.path(), boot, PATIENCE).await.expect("connected");
     drop(first);
     assert_eq!(ask(&second, b"who am I").await, Ok("admin".into()));
     listener.close().await;

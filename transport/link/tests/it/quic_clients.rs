@@ -17,17 +17,17 @@ fn client(identity: LinkIdentity, inbound: Arc<Recorder>) -> QuicLink {
     QuicLink::client(identity, new_boot(), inbound).expect("starts")
 }
 
-fn admin_of(rig: &QuicRig) -> LinkIdentity {
-    LinkIdentity::certified(rig.issue(Role::Admin, NodeId(Uuid::from_u128(0xad))))
+fn admin_of(fixture: &QuicRig) -> LinkIdentity {
+    LinkIdentity::certified(fixture.issue(Role::Admin, NodeId(Uuid::from_u128(0xad))))
 }
 
 #[tokio::test]
 async fn a_command_asks_a_node_it_knows_only_by_address() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
     for (role, identity) in [
-        (Role::Admin, admin_of(&rig)),
-        (Role::Reader, LinkIdentity::certified(rig.issue(Role::Reader, QuicRig::node_id(9)))),
+        (Role::Admin, admin_of(&fixture)),
+        (Role::Reader, LinkIdentity::certified(fixture.issue(Role::Reader, QuicRig::node_id(9)))),
     ] {
         let command =
             QuicLink::client(identity, new_boot(), Arc::new(RefuseInbound)).expect("starts");
@@ -42,9 +42,9 @@ async fn a_command_asks_a_node_it_knows_only_by_address() {
 
 #[tokio::test]
 async fn commands_with_one_certificate_do_not_disturb_each_other() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let commands: Vec<_> = (0..3).map(|_| client(admin_of(&rig), Recorder::new())).collect();
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let commands: Vec<_> = (0..3).map(|_| client(admin_of(&fixture), Recorder::new())).collect();
     for command in &commands {
         command.connect(vec![node.local_addr()]).await.expect("connects");
     }
@@ -58,46 +58,46 @@ async fn commands_with_one_certificate_do_not_disturb_each_other() {
 
 #[tokio::test]
 async fn a_node_tells_a_command_over_the_connection_that_the_command_made() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let at_command = Recorder::new();
-    let command = client(admin_of(&rig), at_command.clone());
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let command_inbound = Recorder::new();
+    let command = client(admin_of(&fixture), command_inbound.clone());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     node.tell(command.this_node(), envelope("/progress", "42 %", ASK_DEADLINE_MS))
         .expect("accepted");
-    at_command.wait_for_tells(1).await;
+    command_inbound.wait_for_tells(1).await;
     let reply = node.ask(command.this_node(), envelope("/echo", "?", ASK_DEADLINE_MS)).await;
     assert_eq!(reply, Ok(Bytes::from("?")));
 }
 
 #[tokio::test]
 async fn a_command_that_ended_is_unknown_again() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
     let mut events = node.events();
-    let command = client(admin_of(&rig), Recorder::new());
+    let command = client(admin_of(&fixture), Recorder::new());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     command.close(Duration::from_secs(5)).await;
-    await_event(&mut events, "its end", |e| matches!(e, PeerEvent::Down { .. })).await;
-    let told = node.tell(command.this_node(), envelope("/progress", "", ASK_DEADLINE_MS));
-    assert!(matches!(told, Err(NotDelivered::Unreachable { .. })), "{told:?}");
+    await_event(&mut events, "its end", |event| matches!(event, PeerEvent::Down { .. })).await;
+    let result = node.tell(command.this_node(), envelope("/progress", "", ASK_DEADLINE_MS));
+    assert!(matches!(result, Err(NotDelivered::Unreachable { .. })), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_joiner_finds_the_cluster_by_its_token_and_comes_back_as_a_node() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let doors = vec![Door { node: QuicRig::node_id(0), addr: node.local_addr() }];
-    let token = JoinToken::new(rig.authority.fingerprint(), [7; 32], doors).expect("token");
+async fn joiner_connects_with_its_token_and_reconnects_as_a_node() {
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let endpoints = vec![Door { node: QuicRig::node_id(0), addr: node.local_addr() }];
+    let token = JoinToken::new(fixture.authority.fingerprint(), [7; 32], endpoints).expect("token");
     let token: JoinToken = token.to_string().parse().expect("parses");
-    let door = token.doors[0];
+    let endpoint = token.doors[0];
 
     let joiner = client(LinkIdentity::joiner(&token), Recorder::new());
-    let peer = joiner.connect_to(door.node, vec![door.addr]).await.expect("connects");
+    let peer = joiner.connect_to(endpoint.node, vec![endpoint.addr]).await.expect("connects");
     assert_eq!(peer.node, QuicRig::node_id(0));
-    let shown =
+    let reply =
         joiner.ask(peer.node, envelope("/echo", token.secret().to_vec(), ASK_DEADLINE_MS)).await;
-    assert_eq!(shown, Ok(Bytes::from(token.secret().to_vec())));
+    assert_eq!(reply, Ok(Bytes::from(token.secret().to_vec())));
     assert_eq!(node.peers()[0].role, Role::Joiner);
     let large = joiner.tell(peer.node, envelope("/echo", vec![0; 70_000], ASK_DEADLINE_MS));
     assert!(matches!(large, Err(NotDelivered::TooLarge { .. })), "{large:?}");
@@ -105,18 +105,18 @@ async fn a_joiner_finds_the_cluster_by_its_token_and_comes_back_as_a_node() {
     let key = NodeKey::generate().expect("key");
     let request = key.request().expect("request");
     let id = QuicRig::node_id(1);
-    let chain = rig.authority.issue(&request, Role::Node, id.0, now_unix_s()).expect("issues");
+    let chain = fixture.authority.issue(&request, Role::Node, id.0, now_unix_s()).expect("issues");
     let credentials = key.certified(chain).expect("fits");
-    let member = QuicLink::start(rig.config(credentials, Recorder::new())).expect("starts");
-    member.know(peer.node, vec![door.addr]);
+    let member = QuicLink::start(fixture.config(credentials, Recorder::new())).expect("starts");
+    member.know(peer.node, vec![endpoint.addr]);
     member.ask(peer.node, envelope("/echo", "hi", ASK_DEADLINE_MS)).await.expect("is a node now");
     assert!(node.peers().iter().any(|peer| peer.node == id && peer.role == Role::Node));
 }
 
 #[tokio::test]
 async fn a_joiner_refuses_a_server_with_another_authority() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
     let authority = Fingerprint([0; 32]);
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
     let refused = joiner.connect(vec![node.local_addr()]).await.expect_err("not that authority");
@@ -125,22 +125,22 @@ async fn a_joiner_refuses_a_server_with_another_authority() {
 }
 
 #[tokio::test]
-async fn who_expects_a_node_connects_to_no_other_of_the_cluster() {
-    let rig = QuicRig::new();
-    let meant = QuicRig::node_id(0);
-    let other = rig.start_node(1, Recorder::new());
-    let authority = rig.authority.fingerprint();
+async fn connect_to_rejects_another_node_of_the_cluster() {
+    let fixture = QuicRig::new();
+    let expected = QuicRig::node_id(0);
+    let other = fixture.start_node(1, Recorder::new());
+    let authority = fixture.authority.fingerprint();
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
-    let refused = joiner.connect_to(meant, vec![other.local_addr()]).await.expect_err("another");
+    let refused = joiner.connect_to(expected, vec![other.local_addr()]).await.expect_err("another");
     let source = std::error::Error::source(&refused).map(ToString::to_string).unwrap_or_default();
-    assert!(source.contains(&format!("expected node {meant}")), "{refused}: {source}");
+    assert!(source.contains(&format!("expected node {expected}")), "{refused}: {source}");
 }
 
 #[tokio::test]
-async fn connect_goes_on_to_the_next_address() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let command = client(admin_of(&rig), Recorder::new());
+async fn connect_falls_back_to_the_next_address() {
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let command = client(admin_of(&fixture), Recorder::new());
     let addrs = vec![crate::rig::loopback(9), node.local_addr()];
     assert_eq!(command.connect(addrs).await.expect("the second").node, QuicRig::node_id(0));
     assert!(command.connect(Vec::new()).await.is_err());
@@ -148,69 +148,73 @@ async fn connect_goes_on_to_the_next_address() {
 
 #[tokio::test]
 async fn a_command_accepts_no_connections() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let at_command = Recorder::new();
-    let command = client(admin_of(&rig), at_command.clone());
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let command_inbound = Recorder::new();
+    let command = client(admin_of(&fixture), command_inbound.clone());
     let addr = crate::rig::loopback(command.local_addr().port());
     node.know(command.this_node(), vec![addr]);
     let outcome = node.ask(command.this_node(), envelope("/echo", "", 700)).await;
     let unreachable =
         matches!(outcome, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })));
     assert!(unreachable, "{outcome:?}");
-    assert!(at_command.asked().is_empty());
+    assert!(command_inbound.asked().is_empty());
 }
 
 #[tokio::test]
-async fn rotation_keeps_who_is_trusted_and_closes_who_is_not() {
-    let rig = QuicRig::new();
-    let a = rig.start_node(0, Recorder::new());
-    let b = rig.start_node(1, Recorder::new());
+async fn ca_rotation_keeps_trusted_connections_and_closes_the_others() {
+    let fixture = QuicRig::new();
+    let a = fixture.start_node(0, Recorder::new());
+    let b = fixture.start_node(1, Recorder::new());
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");
 
-    let cluster = rig.authority.cluster();
+    let cluster = fixture.authority.cluster();
     let next = CertificateAuthority::create(cluster, now_unix_s()).expect("authority");
     let both = Trust {
         cluster,
-        authorities: vec![rig.authority.certificate().clone(), next.certificate().clone()],
+        authorities: vec![fixture.authority.certificate().clone(), next.certificate().clone()],
         retiring: None,
     };
-    let certified = |by: &CertificateAuthority, n, trust: &Trust| LinkIdentity::Certified {
-        credentials: by.issue_new(Role::Node, QuicRig::node_id(n).0, now_unix_s()).expect("issues"),
+    let certified = |issuer: &CertificateAuthority, n, trust: &Trust| LinkIdentity::Certified {
+        credentials: issuer
+            .issue_new(Role::Node, QuicRig::node_id(n).0, now_unix_s())
+            .expect("issues"),
         trust: trust.clone(),
     };
     let mut events = a.events();
     a.renew(&certified(&next, 0, &both), now_unix_s()).expect("renews");
-    echo().await.expect("the connection goes on");
+    echo().await.expect("the connection stays open");
     assert!(events.try_recv().is_err(), "nobody was disconnected");
 
     a.renew(&certified(&next, 0, &next.trust()), now_unix_s()).expect("renews");
-    await_event(&mut events, "the old certificate's end", |e| matches!(e, PeerEvent::Down { .. }))
-        .await;
+    await_event(&mut events, "the old certificate's end", |event| {
+        matches!(event, PeerEvent::Down { .. })
+    })
+    .await;
     let outcome = a.ask(QuicRig::node_id(1), envelope("/echo", "x", 700)).await;
-    assert!(outcome.is_err(), "b is of the old authority: {outcome:?}");
+    assert!(outcome.is_err(), "b still uses the old CA: {outcome:?}");
     b.renew(&certified(&next, 1, &next.trust()), now_unix_s()).expect("renews");
-    echo().await.expect("both are of the new one");
+    echo().await.expect("both use the new CA");
 
     let another = certified(&next, 5, &next.trust());
-    assert!(a.renew(&another, now_unix_s()).is_err(), "a link stays who it is");
+    assert!(a.renew(&another, now_unix_s()).is_err(), "a link cannot change its id");
 }
 
 #[tokio::test]
-async fn both_ends_of_a_connection_count_what_goes_over_it() {
-    let rig = QuicRig::new();
-    let node = rig.start_node(0, Recorder::new());
-    let command = client(admin_of(&rig), Recorder::new());
+async fn both_ends_count_their_traffic() {
+    let fixture = QuicRig::new();
+    let node = fixture.start_node(0, Recorder::new());
+    let command = client(admin_of(&fixture), Recorder::new());
     command.connect(vec![node.local_addr()]).await.expect("connects");
     let body = "x".repeat(10_000);
     let reply = command.ask(QuicRig::node_id(0), envelope("/echo", body, ASK_DEADLINE_MS)).await;
     assert_eq!(reply.map(|reply| reply.len()), Ok(10_000));
     for link in [&command as &dyn Link, node.as_ref()] {
         let traffic = link.traffic();
-        let [one] = traffic.as_slice() else { panic!("one connection: {traffic:?}") };
-        let counts = one.counts.expect("this link counts");
+        let [connection] = traffic.as_slice() else { panic!("one connection: {traffic:?}") };
+        let counts = connection.counts.expect("this link counts");
         assert!(counts.sent_bytes > 10_000 && counts.received_bytes > 10_000, "{counts:?}");
         assert!(counts.rtt > Duration::ZERO && counts.streams >= 1, "{counts:?}");
     }

@@ -30,36 +30,37 @@ fn admin_id() -> NodeId {
 /// Asks until `node` is unreachable with a reason that contains all of `words`. Retrying is needed
 /// because on a busy machine the first dial may outlast an ask.
 async fn assert_unreachable(link: &QuicLink, node: NodeId, words: &[&str]) {
-    let mut said = String::new();
-    let asked = async {
-        while !words.iter().all(|word| said.contains(word)) {
-            said = match link.ask(node, envelope("/echo", "x", 300)).await {
+    let mut last_reason = String::new();
+    let retry = async {
+        while !words.iter().all(|word| last_reason.contains(word)) {
+            last_reason = match link.ask(node, envelope("/echo", "x", 300)).await {
                 Err(AskError::NotDelivered(NotDelivered::Unreachable { reason, .. })) => reason,
                 other => panic!("must not be delivered: {other:?}"),
             };
         }
     };
-    let in_time = timeout(PATIENCE, asked).await.is_ok();
-    assert!(in_time, "another reason: {said}");
+    let in_time = timeout(PATIENCE, retry).await.is_ok();
+    assert!(in_time, "another reason: {last_reason}");
 }
 
 #[tokio::test]
 async fn a_server_of_another_cluster_is_refused_with_the_reason() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
     let theirs = another_cluster().issue_new(Role::Node, QuicRig::node_id(1).0, now_unix_s());
-    let at_theirs = Recorder::new();
-    let stranger = QuicLink::start(rig.config(theirs.expect("issues"), at_theirs.clone()));
-    let stranger = stranger.expect("starts");
-    ours.know(QuicRig::node_id(1), vec![stranger.local_addr()]);
+    let their_inbound = Recorder::new();
+    let foreign_node =
+        QuicLink::start(fixture.config(theirs.expect("issues"), their_inbound.clone()));
+    let foreign_node = foreign_node.expect("starts");
+    ours.know(QuicRig::node_id(1), vec![foreign_node.local_addr()]);
     assert_unreachable(&ours, QuicRig::node_id(1), &["belongs to cluster"]).await;
-    assert!(at_theirs.asked().is_empty());
+    assert!(their_inbound.asked().is_empty());
 }
 
 #[tokio::test]
 async fn a_client_of_another_cluster_is_refused() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
     let theirs = another_cluster().issue_new(Role::Node, QuicRig::node_id(1).0, now_unix_s());
     let endpoint = raw::dialer(Some(&theirs.expect("issues")));
     // In TLS 1.3 the client finishes the handshake first and learns of the rejection afterwards.
@@ -71,9 +72,9 @@ async fn a_client_of_another_cluster_is_refused() {
 
 #[tokio::test]
 async fn a_forged_certificate_of_our_cluster_is_refused() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let forger = CertificateAuthority::create(rig.authority.cluster(), now_unix_s());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let forger = CertificateAuthority::create(fixture.authority.cluster(), now_unix_s());
     let forged = forger.expect("authority").issue_new(Role::Candidate, Uuid::nil(), now_unix_s());
     let endpoint = raw::dialer(Some(&forged.expect("issues")));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
@@ -83,9 +84,9 @@ async fn a_forged_certificate_of_our_cluster_is_refused() {
 
 #[tokio::test]
 async fn an_admin_cannot_pose_as_a_server() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let endpoint = raw::acceptor(&rig.issue(Role::Admin, QuicRig::node_id(1)));
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let endpoint = raw::acceptor(&fixture.issue(Role::Admin, QuicRig::node_id(1)));
     let addr = endpoint.local_addr().expect("bound");
     drop(tokio::spawn(async move {
         while let Some(incoming) = endpoint.accept().await {
@@ -98,23 +99,23 @@ async fn an_admin_cannot_pose_as_a_server() {
 
 #[tokio::test]
 async fn another_node_at_the_address_is_refused_with_both_names() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let at_other = Recorder::new();
-    let other = rig.start_node(1, at_other.clone());
-    let wanted = QuicRig::node_id(7);
-    ours.know(wanted, vec![other.local_addr()]);
-    let both = [QuicRig::node_id(1), wanted].map(|node| node.to_string());
-    assert_unreachable(&ours, wanted, &both.each_ref().map(String::as_str)).await;
-    assert!(at_other.asked().is_empty());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let other_inbound = Recorder::new();
+    let other = fixture.start_node(1, other_inbound.clone());
+    let expected = QuicRig::node_id(7);
+    ours.know(expected, vec![other.local_addr()]);
+    let both = [QuicRig::node_id(1), expected].map(|node| node.to_string());
+    assert_unreachable(&ours, expected, &both.each_ref().map(String::as_str)).await;
+    assert!(other_inbound.asked().is_empty());
 }
 
 #[tokio::test]
 async fn a_node_id_that_is_not_in_the_certificate_is_refused() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
     for credentials in
-        [rig.issue(Role::Node, QuicRig::node_id(1)), rig.issue(Role::Admin, admin_id())]
+        [fixture.issue(Role::Node, QuicRig::node_id(1)), fixture.issue(Role::Admin, admin_id())]
     {
         let endpoint = raw::dialer(Some(&credentials));
         let connection = raw::connect(&endpoint, ours.local_addr()).await;
@@ -130,9 +131,9 @@ async fn a_node_id_that_is_not_in_the_certificate_is_refused() {
 
 #[tokio::test]
 async fn a_hello_without_a_common_version_is_refused_with_both_lists() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicRig::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let mut hello = RawFrame::hello(QuicRig::node_id(1), new_boot());
     if let RawFrame::Greeting(Greeting::Hello { versions, .. }) = &mut hello {
@@ -146,10 +147,10 @@ async fn a_hello_without_a_common_version_is_refused_with_both_lists() {
 
 #[tokio::test]
 async fn a_peer_that_never_says_hello_is_closed_and_never_up() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
     let mut events = ours.events();
-    let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
+    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicRig::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let (code, _) = timeout(PATIENCE, raw::closed_with(&connection)).await.expect("closed");
     assert_eq!(code, HELLO_TIMEOUT_CODE);
@@ -157,8 +158,8 @@ async fn a_peer_that_never_says_hello_is_closed_and_never_up() {
 }
 
 /// Connects a hostile node with a genuine certificate to `ours`.
-async fn hostile(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
-    let endpoint = raw::dialer(Some(&rig.issue(Role::Node, QuicRig::node_id(1))));
+async fn hostile(fixture: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
+    let endpoint = raw::dialer(Some(&fixture.issue(Role::Node, QuicRig::node_id(1))));
     let connection = raw::connect(&endpoint, ours.local_addr()).await;
     let hello = RawFrame::hello(QuicRig::node_id(1), new_boot());
     let mut answer = raw::say_hello(&connection, &hello).await;
@@ -168,9 +169,9 @@ async fn hostile(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Con
 
 /// Sends `bytes` on a lane and checks that only that stream is closed: a new one must work.
 async fn only_that_stream_is_closed(bytes: &[u8]) {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let (_endpoint, connection) = hostile(&rig, &ours).await;
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let (_endpoint, connection) = hostile(&fixture, &ours).await;
     let (mut send, mut recv) = raw::open_lane(&connection, RawLane::User).await;
     // The write may fail if the first bytes already caused the stream to be closed.
     drop(send.write_all(bytes).await);
@@ -226,23 +227,23 @@ async fn a_path_in_a_slot_that_was_never_filled_closes_only_its_stream() {
 }
 
 /// Lets `ours` dial a raw peer, and completes the hello exchange.
-async fn raw_node(rig: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
-    let endpoint = raw::acceptor(&rig.issue(Role::Node, QuicRig::node_id(1)));
+async fn raw_node(fixture: &QuicRig, ours: &QuicLink) -> (quinn::Endpoint, quinn::Connection) {
+    let endpoint = raw::acceptor(&fixture.issue(Role::Node, QuicRig::node_id(1)));
     ours.know(QuicRig::node_id(1), vec![endpoint.local_addr().expect("bound")]);
     // Dialing is on demand.
     ours.tell(QuicRig::node_id(1), envelope("/echo", "first", ASK_DEADLINE_MS)).expect("accepted");
-    let connection = greet(rig, &endpoint).await;
+    let connection = greet(fixture, &endpoint).await;
     (endpoint, connection)
 }
 
 /// Accepts the next connection and answers its hello with a new boot id.
-async fn greet(rig: &QuicRig, endpoint: &quinn::Endpoint) -> quinn::Connection {
+async fn greet(fixture: &QuicRig, endpoint: &quinn::Endpoint) -> quinn::Connection {
     let connection = endpoint.accept().await.expect("dialed").await.expect("connects");
     let (mut send, mut recv) = connection.accept_bi().await.expect("hello stream");
     assert!(matches!(raw::read_greeting(&mut recv).await, Greeting::Hello { .. }));
     let reply = RawFrame::Greeting(Greeting::HelloReply {
         version: 2,
-        cluster: rig.authority.cluster(),
+        cluster: fixture.authority.cluster(),
         node: QuicRig::node_id(1),
         boot: new_boot(),
         features: Vec::new(),
@@ -262,9 +263,9 @@ async fn next_lane(
 
 #[tokio::test]
 async fn a_bad_answer_makes_sent_asks_unknown_and_the_lane_is_opened_again() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&rig, &ours).await;
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
     let mut lanes = [next_lane(&connection).await, next_lane(&connection).await];
     let ask = ours.ask(QuicRig::node_id(1), envelope("/locks", "x", ASK_DEADLINE_MS));
     let (_, send, recv) =
@@ -279,9 +280,9 @@ async fn a_bad_answer_makes_sent_asks_unknown_and_the_lane_is_opened_again() {
 
 #[tokio::test]
 async fn a_control_message_does_not_wait_behind_a_stalled_user_lane() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&rig, &ours).await;
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
     let mut lanes = [next_lane(&connection).await, next_lane(&connection).await];
     // The user lane is never read, so flow control stops it.
     for _ in 0..20 {
@@ -299,9 +300,9 @@ async fn a_control_message_does_not_wait_behind_a_stalled_user_lane() {
 
 #[tokio::test]
 async fn a_peer_that_does_not_read_fills_its_queue_and_then_is_refused() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let (_endpoint, connection) = raw_node(&rig, &ours).await;
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let (_endpoint, connection) = raw_node(&fixture, &ours).await;
     let _lanes = [next_lane(&connection).await, next_lane(&connection).await];
     let refused = (0..100).find_map(|_| {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
@@ -329,46 +330,46 @@ async fn next_ask(recv: &mut quinn::RecvStream) -> u8 {
 }
 
 #[tokio::test]
-async fn a_lost_connection_leaves_unknown_what_it_took_and_the_rest_goes_over_the_next() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let (endpoint, connection) = raw_node(&rig, &ours).await;
+async fn lost_connection_fails_sent_asks_and_queued_asks_use_the_next_one() {
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let (endpoint, connection) = raw_node(&fixture, &ours).await;
     let (_send, mut recv) = user_lane(&connection).await;
     let ask = || ours.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
-    let taken = ask();
+    let sent_ask = ask();
     next_ask(&mut recv).await;
     // Stop reading the lane, so that flow control blocks it and the last ask stays queued.
     for _ in 0..8 {
         let bulk = envelope("/echo", vec![0; 1024 * 1024], ASK_DEADLINE_MS);
         ours.tell(QuicRig::node_id(1), bulk).expect("accepted");
     }
-    let waits = ask();
+    let queued_ask = ask();
     connection.close(0_u32.into(), b"as if it had died");
-    let outcome = timeout(PATIENCE, taken).await.expect("resolved");
+    let outcome = timeout(PATIENCE, sent_ask).await.expect("resolved");
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
 
-    let connection = greet(&rig, &endpoint).await;
+    let connection = greet(&fixture, &endpoint).await;
     let (mut send, mut recv) = user_lane(&connection).await;
     let id = next_ask(&mut recv).await;
     let reply = RawFrame::Reply { id, body: b"here".to_vec() };
     send.write_all(&reply.to_bytes()).await.expect("writes");
-    assert_eq!(timeout(PATIENCE, waits).await.expect("resolved"), Ok(Bytes::from("here")));
+    assert_eq!(timeout(PATIENCE, queued_ask).await.expect("resolved"), Ok(Bytes::from("here")));
 }
 
 #[tokio::test]
-async fn a_restart_on_the_same_port_is_noticed_before_silence() {
-    let rig = QuicRig::new();
-    let a = rig.start_node(0, Recorder::new());
-    let mut b = rig.start_node(1, Recorder::new());
+async fn restart_on_the_same_port_is_noticed_before_the_idle_timeout() {
+    let fixture = QuicRig::new();
+    let a = fixture.start_node(0, Recorder::new());
+    let mut b = fixture.start_node(1, Recorder::new());
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await.expect("connects");
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         let mut events = a.events();
         let old = b.boot();
-        rig.crash(1).await;
+        fixture.crash(1).await;
         // The new process knows no peers, so it does not dial.
-        b = rig.start_node(1, Recorder::new());
+        b = fixture.start_node(1, Recorder::new());
         let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(peer) if peer.boot == b.boot());
         let seen = await_event(&mut events, "the new boot", up).await;
         let downs: Vec<_> = seen.iter().filter_map(|event| down_of(event, old)).collect();
@@ -377,14 +378,14 @@ async fn a_restart_on_the_same_port_is_noticed_before_silence() {
             return;
         }
         // On a busy machine, the idle timeout may have come first. Try again.
-        assert!(begun.elapsed() < PATIENCE, "always by silence: {seen:?}");
+        assert!(start.elapsed() < PATIENCE, "always by silence: {seen:?}");
     }
 }
 
 /// The certainty and the reason, if `event` reports `wanted_boot` as down.
-fn down_of(event: &PeerEvent, of: BootId) -> Option<(Certainty, &str)> {
+fn down_of(event: &PeerEvent, wanted_boot: BootId) -> Option<(Certainty, &str)> {
     match event {
-        PeerEvent::Down { boot, certainty, reason, .. } if *boot == of => {
+        PeerEvent::Down { boot, certainty, reason, .. } if *boot == wanted_boot => {
             Some((*certainty, reason.as_str()))
         }
         _ => None,
@@ -392,10 +393,10 @@ fn down_of(event: &PeerEvent, of: BootId) -> Option<(Certainty, &str)> {
 }
 
 #[tokio::test]
-async fn an_older_boot_does_not_come_back_over_a_newer_one() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let credentials = rig.issue(Role::Node, QuicRig::node_id(1));
+async fn older_boot_cannot_replace_a_newer_one() {
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let credentials = fixture.issue(Role::Node, QuicRig::node_id(1));
     let hello_of = |boot| RawFrame::hello(QuicRig::node_id(1), boot);
     let old = new_boot();
     let new = new_boot();
@@ -429,10 +430,10 @@ impl Inbound for Brittle {
 }
 
 #[tokio::test]
-async fn a_panicking_receiver_costs_its_connection_and_nothing_more() {
-    let rig = QuicRig::new();
-    let a = rig.start_node(0, Recorder::new());
-    let b = rig.start_node(1, Arc::new(Brittle(Recorder::new())));
+async fn panicking_receiver_closes_only_its_connection() {
+    let fixture = QuicRig::new();
+    let a = fixture.start_node(0, Recorder::new());
+    let b = fixture.start_node(1, Arc::new(Brittle(Recorder::new())));
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");
@@ -445,10 +446,11 @@ async fn a_panicking_receiver_costs_its_connection_and_nothing_more() {
 }
 
 #[tokio::test]
-async fn the_port_is_taken_is_told() {
-    let rig = QuicRig::new();
-    let ours = rig.start_node(0, Recorder::new());
-    let mut config = rig.config(rig.issue(Role::Node, QuicRig::node_id(1)), Recorder::new());
+async fn bind_error_names_the_address() {
+    let fixture = QuicRig::new();
+    let ours = fixture.start_node(0, Recorder::new());
+    let mut config =
+        fixture.config(fixture.issue(Role::Node, QuicRig::node_id(1)), Recorder::new());
     config.bind = ours.local_addr();
     let refused = QuicLink::start(config).map(|_| ()).expect_err("taken");
     assert!(refused.to_string().contains(&ours.local_addr().to_string()), "{refused}");

@@ -24,9 +24,9 @@ struct Rotation {
 
 impl Rotation {
     fn new() -> Self {
-        let rig = QuicRig::new();
-        let next = CertificateAuthority::create(rig.authority.cluster(), now_unix_s());
-        Self { rig, next: next.expect("authority") }
+        let fixture = QuicRig::new();
+        let next = CertificateAuthority::create(fixture.authority.cluster(), now_unix_s());
+        Self { rig: fixture, next: next.expect("authority") }
     }
 
     /// Issues credentials from the new CA, with a cross-certificate from the old CA in the chain.
@@ -80,43 +80,47 @@ fn role_at(link: &QuicLink, n: usize) -> Option<Role> {
 
 // covers: K14
 #[tokio::test]
-async fn a_node_that_slept_believes_the_new_authority_and_is_believed_as_lapsed() {
+async fn node_that_missed_the_rotation_trusts_the_new_ca_and_is_renewal_only() {
     let rotation = Rotation::new();
     let master = rotation.rotated(&[1]);
-    let sleeper = rotation.sleeper(1, &master);
-    let echo = || sleeper.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
+    let stale_node = rotation.sleeper(1, &master);
+    let echo = || stale_node.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
     assert_eq!(role_at(&master, 1), Some(Role::Lapsed));
 
-    let mut events = sleeper.events();
+    let mut events = stale_node.events();
     let renewed = LinkIdentity::Certified {
         credentials: rotation.issue(Role::Node, QuicRig::node_id(1)),
         trust: rotation.next.trust(),
     };
-    sleeper.renew(&renewed, now_unix_s()).expect("usable");
-    await_event(&mut events, "the end of the old", |e| matches!(e, PeerEvent::Down { .. })).await;
+    stale_node.renew(&renewed, now_unix_s()).expect("usable");
+    await_event(&mut events, "the end of the old", |event| matches!(event, PeerEvent::Down { .. }))
+        .await;
     assert_eq!(echo().await, Ok(Bytes::from("x")));
     assert_eq!(role_at(&master, 1), Some(Role::Node));
 }
 
 #[tokio::test]
-async fn a_lapsed_node_is_answered_and_told_nothing() {
+async fn renewal_only_node_gets_replies_but_no_other_messages() {
     let rotation = Rotation::new();
     let master = rotation.rotated(&[1]);
     let inbound = Recorder::new();
-    let sleeper = rotation.sleeper_with(1, &master, inbound.clone());
+    let stale_node = rotation.sleeper_with(1, &master, inbound.clone());
     // This ask is queued until there is a connection.
-    master.know(QuicRig::node_id(1), vec![sleeper.local_addr()]);
-    let waits =
+    master.know(QuicRig::node_id(1), vec![stale_node.local_addr()]);
+    let queued =
         tokio::spawn(master.ask(QuicRig::node_id(1), envelope("/echo", "early", ASK_DEADLINE_MS)));
-    let echo = || sleeper.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
+    let echo = || stale_node.ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS));
     assert_eq!(echo().await, Ok(Bytes::from("x")));
     assert_eq!(role_at(&master, 1), Some(Role::Lapsed));
-    let told = master.tell(QuicRig::node_id(1), envelope("/echo", "told", ASK_DEADLINE_MS));
-    let asked = master.ask(QuicRig::node_id(1), envelope("/echo", "asked", ASK_DEADLINE_MS)).await;
-    for refused in
-        [waits.await.expect("no panic").map(drop), asked.map(drop), told.map_err(Into::into)]
-    {
+    let tell_result = master.tell(QuicRig::node_id(1), envelope("/echo", "told", ASK_DEADLINE_MS));
+    let ask_result =
+        master.ask(QuicRig::node_id(1), envelope("/echo", "asked", ASK_DEADLINE_MS)).await;
+    for refused in [
+        queued.await.expect("no panic").map(drop),
+        ask_result.map(drop),
+        tell_result.map_err(Into::into),
+    ] {
         match refused {
             Err(AskError::NotDelivered(NotDelivered::Unreachable { reason, .. })) => {
                 assert!(reason.contains("has to renew"), "{reason}");
@@ -131,16 +135,17 @@ async fn a_lapsed_node_is_answered_and_told_nothing() {
         credentials: rotation.issue(Role::Node, QuicRig::node_id(1)),
         trust: rotation.next.trust(),
     };
-    let mut events = sleeper.events();
-    sleeper.renew(&renewed, now_unix_s()).expect("usable");
-    await_event(&mut events, "the end of the old", |e| matches!(e, PeerEvent::Down { .. })).await;
+    let mut events = stale_node.events();
+    stale_node.renew(&renewed, now_unix_s()).expect("usable");
+    await_event(&mut events, "the end of the old", |event| matches!(event, PeerEvent::Down { .. }))
+        .await;
     assert_eq!(echo().await, Ok(Bytes::from("x")), "it comes back");
-    let asked = master.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await;
-    assert_eq!(asked, Ok(Bytes::from("x")), "it has renewed");
+    let ask_result = master.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await;
+    assert_eq!(ask_result, Ok(Bytes::from("x")), "it has renewed");
 }
 
 #[tokio::test]
-async fn the_old_authority_is_believed_of_nobody_else() {
+async fn old_ca_is_trusted_only_for_pending_nodes() {
     let rotation = Rotation::new();
     let master = rotation.rotated(&[1]);
     let other = rotation.sleeper(2, &master);
@@ -157,47 +162,47 @@ async fn the_old_authority_is_believed_of_nobody_else() {
 }
 
 #[tokio::test]
-async fn nobody_dials_a_node_by_the_old_authority() {
+async fn node_with_a_certificate_from_the_old_ca_cannot_be_dialed() {
     let rotation = Rotation::new();
     let master = rotation.rotated(&[1]);
-    let sleeper = rotation.rig.start_node(1, Recorder::new());
-    master.know(QuicRig::node_id(1), vec![sleeper.local_addr()]);
-    let asked = master.ask(QuicRig::node_id(1), envelope("/echo", "x", 700)).await;
-    asked.expect_err("it has to come and renew");
+    let stale_node = rotation.rig.start_node(1, Recorder::new());
+    master.know(QuicRig::node_id(1), vec![stale_node.local_addr()]);
+    let result = master.ask(QuicRig::node_id(1), envelope("/echo", "x", 700)).await;
+    result.expect_err("the node has to connect and renew first");
 }
 
 #[tokio::test]
-async fn another_certificate_of_the_same_authority_disturbs_no_connection() {
-    let rig = QuicRig::new();
-    let a = rig.start_node(0, Recorder::new());
-    let b = rig.start_node(1, Recorder::new());
+async fn renewal_from_the_same_ca_keeps_connections_open() {
+    let fixture = QuicRig::new();
+    let a = fixture.start_node(0, Recorder::new());
+    let b = fixture.start_node(1, Recorder::new());
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");
     let mut events = b.events();
-    let another = rig.issue(Role::Node, QuicRig::node_id(0));
-    let shown = another.chain()[0].clone();
+    let another = fixture.issue(Role::Node, QuicRig::node_id(0));
+    let new_leaf = another.chain()[0].clone();
     a.renew(&LinkIdentity::certified(another), now_unix_s()).expect("usable");
     echo().await.expect("the connection lives");
     assert!(events.try_recv().is_err(), "nobody was disconnected");
 
     // New connections see the new certificate.
-    let asker = rig.start_node(2, Recorder::new());
+    let asker = fixture.start_node(2, Recorder::new());
     asker.know(QuicRig::node_id(0), vec![a.local_addr()]);
     asker
         .ask(QuicRig::node_id(0), envelope("/echo", "x", ASK_DEADLINE_MS))
         .await
         .expect("connects");
-    assert_eq!(asker.shown_by(QuicRig::node_id(0)).first(), Some(&shown.to_vec()));
+    assert_eq!(asker.shown_by(QuicRig::node_id(0)).first(), Some(&new_leaf.to_vec()));
 }
 
 /// Opens a transfer and returns the opener's and the acceptor's streams.
 async fn transfer(from: &QuicLink, to: &QuicLink) -> [BulkStream; 2] {
-    let mut taken: Taken = take_transfers(to, "volume", Access::Peer);
+    let mut incoming: Taken = take_transfers(to, "volume", Access::Peer);
     from.know(to.this_node(), vec![to.local_addr()]);
     let open = BulkOpen { kind: "volume".into(), header: Bytes::new() };
     let ours = from.open_bulk(to.this_node(), open).await.expect("it is taken");
-    let theirs = timeout(PATIENCE, taken.recv()).await.expect("in time").expect("it came").2;
+    let theirs = timeout(PATIENCE, incoming.recv()).await.expect("in time").expect("it came").2;
     [ours, theirs]
 }
 
@@ -210,50 +215,53 @@ async fn cut_reason(stream: &mut BulkStream) -> String {
 
 // covers: K14
 #[tokio::test]
-async fn transfers_made_before_a_rotation_are_closed_whoever_opened_them() {
+async fn rotation_closes_existing_transfers_in_both_directions() {
     let rotation = Rotation::new();
     let [master, other] = [0, 1].map(|n| rotation.rig.start_node(n, Recorder::new()));
     let mut opened = transfer(&master, &other).await;
-    let mut taken = transfer(&other, &master).await;
+    let mut accepted = transfer(&other, &master).await;
     rotation.rotate(&master, rotation.trust(&[]));
-    for [theirs, ours] in [&mut opened, &mut taken].map(|[a, b]| [b, a]) {
-        let told = [cut_reason(theirs).await, cut_reason(ours).await];
-        assert!(told.iter().all(|why| why.contains("not accepted any more")), "{told:?}");
+    for [theirs, ours] in [&mut opened, &mut accepted].map(|[a, b]| [b, a]) {
+        let reasons = [cut_reason(theirs).await, cut_reason(ours).await];
+        assert!(
+            reasons.iter().all(|reason| reason.contains("not accepted any more")),
+            "{reasons:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_transfer_of_two_who_are_still_believed_goes_on() {
-    let rig = QuicRig::new();
-    let [a, b] = [0, 1].map(|n| rig.start_node(n, Recorder::new()));
+async fn transfer_between_trusted_peers_survives_renewal() {
+    let fixture = QuicRig::new();
+    let [a, b] = [0, 1].map(|n| fixture.start_node(n, Recorder::new()));
     let [mut ours, mut theirs] = transfer(&a, &b).await;
     for (link, n) in [(&a, 0), (&b, 1)] {
-        let another = LinkIdentity::certified(rig.issue(Role::Node, QuicRig::node_id(n)));
+        let another = LinkIdentity::certified(fixture.issue(Role::Node, QuicRig::node_id(n)));
         link.renew(&another, now_unix_s()).expect("usable");
     }
     ours.writer.write(Bytes::from_static(b"all of it")).await.expect("it goes on");
     let read = async { timeout(PATIENCE, theirs.reader.read()).await.expect("in time") };
-    let (finished, came) = tokio::join!(ours.writer.finish(), read);
-    assert_eq!((finished, came), (Ok(()), Ok(Some(Bytes::from_static(b"all of it")))));
+    let (finished, received) = tokio::join!(ours.writer.finish(), read);
+    assert_eq!((finished, received), (Ok(()), Ok(Some(Bytes::from_static(b"all of it")))));
 }
 
 #[tokio::test]
-async fn a_handshake_that_a_rotation_overtakes_is_judged_by_it() {
+async fn handshake_that_spans_a_rotation_is_checked_against_the_new_ca() {
     let rotation = Rotation::new();
     let master = rotation.rig.start_node(0, Recorder::new());
     let _volumes = take_transfers(master.as_ref(), "volume", Access::Peer);
     let endpoint = raw::dialer(Some(&rotation.rig.issue(Role::Node, QuicRig::node_id(1))));
     let node = QuicRig::node_id(1);
-    let late = [RawFrame::hello(node, new_boot()), RawFrame::bulk(node, new_boot(), "volume")];
+    let hellos = [RawFrame::hello(node, new_boot()), RawFrame::bulk(node, new_boot(), "volume")];
     let mut connections = Vec::new();
-    for _ in &late {
+    for _ in &hellos {
         connections.push(raw::connect(&endpoint, master.local_addr()).await);
     }
     // No node is pending, so the old CA is not trusted at all.
     rotation.rotate(&master, rotation.next.trust());
-    for (connection, hello) in connections.iter().zip(&late) {
+    for (connection, hello) in connections.iter().zip(&hellos) {
         let _answer = raw::say_hello(connection, hello).await;
-        let (code, words) = timeout(PATIENCE, raw::closed_with(connection)).await.expect("closed");
-        assert_eq!((code, words.contains("not accepted any more")), (UNTRUSTED_CODE, true));
+        let (code, reason) = timeout(PATIENCE, raw::closed_with(connection)).await.expect("closed");
+        assert_eq!((code, reason.contains("not accepted any more")), (UNTRUSTED_CODE, true));
     }
 }

@@ -109,35 +109,35 @@ async fn the_suite_passes_with_loss_and_jitter() {
 /// Runs traffic among three nodes through a partition, a crash and a restart. Returns the trace's
 /// digest and length.
 async fn busy_run(seed: u64) -> ([u8; 32], usize) {
-    let rig = SimRig::new(seed, rough());
+    let fixture = SimRig::new(seed, rough());
     let recorders: Vec<_> = (0..3).map(|_| Recorder::new()).collect();
-    let mut links: Vec<_> = (0..3).map(|n| rig.start_node(n, recorders[n].clone())).collect();
+    let mut links: Vec<_> = (0..3).map(|n| fixture.start_node(n, recorders[n].clone())).collect();
     let mut outcomes = Vec::new();
     for round in 0..6_u8 {
         for (n, link) in links.iter().enumerate() {
             for other in (0..3).filter(|other| *other != n) {
-                link.know(id(other), vec![rig.network.addr(id(other))]);
+                link.know(id(other), vec![fixture.network.addr(id(other))]);
                 drop(link.tell(id(other), envelope("/echo", vec![round], 500)));
                 outcomes.push(link.ask(id(other), envelope("/echo", vec![round], 500)));
             }
         }
         match round {
-            1 => rig.network.partition(id(0), id(1)),
-            2 => rig.network.crash(id(2)),
+            1 => fixture.network.partition(id(0), id(1)),
+            2 => fixture.network.crash(id(2)),
             3 => {
-                rig.network.heal(id(0), id(1));
-                links[2] = rig.start_node(2, recorders[2].clone());
+                fixture.network.heal(id(0), id(1));
+                links[2] = fixture.start_node(2, recorders[2].clone());
             }
             _ => {}
         }
         sleep(Duration::from_millis(700)).await;
     }
     join_all(outcomes).await;
-    (rig.network.trace_digest(), rig.network.trace().len())
+    (fixture.network.trace_digest(), fixture.network.trace().len())
 }
 
 #[test]
-fn one_seed_is_one_trace() {
+fn same_seed_gives_the_same_trace() {
     let run = |seed| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -155,25 +155,25 @@ fn one_seed_is_one_trace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_short_partition_holds_back_arrives_once_and_in_order() {
-    let rig = SimRig::new(3, rough());
-    let (links, recorders) = rig.pair();
+async fn messages_held_by_a_short_partition_arrive_once_and_in_order() {
+    let fixture = SimRig::new(3, rough());
+    let (links, recorders) = fixture.pair();
     let body = |n: u8| envelope("/echo", vec![n], 60_000);
     links[0].ask(id(1), body(255)).await.expect("connects");
     for n in 0..50 {
         links[0].tell(id(1), body(n)).expect("accepted");
     }
-    rig.network.partition(id(0), id(1));
+    fixture.network.partition(id(0), id(1));
     for n in 50..100 {
         links[0].tell(id(1), body(n)).expect("accepted");
     }
     sleep(Duration::from_millis(500)).await;
     assert!(recorders[1].told().is_empty(), "nothing gets through");
-    rig.network.heal(id(0), id(1));
+    fixture.network.heal(id(0), id(1));
     recorders[1].wait_for_tells(100).await;
     let expected: Vec<_> = (0..100).map(|n: u8| vec![n]).collect();
     assert_eq!(recorders[1].told(), expected);
-    let traced = rig.network.trace();
+    let traced = fixture.network.trace();
     let tells = traced.iter().filter(|event| event.kind == TraceKind::Tell).count();
     assert_eq!(tells, 100, "each once");
     assert!(
@@ -183,19 +183,19 @@ async fn what_a_short_partition_holds_back_arrives_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_partition_is_silence_on_both_sides_and_heals() {
-    let rig = SimRig::new(4, SimConfig::default());
-    let (links, _) = rig.pair();
+async fn long_partition_times_out_on_both_sides_and_heals() {
+    let fixture = SimRig::new(4, SimConfig::default());
+    let (links, _) = fixture.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
-    let mut at_0 = links[0].events();
-    let mut at_1 = links[1].events();
-    rig.network.partition(id(0), id(1));
+    let mut events_0 = links[0].events();
+    let mut events_1 = links[1].events();
+    fixture.network.partition(id(0), id(1));
     let in_flight = ask();
     let silent =
         |event: &PeerEvent| matches!(event, PeerEvent::Down { certainty: Certainty::Silent, .. });
-    await_event(&mut at_0, "silence at 0", silent).await;
-    await_event(&mut at_1, "silence at 1", silent).await;
+    await_event(&mut events_0, "silence at 0", silent).await;
+    await_event(&mut events_1, "silence at 1", silent).await;
     let outcome = in_flight.await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "it was sent: {outcome:?}");
 
@@ -204,58 +204,59 @@ async fn a_long_partition_is_silence_on_both_sides_and_heals() {
         matches!(not_sent, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })));
     assert!(unreachable, "{not_sent:?}");
 
-    rig.network.heal(id(0), id(1));
+    fixture.network.heal(id(0), id(1));
     assert!(ask().await.is_ok());
     let up = |event: &PeerEvent| matches!(event, PeerEvent::Up(_));
-    let seen = await_event(&mut at_0, "the same boot", up).await;
-    let gone = |e: &PeerEvent| matches!(e, PeerEvent::Down { certainty: Certainty::Gone, .. });
+    let seen = await_event(&mut events_0, "the same boot", up).await;
+    let gone =
+        |event: &PeerEvent| matches!(event, PeerEvent::Down { certainty: Certainty::Gone, .. });
     assert!(!seen.iter().any(gone), "nobody died: {seen:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_can_be_of_one_way() {
-    let rig = SimRig::new(7, SimConfig::default());
-    let (links, recorders) = rig.pair();
+async fn one_way_partition_blocks_only_one_direction() {
+    let fixture = SimRig::new(7, SimConfig::default());
+    let (links, recorders) = fixture.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
-    let mut at_0 = links[0].events();
-    let mut at_1 = links[1].events();
+    let mut events_0 = links[0].events();
+    let mut events_1 = links[1].events();
     let since = tokio::time::Instant::now();
-    rig.network.partition_one_way(id(1), id(0));
+    fixture.network.partition_one_way(id(1), id(0));
     let outcome = ask().await;
     assert!(matches!(outcome, Err(AskError::Unknown(_))), "no answer comes back: {outcome:?}");
     assert_eq!(recorders[1].asked().len(), 2, "it arrived");
     let silent =
         |event: &PeerEvent| matches!(event, PeerEvent::Down { certainty: Certainty::Silent, .. });
-    await_event(&mut at_0, "silence at 0", silent).await;
+    await_event(&mut events_0, "silence at 0", silent).await;
     let first = since.elapsed();
-    await_event(&mut at_1, "silence at 1", silent).await;
-    assert!(since.elapsed() > first, "it heard the other until that gave up");
+    await_event(&mut events_1, "silence at 1", silent).await;
+    assert!(since.elapsed() > first, "node 1 received packets until node 0 timed out");
     assert!(links[0].ask(id(1), envelope("/echo", "x", 5000)).await.is_err(), "no handshake");
-    rig.network.heal(id(0), id(1));
+    fixture.network.heal(id(0), id(1));
     assert!(ask().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_isolated_node_is_cut_from_everybody() {
-    let rig = SimRig::new(5, SimConfig::default());
-    let (links, _) = rig.pair();
-    rig.network.isolate(id(1));
+async fn isolated_node_is_unreachable_until_it_rejoins() {
+    let fixture = SimRig::new(5, SimConfig::default());
+    let (links, _) = fixture.pair();
+    fixture.network.isolate(id(1));
     let outcome = links[0].ask(id(1), envelope("/echo", "x", 300)).await;
     assert!(outcome.is_err());
-    rig.network.rejoin(id(1));
+    fixture.network.rejoin(id(1));
     assert!(links[0].ask(id(1), envelope("/echo", "x", 5000)).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_ends_what_its_node_was_asked() {
-    let rig = SimRig::new(6, SimConfig::default());
-    let (links, recorders) = rig.pair();
+async fn crash_fails_the_pending_asks_to_that_node() {
+    let fixture = SimRig::new(6, SimConfig::default());
+    let (links, recorders) = fixture.pair();
     let ask = links[0].ask(id(1), envelope("/never", "", 60_000));
     links[0].ask(id(1), envelope("/echo", "", 60_000)).await.expect("the ask before it arrived");
     assert_eq!(recorders[1].asked().len(), 2);
-    rig.network.crash(id(1));
+    fixture.network.crash(id(1));
     assert!(matches!(ask.await, Err(AskError::Unknown(_))));
-    let told = links[1].tell(id(0), envelope("/echo", "", 1000));
-    assert!(matches!(told, Err(NotDelivered::Stopped(_))), "the dead say nothing: {told:?}");
+    let result = links[1].tell(id(0), envelope("/echo", "", 1000));
+    assert!(matches!(result, Err(NotDelivered::Stopped(_))), "a dead link cannot send: {result:?}");
 }

@@ -18,7 +18,7 @@ impl LocalGate for Everybody {
         false
     }
 
-    fn role_of(&self, _who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+    fn role_of(&self, _credentials: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
         Box::pin(std::future::ready(Ok(Role::Admin)))
     }
 }
@@ -38,7 +38,7 @@ async fn begin_frame(path: &std::path::Path) -> UnixStream {
 }
 
 #[tokio::test]
-async fn frames_that_never_end_take_little_memory_and_keep_nobody_waiting() {
+async fn stalled_frames_use_bounded_memory_and_do_not_block_other_commands() {
     const N_STALLED: usize = 12;
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("s");

@@ -23,16 +23,16 @@ fn the_dial_of_the_smaller_id_is_kept_when_both_dial_at_once() {
     let mut large = side(2, 1);
     let from_small = 1;
     let from_large = 1;
-    let knows = small.begin_dial(from_small).expect("no connection");
-    let knows_too = large.begin_dial(from_large).expect("no connection");
-    assert_eq!(large.on_hello(boot(100), from_small, knows), Verdict::Accept);
-    assert_eq!(small.on_hello(boot(200), from_large, knows_too), Verdict::Duplicate);
+    let small_accepted = small.begin_dial(from_small).expect("no connection");
+    let large_accepted = large.begin_dial(from_large).expect("no connection");
+    assert_eq!(large.on_hello(boot(100), from_small, small_accepted), Verdict::Accept);
+    assert_eq!(small.on_hello(boot(200), from_large, large_accepted), Verdict::Duplicate);
     assert_eq!(small.on_reply(from_small, boot(200)), Verdict::Accept);
     assert_eq!(large.on_reply(from_large, boot(100)), Verdict::Duplicate);
 }
 
 #[test]
-fn a_dial_gives_way_to_a_connection_that_came_before_its_hello() {
+fn dial_yields_to_an_existing_connection() {
     let mut a = side(1, 2);
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Accept);
     assert_eq!(a.begin_dial(1), Err(Verdict::Duplicate));
@@ -43,17 +43,17 @@ fn a_peer_that_lost_the_connection_replaces_it() {
     let mut a = side(1, 2);
     let mut b = side(2, 1);
     let dial = 1;
-    let knows = a.begin_dial(dial).expect("no connection");
-    assert_eq!(b.on_hello(boot(100), dial, knows), Verdict::Accept);
+    let accepted = a.begin_dial(dial).expect("no connection");
+    assert_eq!(b.on_hello(boot(100), dial, accepted), Verdict::Accept);
     assert_eq!(a.on_reply(dial, boot(200)), Verdict::Accept);
     b.ended();
-    let again = 1;
-    let knows = b.begin_dial(again).expect("lost");
-    assert_eq!(a.on_hello(boot(200), again, knows), Verdict::Accept);
+    let redial = 1;
+    let accepted = b.begin_dial(redial).expect("lost");
+    assert_eq!(a.on_hello(boot(200), redial, accepted), Verdict::Accept);
 }
 
 #[test]
-fn a_new_boot_replaces_the_old_and_the_old_stays_out() {
+fn new_boot_replaces_the_old_one_for_good() {
     let mut a = side(1, 2);
     assert_eq!(a.on_hello(boot(200), 1, None), Verdict::Accept);
     assert_eq!(a.on_hello(boot(201), 1, None), Verdict::Accept);
@@ -105,8 +105,8 @@ impl Pair {
         }
     }
 
-    fn deliver_hello(&mut self, n: usize) {
-        let Some(connection) = self.connections.get_mut(n) else { return };
+    fn deliver_hello(&mut self, index: usize) {
+        let Some(connection) = self.connections.get_mut(index) else { return };
         if connection.answered.is_some() {
             return;
         }
@@ -115,12 +115,12 @@ impl Pair {
         let verdict = self.sides[to].on_hello(from_boot, connection.dial, connection.knows);
         connection.answered = Some(verdict);
         if verdict == Verdict::Accept {
-            self.holds[to] = Some(n);
+            self.holds[to] = Some(index);
         }
     }
 
-    fn deliver_answer(&mut self, n: usize) {
-        let Some(connection) = self.connections.get_mut(n) else { return };
+    fn deliver_answer(&mut self, index: usize) {
+        let Some(connection) = self.connections.get_mut(index) else { return };
         let (Some(verdict), false) = (connection.answered, connection.seen) else { return };
         connection.seen = true;
         let by = connection.by;
@@ -132,32 +132,34 @@ impl Pair {
         }
         let other = self.sides[1 - by].our_boot;
         if self.sides[by].on_reply(dial, other) == Verdict::Accept {
-            self.holds[by] = Some(n);
+            self.holds[by] = Some(index);
         }
     }
 
     /// Lets one side notice that the peer has dropped the connection, as if the close had arrived.
-    fn notice_closed(&mut self, who: usize) {
-        let Some(n) = self.holds[who] else { return };
-        let connection = &self.connections[n];
-        let other_may_still_take_it = connection.by != who && !connection.seen;
-        if self.holds[1 - who] != Some(n) && !other_may_still_take_it {
-            self.holds[who] = None;
-            self.sides[who].ended();
+    fn notice_closed(&mut self, side: usize) {
+        let Some(index) = self.holds[side] else { return };
+        let connection = &self.connections[index];
+        let other_may_still_take_it = connection.by != side && !connection.seen;
+        if self.holds[1 - side] != Some(index) && !other_may_still_take_it {
+            self.holds[side] = None;
+            self.sides[side].ended();
         }
     }
 
     fn settle(&mut self) {
         for _ in 0..6 {
-            for who in 0..2 {
-                self.notice_closed(who);
-                self.dial(who);
+            for side in 0..2 {
+                self.notice_closed(side);
+                self.dial(side);
             }
             for n in 0..self.connections.len() {
                 self.deliver_hello(n);
                 self.deliver_answer(n);
             }
-            (0..2).for_each(|who| self.notice_closed(who));
+            for side in 0..2 {
+                self.notice_closed(side);
+            }
         }
     }
 }
@@ -176,9 +178,9 @@ proptest! {
                 3 => pair.notice_closed(n % 2),
                 _ => {
                     // One side loses its connection without the other noticing.
-                    let who = n % 2;
-                    if pair.holds[who].take().is_some() {
-                        pair.sides[who].ended();
+                    let side = n % 2;
+                    if pair.holds[side].take().is_some() {
+                        pair.sides[side].ended();
                     }
                 }
             }

@@ -15,41 +15,44 @@ impl World {
 
     /// Starts dialing unless a dial is already in progress.
     pub(in crate::sim) fn ensure_dialing(&mut self, from: NodeId, to: NodeId, now: Instant) {
-        let Some(end) = self.ends.get_mut(&from) else { return };
-        let boot = end.boot;
-        let toward = end.toward.entry(to).or_default();
-        if !toward.dialing && !toward.addrs.is_empty() {
-            toward.dialing = true;
-            toward.dials = 0;
+        let Some(process) = self.ends.get_mut(&from) else { return };
+        let boot = process.boot;
+        let peer_state = process.toward.entry(to).or_default();
+        if !peer_state.dialing && !peer_state.addrs.is_empty() {
+            peer_state.dialing = true;
+            peer_state.dials = 0;
             self.enter(now, Entry::Dial { from, boot, to });
         }
     }
 
     pub(super) fn dial(&mut self, from: NodeId, boot: BootId, to: NodeId, now: Instant) {
         let is_up = self.is_up(from, to);
-        let Some(end) = self.ends.get_mut(&from).filter(|end| end.boot == boot) else { return };
-        end.drop_expired(to, now);
-        let wanted = end.wants(to, now);
-        let toward = end.toward.entry(to).or_default();
-        if is_up || !wanted {
-            toward.dialing = false;
+        let Some(process) = self.ends.get_mut(&from).filter(|process| process.boot == boot) else {
+            return;
+        };
+        process.drop_expired(to, now);
+        let needs_connection = process.wants(to, now);
+        let peer_state = process.toward.entry(to).or_default();
+        if is_up || !needs_connection {
+            peer_state.dialing = false;
             return;
         }
-        toward.dials += 1;
-        let addrs = toward.addrs.clone();
-        let pause = BACKOFF_FIRST.saturating_mul(1 << toward.dials.min(10)).min(BACKOFF_MAX);
+        peer_state.dials += 1;
+        let addrs = peer_state.addrs.clone();
+        let backoff = BACKOFF_FIRST.saturating_mul(1 << peer_state.dials.min(10)).min(BACKOFF_MAX);
         let reachable = self.cut_number(Between::new(from, to)).is_none();
-        let answers = |end: &&End| reachable && end.is_node() && addrs.contains(&end.addr);
-        let to_boot = self.ends.get(&to).filter(answers).map(|end| end.boot);
-        let mut again = now + pause;
+        let answers =
+            |process: &&End| reachable && process.is_node() && addrs.contains(&process.addr);
+        let to_boot = self.ends.get(&to).filter(answers).map(|process| process.boot);
+        let mut retry_at = now + backoff;
         if let Some(to_boot) = to_boot {
             // The handshake's round trip, then the hello.
             let at = now + self.latency() + self.latency() + self.latency();
             self.enter(at, Entry::Accept { from, from_boot: boot, to, to_boot });
             // Wait longer than the hello can take, to avoid dialing twice.
-            again = again.max(at + self.config.latency_max * 2);
+            retry_at = retry_at.max(at + self.config.latency_max * 2);
         }
-        self.enter(again, Entry::Dial { from, boot, to });
+        self.enter(retry_at, Entry::Dial { from, boot, to });
     }
 
     pub(super) fn accept(
@@ -62,22 +65,28 @@ impl World {
     ) {
         let between = Between::new(from, to);
         let alive = |node, boot| {
-            self.ends.get(&node).is_some_and(|end: &End| end.boot == boot && !end.closed)
+            self.ends
+                .get(&node)
+                .is_some_and(|process: &End| process.boot == boot && !process.closed)
         };
-        let both = alive(from, from_boot) && alive(to, to_boot);
-        if !both || self.cut_number(between).is_some() {
+        let both_alive = alive(from, from_boot) && alive(to, to_boot);
+        if !both_alive || self.cut_number(between).is_some() {
             return;
         }
         let dialer = between.side(from);
         let acceptor = between.side(to);
-        if let Some(before) = self.connections.get(&between) {
-            let same = before.boots[dialer] == from_boot && before.boots[acceptor] == to_boot;
-            if same && before.sides[dialer] != Side::Down {
+        if let Some(previous) = self.connections.get(&between) {
+            let same_boots =
+                previous.boots[dialer] == from_boot && previous.boots[acceptor] == to_boot;
+            if same_boots && previous.sides[dialer] != Side::Down {
                 return;
             }
-            let certainty =
-                if before.boots[dialer] == from_boot { Certainty::Silent } else { Certainty::Gone };
-            let id = before.id;
+            let certainty = if previous.boots[dialer] == from_boot {
+                Certainty::Silent
+            } else {
+                Certainty::Gone
+            };
+            let id = previous.id;
             let reason = "a newer connection replaced it";
             self.take_down(between, id, acceptor, certainty, reason, now);
         }
@@ -104,14 +113,14 @@ impl World {
         side: usize,
         now: Instant,
     ) {
-        let cut = self.cut_number(between).is_some();
+        let is_partitioned = self.cut_number(between).is_some();
         let Some(current) = self.connections.get_mut(&between) else { return };
         let node = between.0[side];
-        let alive = self.ends.get(&node).is_some_and(|end| end.boot == current.boots[side]);
+        let alive = self.ends.get(&node).is_some_and(|process| process.boot == current.boots[side]);
         if current.id != connection || current.sides[side] != Side::Coming || !alive {
             return;
         }
-        if cut {
+        if is_partitioned {
             // The hello reply is lost too; the other side will time out.
             current.sides[side] = Side::Down;
             return;
@@ -125,18 +134,19 @@ impl World {
         let node = between.0[side];
         let other = between.0[1 - side];
         let Some(peer) = self.ends.get(&other).map(End::as_peer) else { return };
-        let Some(end) = self.ends.get_mut(&node) else { return };
-        let toward = end.toward.entry(other).or_default();
-        toward.probe_until = None;
-        let last = toward.last_down.take();
-        let proven = last.filter(|(boot, told)| *boot != peer.boot && *told < Certainty::Gone);
-        if let Some((boot, _)) = proven {
+        let Some(process) = self.ends.get_mut(&node) else { return };
+        let peer_state = process.toward.entry(other).or_default();
+        peer_state.probe_until = None;
+        let last_down = peer_state.last_down.take();
+        let ended_boot =
+            last_down.filter(|(boot, reported)| *boot != peer.boot && *reported < Certainty::Gone);
+        if let Some((boot, _)) = ended_boot {
             let reason = "it has restarted".to_owned();
             let certainty = Certainty::Gone;
-            end.announce(PeerEvent::Down { node: other, boot, certainty, reason });
+            process.announce(PeerEvent::Down { node: other, boot, certainty, reason });
         }
-        end.announce(PeerEvent::Up(peer));
-        if proven.is_some() {
+        process.announce(PeerEvent::Up(peer));
+        if ended_boot.is_some() {
             self.note(now, other, node, TraceKind::DownGone);
         }
         self.note(now, other, node, TraceKind::Up);
@@ -162,10 +172,10 @@ impl World {
         between: Between,
         connection: u64,
         side: usize,
-        why: Why,
+        cause: Why,
         now: Instant,
     ) {
-        let reason = match why {
+        let reason = match cause {
             Why::Cut { number } if self.cut_number(between) != Some(number) => return,
             Why::Cut { .. } | Why::Dead => "nothing came from it for too long",
             Why::Reset => "it does not know the connection any more",
@@ -187,17 +197,17 @@ impl World {
         let node = between.0[side];
         let other = between.0[1 - side];
         let (true, Some(boot)) = (self.side_down(between, connection, side), boot) else { return };
-        let Some(end) = self.ends.get_mut(&node) else { return };
-        end.fail_sent(connection, reason);
+        let Some(process) = self.ends.get_mut(&node) else { return };
+        process.fail_sent(connection, reason);
         let down = PeerEvent::Down { node: other, boot, certainty, reason: reason.to_owned() };
-        end.announce(down);
-        let toward = end.toward.entry(other).or_default();
-        toward.last_down = Some((boot, certainty));
-        let probe = certainty < Certainty::Gone && !toward.addrs.is_empty();
-        toward.probe_until = probe.then(|| now + self.config.silence);
+        process.announce(down);
+        let peer_state = process.toward.entry(other).or_default();
+        peer_state.last_down = Some((boot, certainty));
+        let probe = certainty < Certainty::Gone && !peer_state.addrs.is_empty();
+        peer_state.probe_until = probe.then(|| now + self.config.silence);
         let gone = certainty >= Certainty::Gone;
         self.note(now, other, node, if gone { TraceKind::DownGone } else { TraceKind::DownSilent });
-        if probe || self.ends.get(&node).is_some_and(|end| end.wants(other, now)) {
+        if probe || self.ends.get(&node).is_some_and(|process| process.wants(other, now)) {
             self.ensure_dialing(node, other, now);
         }
     }
@@ -207,7 +217,7 @@ impl World {
         &mut self,
         from: NodeId,
         to: NodeId,
-        word: Farewell,
+        reason: Farewell,
         now: Instant,
     ) -> Option<Instant> {
         let between = Between::new(from, to);
@@ -220,7 +230,7 @@ impl World {
         // The close must arrive after everything sent before it, on any lane.
         let last = current.arrivals[side].into_iter().max()?;
         self.connections.get_mut(&between)?.arrivals[side] = [last; 2];
-        let load = Load::Close(word);
+        let load = Load::Close(reason);
         let lane = Lane::Control;
         self.send(Flight { between, connection, from: side, lane, load }, now);
         self.connections.get(&between).map(|current| current.arrivals[side][lane.index()])
@@ -230,16 +240,16 @@ impl World {
         let between = Between::new(from, to);
         let connection = self.connections.get(&between).map(|current| current.id);
         self.close(from, to, Farewell::Forgotten, now);
-        let Some(end) = self.ends.get_mut(&from) else { return };
-        end.stop_asks(Some(to), "the peer was forgotten");
-        end.toward.remove(&to);
+        let Some(process) = self.ends.get_mut(&from) else { return };
+        process.stop_asks(Some(to), "the peer was forgotten");
+        process.toward.remove(&to);
         if let Some(id) = connection {
             let side = between.side(from);
             let reason = "it was forgotten";
             self.take_down(between, id, side, Certainty::Silent, reason, now);
         }
-        if let Some(end) = self.ends.get_mut(&from) {
-            end.toward.remove(&to);
+        if let Some(process) = self.ends.get_mut(&from) {
+            process.toward.remove(&to);
         }
     }
 }

@@ -83,19 +83,19 @@ impl QuicRig {
     }
 
     pub(crate) fn start_node(&self, n: usize, inbound: Arc<dyn Inbound>) -> Arc<QuicLink> {
-        let mut places = self.places.lock().expect("lock");
-        let place = places.entry(n).or_insert_with(|| Place {
+        let mut nodes = self.places.lock().expect("lock");
+        let node = nodes.entry(n).or_insert_with(|| Place {
             credentials: self.issue(Role::Node, Self::node_id(n)),
             keys: EndpointKeys::generate().expect("keys"),
             port: 0,
             link: None,
         });
-        let mut config = self.config(place.credentials.clone(), inbound);
-        config.bind = loopback(place.port);
-        config.keys = place.keys.clone();
+        let mut config = self.config(node.credentials.clone(), inbound);
+        config.bind = loopback(node.port);
+        config.keys = node.keys.clone();
         let link = Arc::new(QuicLink::start(config).expect("starts"));
-        place.port = link.local_addr().port();
-        place.link = Some(link.clone());
+        node.port = link.local_addr().port();
+        node.link = Some(link.clone());
         link
     }
 }
@@ -107,7 +107,8 @@ impl Rig for QuicRig {
     }
 
     fn crash(&self, node: usize) -> BoxFuture<'_, ()> {
-        let link = self.places.lock().expect("lock").get_mut(&node).and_then(|p| p.link.take());
+        let link =
+            self.places.lock().expect("lock").get_mut(&node).and_then(|state| state.link.take());
         async move { link.expect("it runs").abort().await }.boxed()
     }
 
