@@ -1,4 +1,4 @@
-//! Who may send what: the role of a peer and the access class of a message.
+//! Authorization: peer roles and the access classes of messages.
 //!
 //! The role comes from the peer's certificate (`gantry://<cluster>/<role>/<id>`), the class from
 //! the message type. [`Role::may`] is the only place that compares them.
@@ -9,64 +9,63 @@ use serde::{Deserialize, Serialize};
 /// and readers who may also see consoles.
 pub const LOCAL_GROUPS: [&str; 3] = ["gantry-admin", "gantry-rdonly", "gantry-console"];
 
-/// What a node tells of itself. A guest takes a few hundred bytes: lower shortens what nodes with
-/// some thousand guests can say; higher lets one node hold up the master.
+/// Maximum size of a node's report. Each guest takes a few hundred bytes. A lower limit is too
+/// small for nodes with thousands of guests; a higher one lets a single node stall the master.
 const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A question with some thousand names. Lower refuses long lists of names; higher lets a reader
-/// hold up the master.
+/// Maximum size of a query, enough for a few thousand names. A lower limit rejects long lists of
+/// names; a higher one lets a reader stall the master.
 const QUESTION_BYTES_MAX: usize = 256 * 1024;
 
-/// What a peer's certificate says it is.
+/// The role of a peer, normally taken from its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// A master candidate: a node that may hold the log.
+    /// A master candidate: a node that may be a Raft member.
     Candidate,
-    /// A node of the cluster that is no master candidate: reports to the master and does what it
-    /// is told.
+    /// A node that is not a master candidate. It reports to the master and executes its calls.
     Node,
-    /// An operator: may do everything a command can do.
+    /// An operator who may run any command.
     Admin,
-    /// May look, may change nothing. Sees no serial console.
+    /// A read-only user without access to serial consoles.
     Reader,
-    /// May look, also at the serial consoles of all guests.
+    /// A read-only user who may also read the serial consoles of all guests.
     Console,
-    /// No client certificate at all: may only present a join token.
+    /// A peer without a client certificate. It may only present a join token.
     Joiner,
-    /// A node whose certificate is of an authority that is being retired: may only renew it. No
-    /// certificate says so; the link finds it out.
+    /// A renewal-only node: its certificate is from a retiring CA, and it may do nothing but renew
+    /// that certificate. The link assigns this role; it never appears in a certificate.
     Lapsed,
 }
 
 /// The access class of a message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Presenting a join token: anybody who trusts the cluster's certificate.
+    /// Presenting a join token. Needs no certificate.
     Join,
-    /// Asking for a new certificate: nodes, also those that may do nothing else.
+    /// Requesting a new certificate: nodes, including renewal-only ones.
     Renew,
-    /// Looking: readers and above.
+    /// Read-only queries: readers and above.
     Read,
     /// Asking what a job would do: readers and above. The job may have hidden parameters.
     Plan,
     /// Reading the serial console of a guest, which may show passwords and keys.
     ReadConsole,
-    /// Changing something: admins, and master candidates on behalf of a command they pass on.
+    /// Making changes: admins, and master candidates that forward a command.
     Operate,
-    /// What any node tells the master.
+    /// Reports from any node to the master.
     Peer,
-    /// What master candidates tell each other, and order any node to do.
+    /// Messages between master candidates, and their calls to any node.
     Consensus,
-    /// Looking at one machine past the master: readers and above, on that machine itself.
+    /// Querying the local node without the master: readers and above, on that machine only.
     ReadHere,
-    /// Acting on one machine past the master: admins, on that machine itself.
+    /// A local override, which acts on the node without the master: admins, on that machine only.
     OperateHere,
 }
 
 impl Access {
-    /// Whether such a message is taken only from a process of the same machine, whose rights the
-    /// kernel vouches for: no certificate gives this right.
+    /// Whether such a message is accepted only from a local process, which the kernel
+    /// authenticates. No certificate grants this access.
     #[must_use]
     pub fn is_for_this_machine(self) -> bool {
         matches!(self, Self::ReadHere | Self::OperateHere)
@@ -108,8 +107,8 @@ impl Role {
         }
     }
 
-    /// Most bytes of a message of class `access` that are looked at for a peer of this role. To
-    /// decode megabytes takes longer than others should wait for somebody who may change nothing.
+    /// Maximum body size in bytes for a message of class `access` from this role. Decoding
+    /// megabytes delays other peers, which is acceptable only for roles that may make changes.
     #[must_use]
     pub fn body_bytes_max(self, access: Access) -> usize {
         match access {
@@ -119,7 +118,7 @@ impl Role {
         }
     }
 
-    /// The word used in certificates and messages.
+    /// The name used in certificates and messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -133,7 +132,7 @@ impl Role {
         }
     }
 
-    /// The role named by a certificate, if it is one that certificates may carry.
+    /// Parses the role in a certificate. Returns `None` unless certificates may carry that role.
     #[must_use]
     pub fn from_certificate(word: &str) -> Option<Self> {
         let certified = |role: &Self| !matches!(role, Self::Joiner | Self::Lapsed);
@@ -179,7 +178,7 @@ mod tests {
         }
     }
 
-    /// Another node passes on what it was asked; this is never passed on.
+    /// Nodes forward messages for others, and local messages must never be forwarded.
     #[test]
     fn nodes_may_not_act_past_the_master() {
         for role in [Role::Candidate, Role::Node, Role::Lapsed] {
@@ -188,7 +187,7 @@ mod tests {
         assert!(Role::Admin.may(Access::OperateHere));
     }
 
-    /// Root of such a node could otherwise do everything on all others.
+    /// Otherwise root on such a node could control all other nodes.
     #[test]
     fn a_plain_node_reports_and_looks_and_no_more() {
         for (access, may) in [

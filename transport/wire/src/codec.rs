@@ -1,9 +1,8 @@
-//! The one codec: MessagePack with named fields.
+//! The message codec: MessagePack with named fields.
 //!
-//! Named, because positional records cannot be read by an older or newer peer and silently swap
-//! fields of the same type. Before a frame is decoded into a type it is walked once without
-//! allocating: depth, number of elements and trailing bytes are checked there, so that a small
-//! hostile frame cannot become a large value.
+//! Fields are named because an older or newer peer cannot read positional records, or silently
+//! swaps fields of the same type. Before decoding, a validation pass that does not allocate checks
+//! depth, element count and trailing bytes, so a small hostile frame cannot become a large value.
 
 mod read;
 
@@ -15,40 +14,40 @@ pub use read::ReadError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Largest encoded message. Bulk data has its own connection, so a message is a description of
-/// something: the largest real one is a list of 20,000 instances (about 10 MiB when every column is
-/// asked for). Lower would cut such lists; higher lets one peer hold more memory per stream.
+/// Maximum size of an encoded message. Bulk data has its own connection, so the largest real
+/// message is a list of 20,000 instances (about 10 MiB with all columns). A lower limit would
+/// reject such lists; a higher one lets a peer use more memory per stream.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Deepest nesting. Our deepest value (a job with an opcode with disks with parameters) has 12
-/// levels; a filter typed by a user nests as deep as its parentheses. Higher costs stack.
+/// Maximum nesting depth. Our deepest value (job, opcode, disks, parameters) has 12 levels, and a
+/// user's filter nests as deep as its parentheses. A higher limit costs stack space.
 pub const DEPTH_MAX: usize = 64;
 
-/// Most elements (scalars, keys, containers) in one message, whatever its size. A list of 20,000
-/// instances with 40 columns has 0.8 million. Each element costs at most some hundred bytes when
-/// decoded, so this bounds the amplification.
+/// Maximum number of elements (scalars, keys, containers) in a message. A list of 20,000 instances
+/// with 40 columns has 0.8 million. A decoded element takes at most a few hundred bytes, so this
+/// bounds memory amplification.
 pub const ELEMENTS_MAX: usize = 2_000_000;
 
-/// Most empty maps and lists in one message. One byte can become a record whose fields all have
-/// defaults, some hundred bytes, which is the worst amplification there is; this bounds it to some
-/// tens of MiB. A list of 20,000 instances has a few empty lists in each. Lower would cut it.
+/// Maximum number of empty maps and lists in a message. The worst amplification is one byte that
+/// decodes to a record of default fields, a few hundred bytes; this limit caps it at tens of MiB.
+/// It must allow a list of 20,000 instances with a few empty lists each.
 pub const EMPTY_CONTAINERS_MAX: usize = 100_000;
 
-/// Bytes that each thread keeps for encoding. Larger values allocate twice; higher is memory of
-/// every thread that ever encoded a large one.
+/// Size of the encoding buffer that each thread keeps. Larger values allocate twice; a higher limit
+/// costs memory in every thread that has ever encoded a large value.
 const SCRATCH_BYTES_KEPT: usize = 16 * 1024;
 
-/// Bytes that are reserved for an encoded value: enough for most messages. Lower grows the memory
-/// several times for each, higher wastes it.
+/// Initial capacity for an encoded value, enough for most messages. A lower value causes several
+/// reallocations per message; a higher one wastes memory.
 const ENCODED_BYTES_USUAL: usize = 128;
 
-/// Why bytes are not a value, or a value cannot be bytes.
+/// An error from encoding or decoding.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     /// Longer than [`FRAME_BYTES_MAX`].
     #[error("{bytes} bytes exceed the frame limit of {FRAME_BYTES_MAX}")]
     TooLarge {
-        /// The size.
+        /// The actual size in bytes.
         bytes: usize,
     },
     /// Deeper than [`DEPTH_MAX`].
@@ -63,27 +62,27 @@ pub enum CodecError {
     /// The bytes end inside a value.
     #[error("truncated after {bytes} bytes")]
     Truncated {
-        /// Number of bytes that were there.
+        /// The length of the input.
         bytes: usize,
     },
     /// Bytes follow the value.
     #[error("{bytes} bytes follow the value")]
     Trailing {
-        /// Number of bytes too many.
+        /// The number of extra bytes.
         bytes: usize,
     },
     /// A marker that MessagePack does not define, or extension types, which we do not use.
     #[error("unexpected marker {marker:#04x}")]
     BadMarker {
-        /// The byte.
+        /// The marker byte.
         marker: u8,
     },
-    /// Well-formed, but not this type.
+    /// Valid MessagePack, but not of the expected type.
     #[error("not a {expected}")]
     WrongShape {
         /// Name of the Rust type.
         expected: &'static str,
-        /// What the decoder said.
+        /// The decoder's error.
         #[source]
         source: ReadError,
     },
@@ -95,10 +94,10 @@ pub enum CodecError {
     Write(#[source] io::Error),
 }
 
-/// Where values are encoded: memory, which is emptied into `rest` whenever it is full.
+/// The encoder's output: a buffer that is drained into the writer, if any, whenever it is full.
 ///
-/// There is one type for messages, files and hashes, because the compiler generates the encoder of
-/// every type again for each type that it writes to.
+/// Messages, files and hashes share this type, because the compiler generates every type's encoder
+/// again for each output type.
 struct Output<'a> {
     buffer: Vec<u8>,
     rest: Option<&'a mut dyn Write>,
@@ -134,7 +133,8 @@ fn write_into<T: Serialize + ?Sized>(output: &mut Output<'_>, value: &T) -> Resu
 /// Encodes a value with named fields.
 ///
 /// # Errors
-/// When the value exceeds the limits of a frame, so that nothing is sent that no one would accept.
+/// [`CodecError::TooLarge`] if the result exceeds [`FRAME_BYTES_MAX`], which no peer would accept;
+/// [`CodecError::Encode`] if serialization fails.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut output = Output { buffer: Vec::with_capacity(ENCODED_BYTES_USUAL), rest: None };
     write_into(&mut output, value)?;
@@ -144,7 +144,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     }
 }
 
-/// [`encode`] into exactly as many bytes as it takes, with one allocation: for what is sent often.
+/// Like [`encode`], but with a single allocation of the exact size. Use it for frequent messages.
 ///
 /// # Errors
 /// As [`encode`].
@@ -152,7 +152,7 @@ pub fn encode_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecErro
     thread_local! {
         static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
-    // Taken out, so that a value whose encoding encodes another finds none, and not a borrowed one.
+    // Take the buffer rather than borrow it, because serializing a value may encode another one.
     let mut output = Output { buffer: SCRATCH.take(), rest: None };
     output.buffer.clear();
     let encoded = write_into(&mut output, value).and_then(|()| match output.buffer.len() {
@@ -168,7 +168,7 @@ pub fn encode_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecErro
 /// Encodes a value of any size piece by piece, for example to hash it.
 ///
 /// # Errors
-/// When the value cannot be encoded or `writer` fails.
+/// [`CodecError::Encode`] or [`CodecError::Write`] if serialization or `writer` fails.
 pub fn encode_to<T: Serialize + ?Sized>(
     value: &T,
     writer: &mut dyn Write,
@@ -181,7 +181,8 @@ pub fn encode_to<T: Serialize + ?Sized>(
 /// Decodes one value that fills `bytes` exactly.
 ///
 /// # Errors
-/// When the bytes are too many, too deep, truncated, followed by others, or not a `T`.
+/// [`CodecError::WrongShape`] if the value is not a `T`; another [`CodecError`] if the input is
+/// malformed, exceeds a limit or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > FRAME_BYTES_MAX {
         return Err(CodecError::TooLarge { bytes: bytes.len() });
@@ -191,10 +192,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         .map_err(|source| CodecError::WrongShape { expected: std::any::type_name::<T>(), source })
 }
 
-/// Walks one value without building it.
+/// Checks the structure and the limits of one value without decoding it.
 fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
     let mut walk = Walk { bytes, at: 0 };
-    // Elements still to read at each open level; a fixed array so that a walk costs no memory.
+    // Elements still to read at each open level. A fixed array avoids allocating.
     let mut open = [0_u64; DEPTH_MAX];
     let mut depth = 0;
     let mut n_elements = 0_usize;
@@ -242,8 +243,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Reads one marker with its payload; returns how many elements it contains, and whether it is
-    /// one that can.
+    /// Skips one marker and its payload. Returns the number of child elements and whether the
+    /// element is a container.
     fn element(&mut self) -> Result<(u64, bool), CodecError> {
         let marker = self.number(1)? as u8;
         let (skip, children) = match marker {

@@ -1,4 +1,4 @@
-//! The envelope: everything that travels beside a message.
+//! The envelope of a message: its address, deadline and other metadata.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,26 +22,26 @@ macro_rules! uuid_newtype {
 }
 
 uuid_newtype! {
-    /// A node of a cluster as the transport knows it; the id in its certificate. Commands have ids
-    /// of the same shape, made for one connection.
+    /// Identifies a node to the transport; it is the id in the node's certificate. Commands get a
+    /// temporary id of this type for their connection.
     NodeId
 }
 uuid_newtype! {
-    /// One run of one daemon: made at its start. A new one says that every actor of the old is
+    /// Identifies one run of a daemon. A new boot id means that all actors of the previous run are
     /// gone.
     BootId
 }
 uuid_newtype! {
-    /// Names one request for ever: the same id sent again gets the first answer again.
+    /// An idempotency key: repeating a request with the same id returns the first answer.
     RequestId
 }
 uuid_newtype! {
-    /// All work that one command caused has one.
+    /// Identifies all work caused by one command.
     TraceId
 }
 
 impl RequestId {
-    /// The requests of one command are numbered in their last bytes.
+    /// The number of trailing bytes that count the requests of one command.
     const NUMBER_BYTES: usize = 2;
 
     /// The `number`-th request of a command whose ids begin with `base`.
@@ -55,8 +55,8 @@ impl RequestId {
 }
 
 impl From<RequestId> for TraceId {
-    /// The trace of the command that made a request. It follows from the id, which the log has, so
-    /// that whoever goes on with a job after a crash knows the trace, too.
+    /// The trace of the command that made a request. It derives from the request id, which is in
+    /// the log, so a master that resumes the job after a crash also knows the trace.
     fn from(request: RequestId) -> Self {
         Self(RequestId::numbered(request.0, 0).0)
     }
@@ -67,36 +67,36 @@ impl From<RequestId> for TraceId {
 #[serde(transparent)]
 pub struct SpanId(pub u64);
 
-/// How often an entity has moved: a sender with an older number gets *not delivered: moved*.
+/// Counts an entity's moves. A sender with an outdated number gets `NotDelivered::Moved`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IncarnationId(pub u64);
 
-/// Where a message stands in a trace.
+/// The position of a message in a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceContext {
-    /// The whole command.
+    /// The trace of the whole command.
     pub trace: TraceId,
-    /// The work that sent this message.
+    /// The span that sent this message.
     pub parent: SpanId,
 }
 
-/// Fencing tokens. The transport carries them, the place of the effect compares them. The two are
-/// never compared with each other.
+/// Fencing tokens. The transport only carries them; the receiver that performs the effect checks
+/// them. The two tokens are independent and are never compared with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
-    /// Log index of the takeover entry of the leader that sends.
+    /// The sender's master term: the log index of its takeover entry.
     pub reign: u64,
-    /// How often the sending job has been placed.
+    /// The number of times that the sending job has been placed.
     pub attempt: u64,
 }
 
-/// Most nodes that may pass one message on. Two are needed (the node a command talks to, then the
-/// leader, then the entity's node); one more leaves room for a leader that changed meanwhile. More
-/// would only let a routing loop live longer.
+/// Maximum number of times that a message may be forwarded. Two are needed (from the node that a
+/// command talks to, to the master, to the entity's node), and a third allows for a change of
+/// master. More would only prolong a routing loop.
 pub const HOPS_MAX: u8 = 3;
 
-/// A message on its way.
+/// An encoded message with its routing metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The receiver.
@@ -105,26 +105,26 @@ pub struct Envelope {
     pub message: WireName,
     /// The encoded message.
     pub body: Bytes,
-    /// How long the sender will still wait, in milliseconds, counted from sending. The receiver
-    /// drops work whose time is over before it starts.
+    /// How long the sender will wait, in milliseconds from sending. The receiver drops a message
+    /// whose deadline passes before its handler starts.
     pub deadline_ms: u32,
-    /// Position in a trace, where there is one.
+    /// The position in a trace, if the message is traced.
     pub trace: Option<TraceContext>,
-    /// Idempotency key, where the sender may repeat the message.
+    /// The idempotency key, if the sender may repeat the message.
     pub request: Option<RequestId>,
-    /// Fencing tokens, where the message causes an effect.
+    /// The fencing tokens, if the message has side effects.
     pub fence: Option<Fence>,
-    /// Incarnation of the receiver that the sender believes in.
+    /// The incarnation of the receiver that the sender expects.
     pub incarnation: Option<IncarnationId>,
-    /// Role of the peer that this message came from first, set by a node that passes it on.
-    /// Believed only from peers that are nodes.
+    /// The role of the original sender, set by a node that forwards the message. It is trusted only
+    /// from peers that are nodes.
     pub origin: Option<Role>,
-    /// How many nodes have passed it on; at most [`HOPS_MAX`].
+    /// How many nodes have forwarded the message; at most [`HOPS_MAX`].
     pub hops: u8,
 }
 
 impl Envelope {
-    /// One with nothing beside what every message has.
+    /// Creates an envelope without any optional metadata.
     #[must_use]
     pub fn new(to: ActorPath, message: WireName, body: Bytes, deadline_ms: u32) -> Self {
         Self {
@@ -141,7 +141,7 @@ impl Envelope {
         }
     }
 
-    /// Bytes that this envelope is charged in queues: its body and the fixed part.
+    /// The bytes that this envelope counts against queue limits: its body, strings and fixed part.
     #[must_use]
     pub fn cost_bytes(&self) -> usize {
         self.body.len() + self.message.len() + self.to.as_str().len() + size_of::<Self>()

@@ -1,8 +1,7 @@
-//! An error with its causes on one line.
+//! Formats an error with its causes on one line.
 //!
-//! The only place that walks `source()` to make text: errors say their own level only, and whoever
-//! turns one into text for a log, a peer or a person uses [`ErrorChain`]. It is here because every
-//! crate that does so may import this one.
+//! Each error describes only its own level, so code that turns an error into text for a log, a peer
+//! or a user goes through [`ErrorChain`]. It lives here because every crate may import this one.
 
 use std::error::Error;
 use std::fmt;

@@ -1,6 +1,6 @@
-//! Hashes and keys as text.
+//! Hex encoding for hashes and keys.
 
-/// Two lower-case digits for each byte.
+/// Encodes each byte as two lowercase hex digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);

@@ -1,12 +1,11 @@
-//! The vocabulary of messages between actors, wherever they live.
+//! Types for messages between actors, on the same node or across nodes.
 //!
-//! It owns: [`ActorPath`], the [`Message`] trait with its wire name and access class, the
-//! [`Envelope`] that every message travels in, the four [outcomes](AskError) of an ask, the one
-//! codec ([`encode`], [`decode`]), and [`ErrorChain`]. Both `link` (which moves envelopes) and
-//! `model` (which names the messages of a cluster) build on it; that is why it is a crate of its
-//! own.
+//! This crate defines [`ActorPath`], the [`Message`] trait with its wire name and access class, the
+//! [`Envelope`] that carries every message, the four [outcomes](AskError) of an ask, the codec
+//! ([`encode`], [`decode`]) and [`ErrorChain`]. It is a separate crate because both `link` (which
+//! carries envelopes) and `model` (which defines a cluster's messages) depend on it.
 //!
-//! Deliberately absent: sockets, clocks, async, actors, and anything about virtualization.
+//! It contains no I/O, no async code and nothing specific to virtualization.
 
 #![warn(missing_docs)]
 

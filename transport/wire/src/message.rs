@@ -6,11 +6,11 @@ use serde::de::DeserializeOwned;
 
 use crate::{Access, CodecError};
 
-/// A message with a name on the wire, an access class and one type of reply.
+/// A message type with a wire name, an access class and a reply type.
 ///
-/// The reply is what the receiver says when it has *handled* the message; a refusal that is part of
-/// the conversation belongs into it (`type Reply = Result<JobId, Fault>`). That the message did not
-/// arrive, or that nobody knows what became of it, is an [`crate::AskError`] instead.
+/// The receiver sends the reply after *handling* the message, so application errors belong in the
+/// reply (`type Reply = Result<JobId, Fault>`). Delivery failures and unknown outcomes are reported
+/// as an [`crate::AskError`] instead.
 ///
 /// # Examples
 ///
@@ -30,14 +30,14 @@ use crate::{Access, CodecError};
 /// }
 /// ```
 pub trait Message: Serialize + DeserializeOwned + Send + 'static {
-    /// The name on the wire. Never changes once released; a changed meaning is a new name.
+    /// The name on the wire. It never changes once released; a new meaning needs a new name.
     const WIRE_NAME: &'static str;
-    /// Who may send it.
+    /// The access class, which determines who may send the message.
     const ACCESS: Access;
-    /// What the receiver answers.
+    /// The type of the receiver's reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
-    /// Bytes this value is charged in a mailbox. The default counts the value itself; a message
-    /// that owns large buffers adds them.
+    /// The bytes that this value counts against a mailbox's limit. The default is the size of the
+    /// value itself; a message that owns large buffers should add their size.
     fn cost_bytes(&self) -> usize {
         size_of::<Self>()
     }

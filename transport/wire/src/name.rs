@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest wire name, in bytes. Names are constants of programs, the longest of ours has under 40.
-/// Lower would forbid honest names, higher would let a hostile peer fill tables and logs.
+/// Maximum length of a wire name in bytes. Our longest name has fewer than 40. A lower limit could
+/// reject legitimate names; a higher one would let a hostile peer fill tables and logs.
 pub const WIRE_NAME_BYTES_MAX: usize = 100;
 
-/// A wire name: a constant of this program, or text that a peer has sent. Cloning copies no text.
+/// A wire name: either a constant or a string received from a peer. Cloning is cheap.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct WireName(Text);
@@ -21,7 +21,7 @@ enum Text {
 }
 
 impl WireName {
-    /// The text.
+    /// The name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match &self.0 {

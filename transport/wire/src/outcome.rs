@@ -1,8 +1,8 @@
 //! The outcomes of a tell and of an ask.
 //!
-//! An ask has four: *done* (`Ok`), *not delivered*, *delivered but not started*, and *started,
-//! outcome unknown*. Only the first two and the third say something certain; who creates or deletes
-//! disks needs the distinction.
+//! An ask has four outcomes: *done* (`Ok`), *not delivered*, *delivered but not started*, and
+//! *started, outcome unknown*. Only the first three are certain. Code that creates or deletes disks
+//! depends on this distinction.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum NotDelivered {
-    /// No actor lives at that path.
+    /// No actor exists at that path.
     #[error("no actor at {0}")]
     NoSuchActor(String),
-    /// The entity lives elsewhere now; the sender's picture is old.
+    /// The entity has moved, and the sender's routing information is outdated.
     #[error("moved: {0}")]
     Moved(String),
     /// The receiver's mailbox is at its limit in messages or bytes.
@@ -22,9 +22,9 @@ pub enum NotDelivered {
     /// The node is not connected, and could not be reached in time.
     #[error("no connection: {reason}")]
     Unreachable {
-        /// The node that was meant.
+        /// The destination node.
         node: String,
-        /// What the link said.
+        /// The link's explanation.
         reason: String,
     },
     /// The sender's role may not send this message.
@@ -42,15 +42,15 @@ pub enum NotDelivered {
         path: String,
         /// Wire name of the message.
         message: String,
-        /// What was wrong with it.
+        /// Why the message could not be handled.
         reason: String,
     },
     /// The message is larger than a frame may be.
     #[error("message of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its size.
+        /// The message size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         bytes_max: usize,
     },
     /// The sender is shutting down, or the receiver has stopped for good.
@@ -62,20 +62,20 @@ pub enum NotDelivered {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum AskError {
-    /// It never reached a mailbox. Nothing has happened.
+    /// The message never reached a mailbox and had no effect.
     #[error("not delivered: {0}")]
     NotDelivered(NotDelivered),
-    /// It reached the mailbox, and was dropped there: its deadline had passed, or the actor was
-    /// stopped before its turn. Nothing has happened.
+    /// The message reached the mailbox but was dropped there, because its deadline passed or the
+    /// actor stopped first. It had no effect.
     #[error("delivered but not started: {0}")]
     NotStarted(String),
-    /// Its handler started; whether and how it ended is not known.
+    /// The handler started, but it is unknown whether and how it finished.
     #[error("started, outcome unknown: {0}")]
     Unknown(String),
 }
 
 impl AskError {
-    /// Why it failed, without the kind of outcome.
+    /// The reason for the failure, without the kind of outcome.
     #[must_use]
     pub fn reason(&self) -> String {
         match self {

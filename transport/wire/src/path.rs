@@ -5,34 +5,35 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest path, in bytes. A path is logged with each message and kept in each flight recorder; the
-/// longest real one is under 60 bytes. Lower would forbid nested entities, higher would let a
-/// hostile peer fill logs.
+/// Maximum length of a path in bytes. Paths are logged with each message and kept in each flight
+/// recorder; the longest real one has fewer than 60 bytes. A lower limit would rule out nested
+/// entities; a higher one would let a hostile peer fill logs.
 pub const PATH_BYTES_MAX: usize = 200;
 
-/// The address of an actor inside a cluster; does not say on which node it lives.
+/// The address of an actor in a cluster. It does not say on which node the actor runs.
 ///
-/// Segments are lowercase letters, digits, `-`, `_` and `.`; at least one, at most
-/// [`PATH_BYTES_MAX`] bytes in all. Cloning is cheap.
+/// A path has at least one segment and at most [`PATH_BYTES_MAX`] bytes. Segments consist of
+/// lowercase letters, digits, `-`, `_` and `.`. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ActorPath(Arc<str>);
 
-/// What is wrong with a path.
+/// An error from parsing an [`ActorPath`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid actor path {path:?}: {reason}")]
 pub struct PathError {
-    /// The text, cut to the limit.
+    /// The rejected path, truncated to the limit.
     pub path: String,
-    /// The rule that it breaks.
+    /// The rule that the path violates.
     pub reason: &'static str,
 }
 
 impl ActorPath {
-    /// Checks and makes a path.
+    /// Validates and creates a path.
     ///
     /// # Errors
-    /// When it does not start with `/`, has an empty segment, another character, or is too long.
+    /// [`PathError`] if `path` does not start with `/`, has an empty segment or an invalid
+    /// character, or is too long.
     pub fn new(path: &str) -> Result<Self, PathError> {
         let refuse = |reason| {
             let shown = path.chars().take(PATH_BYTES_MAX).collect();

@@ -1,4 +1,4 @@
-//! Whatever bytes say: nothing panics, and little never becomes much.
+//! Fuzz tests: no input makes the decoder panic or expands into a much larger value.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 
-/// A message with one of everything that messages are made of.
+/// A message that contains every kind of field that real messages use.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Message {
@@ -27,7 +27,7 @@ enum Choice {
 }
 
 impl Message {
-    /// How many records it is made of.
+    /// The number of records in this message, including itself.
     fn n_records(&self) -> usize {
         let inner = match &self.choice {
             Some(Choice::Record { inner }) => inner.n_records(),
@@ -42,12 +42,12 @@ impl Message {
 fn any_bytes_are_refused_or_a_message_that_comes_back() {
     bolero::check!().for_each(|bytes: &[u8]| {
         let Ok(message) = decode::<Message>(bytes) else { return };
-        // Each record had at least the byte that says how many fields it has.
+        // Each record takes at least one byte, for its field count.
         assert!(message.n_records() <= bytes.len());
         let again = encode(&message).expect("what was read can be written");
         match decode::<Message>(&again) {
             Ok(same) => assert_eq!(same, message),
-            // What was left out is written now, and may be deeper than all that was there.
+            // Omitted fields are now written explicitly, which can add a level of nesting.
             Err(error) => assert!(matches!(error, CodecError::TooDeep), "{error}"),
         }
     });
@@ -56,7 +56,7 @@ fn any_bytes_are_refused_or_a_message_that_comes_back() {
 #[test]
 fn any_bytes_are_refused_or_a_value_within_the_limits() {
     bolero::check!().for_each(|bytes: &[u8]| {
-        // What is too deep for the walk would overflow the stack of the decoder.
+        // Input that fails the check could overflow the decoder's stack.
         if check_shape(bytes).is_ok() {
             let read = rmp_serde::from_slice::<serde::de::IgnoredAny>(bytes);
             assert!(read.is_ok(), "the walk took what the decoder refuses: {read:?}");

@@ -1,18 +1,19 @@
-//! Reads values from MessagePack.
+//! A compact MessagePack deserializer.
 //!
-//! The compiler generates a decoder for each type that is read. `rmp-serde` accepts everything that
-//! MessagePack can express wherever a value is expected. That code was 54 % of what the compiler
-//! generated for `gantry-commands`. Here the bytes are parsed by code that is not generic, and a
-//! type accepts only what the encoder writes for it.
+//! The compiler generates a decoder for each deserialized type. `rmp-serde` accepts every
+//! MessagePack form wherever a value is expected, and that code was 54 % of what the compiler
+//! generated for `gantry-commands`. Here, non-generic code parses the bytes, and each type accepts
+//! only what the encoder writes for it.
 //!
-//! Who may use it: [`decode`](super::decode), after `check_shape` has limited depth and elements.
-//! Deliberately absent: positional records, extension types, and integers of more than 64 bits.
+//! Only [`decode`](super::decode) may use this module, after `check_shape` has limited the depth
+//! and the element count. Positional records, extension types and integers wider than 64 bits are
+//! not supported.
 
 use std::fmt;
 
 use serde::de::{self, DeserializeSeed, Expected, Unexpected, Visitor};
 
-/// Why bytes are not a value of the wanted type.
+/// The input does not decode to the expected type.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ReadError(Box<str>);
@@ -77,7 +78,7 @@ impl<'de> Reader<'de> {
         Ok(*taken)
     }
 
-    /// A length of 1, 2 or 4 bytes.
+    /// Reads a big-endian length of 1, 2 or 4 bytes.
     fn length(&mut self, n_bytes: usize) -> Result<usize, ReadError> {
         let bytes = self.take(n_bytes)?;
         Ok(bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)))
@@ -124,7 +125,7 @@ impl<'de> Reader<'de> {
         })
     }
 
-    /// Reads a value that nobody wants.
+    /// Skips one value, including its children.
     fn skip(&mut self) -> Result<(), ReadError> {
         let mut n_left = 1_usize;
         while n_left > 0 {
@@ -181,7 +182,7 @@ fn truncated() -> ReadError {
     ReadError("the bytes end inside a value".into())
 }
 
-/// Methods of [`de::Deserializer`] that differ only in their names.
+/// Implements several methods of [`de::Deserializer`] by forwarding them to one function.
 macro_rules! the_same {
     ($does:ident: $($method:ident)*) => { $(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
@@ -254,7 +255,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
-            // How the encoder writes a struct without fields.
+            // The encoder writes a struct without fields as an empty list.
             Element::Nil | Element::List(0) => visitor.visit_unit(),
             other => Err(other.is_not(&visitor)),
         }
@@ -308,7 +309,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         _variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ReadError> {
-        // A name alone, or a map of the name to what the variant holds.
+        // A variant is either its name, or a one-entry map from its name to its content.
         let has_content = match self.rest.first() {
             Some(0x81) => {
                 self.rest = &self.rest[1..];
