@@ -134,9 +134,9 @@ impl Role {
 
     /// Parses the role in a certificate. Returns `None` unless certificates may carry that role.
     #[must_use]
-    pub fn from_certificate(word: &str) -> Option<Self> {
+    pub fn from_certificate(name: &str) -> Option<Self> {
         let certified = |role: &Self| !matches!(role, Self::Joiner | Self::Lapsed);
-        Self::ALL.into_iter().find(|role| certified(role) && role.as_str() == word)
+        Self::ALL.into_iter().find(|role| certified(role) && role.as_str() == name)
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     ];
 
     #[test]
-    fn readers_look_but_change_nothing() {
+    fn readers_can_read_but_not_change_anything() {
         assert!(Role::Reader.may(Access::Read));
         assert!(Role::Reader.may(Access::ReadHere));
         for access in [Access::Operate, Access::Peer, Access::Consensus, Access::OperateHere] {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn consoles_need_a_right_of_their_own() {
+    fn reading_consoles_needs_a_separate_role() {
         for (role, may) in [(Role::Reader, false), (Role::Node, false), (Role::Console, true)] {
             assert_eq!(role.may(Access::ReadConsole), may, "{role}");
         }
@@ -180,7 +180,7 @@ mod tests {
 
     /// Nodes forward messages for others, and local messages must never be forwarded.
     #[test]
-    fn nodes_may_not_act_past_the_master() {
+    fn nodes_may_not_send_local_messages() {
         for role in [Role::Candidate, Role::Node, Role::Lapsed] {
             assert!(!role.may(Access::ReadHere) && !role.may(Access::OperateHere), "{role}");
         }
@@ -189,7 +189,7 @@ mod tests {
 
     /// Otherwise root on such a node could control all other nodes.
     #[test]
-    fn a_plain_node_reports_and_looks_and_no_more() {
+    fn regular_node_may_only_renew_read_and_report() {
         for (access, may) in [
             (Access::Renew, true),
             (Access::Read, true),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_change_nothing_asks_short_questions() {
+    fn read_only_roles_have_size_limits() {
         assert_eq!(Role::Reader.body_bytes_max(Access::Plan), QUESTION_BYTES_MAX);
         assert_eq!(Role::Node.body_bytes_max(Access::Read), QUESTION_BYTES_MAX);
         assert_eq!(Role::Node.body_bytes_max(Access::Peer), REPORT_BYTES_MAX);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lapsed_node_may_only_renew() {
+    fn renewal_only_node_may_only_renew() {
         assert!(Role::Lapsed.may(Access::Renew));
         for access in [Access::Join, Access::Read, Access::Operate, Access::Peer, Access::Consensus]
         {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn no_certificate_can_claim_to_be_a_joiner_or_lapsed() {
+    fn certificates_cannot_carry_the_joiner_or_renewal_only_role() {
         assert_eq!(Role::from_certificate("joiner"), None);
         assert_eq!(Role::from_certificate("lapsed"), None);
         assert_eq!(Role::from_certificate("admin"), Some(Role::Admin));

@@ -105,8 +105,8 @@ struct Output<'a> {
 
 impl Output<'_> {
     fn empty(&mut self) -> io::Result<()> {
-        let Some(rest) = &mut self.rest else { return Ok(()) };
-        rest.write_all(&self.buffer)?;
+        let Some(writer) = &mut self.rest else { return Ok(()) };
+        writer.write_all(&self.buffer)?;
         self.buffer.clear();
         Ok(())
     }
@@ -194,9 +194,9 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// Checks the structure and the limits of one value without decoding it.
 fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
-    let mut walk = Walk { bytes, at: 0 };
+    let mut scanner = Walk { bytes, at: 0 };
     // Elements still to read at each open level. A fixed array avoids allocating.
-    let mut open = [0_u64; DEPTH_MAX];
+    let mut remaining = [0_u64; DEPTH_MAX];
     let mut depth = 0;
     let mut n_elements = 0_usize;
     let mut n_empty = 0_usize;
@@ -205,23 +205,23 @@ fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
         if n_elements > ELEMENTS_MAX {
             return Err(CodecError::TooManyElements);
         }
-        let (children, is_container) = walk.element()?;
-        if children == 0 && is_container {
+        let (n_children, is_container) = scanner.element()?;
+        if n_children == 0 && is_container {
             n_empty += 1;
             if n_empty > EMPTY_CONTAINERS_MAX {
                 return Err(CodecError::TooManyEmpty);
             }
         }
-        if children > 0 {
+        if n_children > 0 {
             if depth == DEPTH_MAX {
                 return Err(CodecError::TooDeep);
             }
-            open[depth] = children;
+            remaining[depth] = n_children;
             depth += 1;
         } else {
             while depth > 0 {
-                open[depth - 1] -= 1;
-                if open[depth - 1] > 0 {
+                remaining[depth - 1] -= 1;
+                if remaining[depth - 1] > 0 {
                     break;
                 }
                 depth -= 1;
@@ -231,7 +231,7 @@ fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
             break;
         }
     }
-    match bytes.len() - walk.at {
+    match bytes.len() - scanner.at {
         0 => Ok(()),
         rest => Err(CodecError::Trailing { bytes: rest }),
     }
@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_encoded_in_pieces_has_the_same_bytes() {
+    fn streaming_encoder_writes_the_same_bytes() {
         let value: Vec<String> = (0..5_000).map(|n| format!("element {n}")).collect();
         let mut pieces = Vec::new();
         encode_to(&value, &mut pieces).expect("written");
@@ -323,7 +323,7 @@ mod tests {
     struct Blank;
 
     #[test]
-    fn every_kind_of_value_comes_back() {
+    fn every_kind_of_value_round_trips() {
         let named = Shape::Named {
             bytes: Bytes::from_static(b"\xff\x00"),
             list: vec![(0.5, -1e300, true), (f32::MIN, f64::MAX, false)],
@@ -336,13 +336,13 @@ mod tests {
         let long = "x".repeat(70_000);
         let value = (shapes, numbers.map(two), Blank, long, vec![7_u16; 70_000], u64::MAX);
         let bytes = encode(&value).expect("encodes");
-        let back: (Vec<Shape>, [Shape; 9], Blank, String, Vec<u16>, u64) =
+        let decoded: (Vec<Shape>, [Shape; 9], Blank, String, Vec<u16>, u64) =
             decode(&bytes).expect("decodes");
-        assert_eq!(back, value);
+        assert_eq!(decoded, value);
     }
 
     #[test]
-    fn a_value_of_another_type_is_refused_with_what_was_expected() {
+    fn type_mismatch_names_the_expected_type() {
         let text = |error: CodecError| crate::ErrorChain(&error).to_string();
         let wrong = text(decode::<Vec<u8>>(&encode("text").expect("encodes")).expect_err("a text"));
         assert!(wrong.contains("invalid type: string \"text\", expected a sequence"), "{wrong}");
@@ -416,12 +416,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_value_comes_back(value: (u64, String, Vec<Option<i32>>, BTreeMap<String, bool>)) {
+        fn any_value_round_trips(value: (u64, String, Vec<Option<i32>>, BTreeMap<String, bool>)) {
             let bytes = encode(&value).expect("encodes");
-            let back: (u64, String, Vec<Option<i32>>, BTreeMap<String, bool>) =
+            let decoded: (u64, String, Vec<Option<i32>>, BTreeMap<String, bool>) =
                 decode(&bytes).expect("decodes");
             prop_assert_eq!(&encode_bytes(&value).expect("encodes"), &bytes);
-            prop_assert_eq!(back, value);
+            prop_assert_eq!(decoded, value);
         }
 
         #[test]

@@ -48,8 +48,8 @@ impl RequestId {
     #[must_use]
     pub fn numbered(base: Uuid, number: u16) -> Self {
         let mut bytes = base.into_bytes();
-        let at = bytes.len() - Self::NUMBER_BYTES;
-        bytes[at..].copy_from_slice(&number.to_be_bytes());
+        let start = bytes.len() - Self::NUMBER_BYTES;
+        bytes[start..].copy_from_slice(&number.to_be_bytes());
         Self(Uuid::from_bytes(bytes))
     }
 }
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn the_requests_of_one_command_differ_and_have_one_trace() {
         let base = Uuid::from_u128(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
-        let one = RequestId::numbered(base, 1);
-        let other = RequestId::numbered(base, 2);
-        assert_ne!(one, other);
-        assert_eq!(TraceId::from(one), TraceId::from(other));
-        let stranger = RequestId::numbered(Uuid::from_u128(7 << 64), 1);
-        assert_ne!(TraceId::from(one), TraceId::from(stranger));
+        let first = RequestId::numbered(base, 1);
+        let second = RequestId::numbered(base, 2);
+        assert_ne!(first, second);
+        assert_eq!(TraceId::from(first), TraceId::from(second));
+        let unrelated = RequestId::numbered(Uuid::from_u128(7 << 64), 1);
+        assert_ne!(TraceId::from(first), TraceId::from(unrelated));
     }
 }

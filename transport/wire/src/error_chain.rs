@@ -34,14 +34,14 @@ mod tests {
     }
 
     #[test]
-    fn causes_follow_their_effect() {
+    fn causes_are_listed_after_the_error() {
         let inner = Level { text: "no such file", source: None };
         let outer = Level { text: "open the log", source: Some(Box::new(inner)) };
         assert_eq!(ErrorChain(&outer).to_string(), "open the log: no such file");
     }
 
     #[test]
-    fn an_error_without_a_cause_is_itself() {
+    fn error_without_a_cause_prints_alone() {
         let only = Level { text: "refused", source: None };
         assert_eq!(ErrorChain(&only).to_string(), "refused");
     }

@@ -93,11 +93,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_equal_by_text_wherever_they_come_from() {
-        let known = WireName::from("job.submit");
-        let told = WireName::from("job.submit".to_owned());
-        assert_eq!(known, told);
-        let bytes = crate::encode(&known).expect("encodes");
-        assert_eq!(crate::decode::<WireName>(&bytes).expect("decodes"), told);
+    fn static_and_received_names_compare_by_text() {
+        let constant = WireName::from("job.submit");
+        let received = WireName::from("job.submit".to_owned());
+        assert_eq!(constant, received);
+        let bytes = crate::encode(&constant).expect("encodes");
+        assert_eq!(crate::decode::<WireName>(&bytes).expect("decodes"), received);
     }
 }

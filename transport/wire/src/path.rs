@@ -35,25 +35,25 @@ impl ActorPath {
     /// [`PathError`] if `path` does not start with `/`, has an empty segment or an invalid
     /// character, or is too long.
     pub fn new(path: &str) -> Result<Self, PathError> {
-        let refuse = |reason| {
-            let shown = path.chars().take(PATH_BYTES_MAX).collect();
-            Err(PathError { path: shown, reason })
+        let invalid = |reason| {
+            let truncated = path.chars().take(PATH_BYTES_MAX).collect();
+            Err(PathError { path: truncated, reason })
         };
         if path.len() > PATH_BYTES_MAX {
-            return refuse("too long");
+            return invalid("too long");
         }
         let Some(rest) = path.strip_prefix('/') else {
-            return refuse("must start with /");
+            return invalid("must start with /");
         };
         for segment in rest.split('/') {
             if segment.is_empty() {
-                return refuse("empty segment");
+                return invalid("empty segment");
             }
             if !segment
                 .bytes()
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b))
             {
-                return refuse("only a-z, 0-9, '-', '_', '.' and '/' are allowed");
+                return invalid("only a-z, 0-9, '-', '_', '.' and '/' are allowed");
             }
         }
         Ok(Self(path.into()))
@@ -108,14 +108,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepts_the_paths_of_the_design() {
+    fn accepts_valid_paths() {
         for path in ["/cluster", "/job/17", "/instance/0b5e-11/disk/0", "/node/a.b_c"] {
             assert_eq!(ActorPath::new(path).map(String::from).as_deref(), Ok(path));
         }
     }
 
     #[test]
-    fn refuses_other_shapes() {
+    fn rejects_invalid_paths() {
         let long = format!("/{}", "a".repeat(PATH_BYTES_MAX));
         for path in ["", "cluster", "/", "//", "/a/", "/A", "/a b", "/ä", long.as_str()] {
             assert!(ActorPath::new(path).is_err(), "{path:?}");

@@ -44,9 +44,9 @@ fn any_bytes_are_refused_or_a_message_that_comes_back() {
         let Ok(message) = decode::<Message>(bytes) else { return };
         // Each record takes at least one byte, for its field count.
         assert!(message.n_records() <= bytes.len());
-        let again = encode(&message).expect("what was read can be written");
-        match decode::<Message>(&again) {
-            Ok(same) => assert_eq!(same, message),
+        let encoded = encode(&message).expect("what was read can be written");
+        match decode::<Message>(&encoded) {
+            Ok(decoded) => assert_eq!(decoded, message),
             // Omitted fields are now written explicitly, which can add a level of nesting.
             Err(error) => assert!(matches!(error, CodecError::TooDeep), "{error}"),
         }
@@ -59,7 +59,7 @@ fn any_bytes_are_refused_or_a_value_within_the_limits() {
         // Input that fails the check could overflow the decoder's stack.
         if check_shape(bytes).is_ok() {
             let read = rmp_serde::from_slice::<serde::de::IgnoredAny>(bytes);
-            assert!(read.is_ok(), "the walk took what the decoder refuses: {read:?}");
+            assert!(read.is_ok(), "the check accepted what the decoder rejects: {read:?}");
         }
     });
 }

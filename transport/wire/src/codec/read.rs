@@ -183,10 +183,10 @@ fn truncated() -> ReadError {
 }
 
 /// Implements several methods of [`de::Deserializer`] by forwarding them to one function.
-macro_rules! the_same {
-    ($does:ident: $($method:ident)*) => { $(
+macro_rules! forward_to {
+    ($target:ident: $($method:ident)*) => { $(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
-            self.$does(visitor)
+            self.$target(visitor)
         }
     )* };
 }
@@ -198,15 +198,15 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         false
     }
 
-    the_same! { number_value:
+    forward_to! { number_value:
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64
         deserialize_f32 deserialize_f64
     }
-    the_same! { text_value:
+    forward_to! { text_value:
         deserialize_char deserialize_str deserialize_string deserialize_identifier
     }
-    the_same! { bytes_value: deserialize_bytes deserialize_byte_buf }
+    forward_to! { bytes_value: deserialize_bytes deserialize_byte_buf }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.element()? {
