@@ -1,7 +1,7 @@
 # A guest that writes to its memory faster than a migration can send it: one boot sector. It needs a
 # BIOS, COM1 and 32 MiB.
 #
-# Round after round it checks and increments a counter in each page of 30 MiB. It says on COM1:
+# In each round it checks and increments a counter in every page of 30 MiB. It prints on COM1:
 #   BUSY                       after its first round, and then after every 1,024th
 #   CORRUPT                    a page has lost a write; it then halts
 #
@@ -32,12 +32,12 @@ flat:
 	movw	%ax, %ds
 	movw	%ax, %ss
 	movl	$_start, %esp
-	xorl	%ecx, %ecx		# the round
+	xorl	%ecx, %ecx		# the round number
 
 round:
 	movl	$FIRST, %ebx
 	leal	1(%ecx), %edi
-1:	jecxz	2f			# the BIOS leaves something in some pages
+1:	jecxz	2f			# skip the check in round 0: the BIOS leaves data in some pages
 	cmpl	%ecx, (%ebx)
 	jne	corrupt
 2:	movl	%edi, (%ebx)

@@ -1,9 +1,9 @@
-# A guest that says how large its disk is: one boot sector, like the tiny guest. It needs a BIOS,
-# COM1, and its disk as a virtio device in PCI slot 12 of the machine `pc`, where kvm puts the first
-# one.
+# A guest that prints the size of its disk: one boot sector, like the tiny guest. It needs a BIOS,
+# COM1, and a virtio disk in PCI slot 12 of the machine type `pc`, where the kvm hypervisor puts the
+# first disk.
 #
-# It says on COM1, whenever that changes:
-#   SECTORS <n>                512 bytes each, as the device says
+# Whenever the size changes, it prints on COM1:
+#   SECTORS <n>                the capacity that the device reports, in sectors of 512 bytes
 #
 # A driver reads the size from the same place when the device reports a change. Rebuild sizes.img
 # with `build.sh sizes` after every change.
@@ -14,8 +14,8 @@
 	.set	COM1, 0x3f8
 	.set	PCI_ADDRESS, 0xcf8
 	.set	PCI_DATA, 0xcfc
-	.set	DISK_PORTS, 0x80006010	# bus 0, slot 12: register with the first of its ports
-	.set	CAPACITY, 0x14		# offset of the number of sectors from there
+	.set	DISK_PORTS, 0x80006010	# bus 0, slot 12, BAR0: the device's first I/O port
+	.set	CAPACITY, 0x14		# offset of the sector count from that port
 
 _start:
 	cli
@@ -30,7 +30,7 @@ _start:
 	outl	%eax, %dx
 	movw	$PCI_DATA, %dx
 	inl	%dx, %eax
-	andw	$0xfffc, %ax		# the lowest bits say that these are ports
+	andw	$0xfffc, %ax		# clear the flag bits of the BAR
 	addw	$CAPACITY, %ax
 	movw	%ax, capacity_port
 	sti

@@ -2,13 +2,13 @@
 # real one. It needs a BIOS, COM1, the ACPI ports at 0x600 (QEMU's pc and q35) and a disk of 1 MiB or
 # more (SeaBIOS refuses smaller ones).
 #
-# It says on COM1:
-#   GANTRY-GUEST UP boot=<n>   n counts the boots of this disk, kept in its sector 1
+# It prints on COM1:
+#   GANTRY-GUEST UP boot=<n>   n counts the boots of this disk, and is stored in sector 1
 #   TICK <n>                   about every second, counted in memory
 #   POWERDOWN                  the ACPI power button was pressed; it then powers itself off
 #   IGNORE <0|1>               whether it ignores the power button from now on
 #   DISK-ERROR                 the disk could not be read or written
-# It obeys single characters: q powers off, r resets, i toggles IGNORE.
+# It reads one-character commands: q powers off, r resets, i toggles IGNORE.
 # It releases PCI devices on request (machine type pc), unless it ignores the power button.
 #
 # Rebuild tiny.img with build.sh after every change.
@@ -35,7 +35,7 @@ _start:
 	movw	$_start, %sp
 	movb	%dl, drive
 
-	# The power button is polled: its interrupt (IRQ 9) stays masked, nobody would handle it.
+	# The power button is polled. Its interrupt (IRQ 9) stays masked, because there is no handler.
 	inb	$0xa1, %al
 	orb	$0x02, %al
 	outb	%al, $0xa1
@@ -75,7 +75,7 @@ button:
 	je	keys
 	testb	$0x01, %ah
 	jz	keys
-	movw	$0x0100, %ax		# seen: clear it
+	movw	$0x0100, %ax		# clear the status bit
 	outw	%ax, %dx
 	cmpb	$0, ignoring
 	jne	keys
@@ -138,7 +138,7 @@ disk:
 	call	newline
 1:	ret
 
-# Says the text at si, then eax in decimal, then a new line.
+# Prints the string at si, then eax in decimal, then a newline.
 say_number:
 	pushl	%eax
 	call	say

@@ -2,13 +2,13 @@
 # checksums. It needs a BIOS, COM1 and a disk of 4 MiB or more. With disk_cache=writethrough, a
 # write is synced when the BIOS returns.
 #
-# Block n is in sector 1 + n % 256 * 31: the number, 126 words that follow from it, and their sum.
-# Before a block is overwritten it is checked, and at a boot all of them are.
+# Block n is in sector 1 + n % 256 * 31. It holds n, 126 words derived from n, and their sum. Each
+# block is checked before it is overwritten, and all blocks are checked at boot.
 #
-# It says on COM1:
+# It prints on COM1:
 #   BOOT <n>    a number that differs from boot to boot
-#   FOUND <n>   then: the last block on the disk, and the 255 before it are intact
-#   ACK <n>     this block is written
+#   FOUND <n>   after BOOT: n is the last block on the disk; it and the 255 before it are intact
+#   ACK <n>     this block has been written
 #   LOST <n>    this block is missing or damaged, or the disk failed; it then stops
 #
 # Rebuild writer.img with build.sh after every change.
@@ -37,7 +37,7 @@ _start:
 	movw	$text_boot, %si
 	call	say
 
-	xorl	%ebp, %ebp		# ebp is the number of the block that is worked on
+	xorl	%ebp, %ebp		# ebp is the number of the current block
 1:	movb	$0x42, %ah
 	call	disk
 	movl	BUFFER, %eax
@@ -69,10 +69,10 @@ write:
 	call	say
 	testw	$15, %bp
 	jnz	write
-	hlt				# leaves the processor to others until the next of 18 ticks a second
+	hlt				# yield the CPU until the next timer tick (18 per second)
 	jmp	write
 
-# Makes block ebp at di. Those before the first one are zeros.
+# Generates block ebp at di. Blocks before block 1 are all zeros.
 fill:
 	xorl	%eax, %eax
 	xorl	%ebx, %ebx
@@ -119,7 +119,7 @@ lost:
 1:	hlt
 	jmp	1b
 
-# Says the text at si, then ebp in decimal, then a new line.
+# Prints the string at si, then ebp in decimal, then a newline.
 say:
 	lodsb
 	testb	%al, %al

@@ -42,20 +42,20 @@ import tempfile
 import threading
 import time
 
-# The modules of this tool are in the source tree, which stays as it is.
+# Do not write __pycache__ into the source tree.
 sys.dont_write_bytecode = True
 
 import machines  # pylint: disable=wrong-import-position
 import self_test
-from cluster import Cluster, Trouble
-from faults import Faults, missing
+from cluster import Cluster, RoundError
+from faults import Faults, missing_requirement
 from inspection import Inspection
 from load import History, start_clients
 
 KINDS = ("kill", "freeze", "one-way", "full-disk", "emptied-file", "clock", "readers", "master-failover")
 # Faults that need other voters.
 SEVERAL_NODES = ("emptied-file", "master-failover", "one-way")
-# Long enough for each kind of fault, short enough to find the jobs of a failure.
+# Long enough for each kind of fault, and short enough to trace a failure to its jobs.
 ROUND_SECONDS = 90
 ROUND_SECONDS_MIN = 15
 # Healing the last faults and checking everything takes about this long.
@@ -64,12 +64,12 @@ FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 FINDINGS_SHOWN = 20
 
 
-class Ended(Exception):
-    """Somebody told the tool to end."""
+class Interrupted(Exception):
+    """A signal has asked the tool to stop."""
 
 
-def arguments():
-    """Reads the command line."""
+def parse_arguments():
+    """Parses the command line."""
     summary, _, rest = __doc__.partition("\n\n")
     parser = argparse.ArgumentParser(
         description=summary, epilog=rest, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -107,8 +107,8 @@ class Attack:
 
     def __init__(self, options, is_isolated):
         self.options = options
-        self.place = tempfile.mkdtemp(prefix="attack-", dir="/tmp")
-        self.begin = time.monotonic()
+        self.work_dir = tempfile.mkdtemp(prefix="attack-", dir="/tmp")
+        self.started = time.monotonic()
         self.findings = []
         self.counts = collections.Counter()
         self.n_jobs = 0
@@ -121,24 +121,24 @@ class Attack:
             "faketime": bool(self.faketime),
         }
 
-    def note(self, text):
-        """Prints a line, and keeps it with the logs."""
-        line = f"{time.monotonic() - self.begin:7.1f} {text}"
+    def log_event(self, text):
+        """Prints a line and appends it to events.log."""
+        line = f"{time.monotonic() - self.started:7.1f} {text}"
         print(line, flush=True)
-        with open(os.path.join(self.place, "events.log"), "a", encoding="utf-8") as file:
+        with open(os.path.join(self.work_dir, "events.log"), "a", encoding="utf-8") as file:
             file.write(line + "\n")
 
     def run(self):
         """Attacks one cluster after the other."""
-        self.note(f"seed {self.options.seed}, directory {self.place}")
+        self.log_event(f"seed {self.options.seed}, directory {self.work_dir}")
         kinds = self.options.faults
         for kind in kinds:
-            why = missing(kind, self.capabilities)
-            if why:
-                sys.exit(f"the fault {kind} is impossible here: {why}. --faults chooses others")
-        end = self.begin + self.options.minutes * 60
+            reason = missing_requirement(kind, self.capabilities)
+            if reason:
+                sys.exit(f"the fault {kind} is impossible here: {reason}. --faults chooses others")
+        end = self.started + self.options.minutes * 60
         for index, n_nodes in enumerate(self.options.nodes):
-            # Later clusters get more or less time if an earlier one did not need exactly its share.
+            # The remaining time is shared equally, in case an earlier cluster finished early or late.
             share = (end - time.monotonic()) / (len(self.options.nodes) - index)
             possible = [kind for kind in kinds if n_nodes > 2 or kind not in SEVERAL_NODES]
             if not possible:
@@ -149,68 +149,68 @@ class Attack:
 
     def attack_cluster(self, n_nodes, kinds, end):
         """Runs rounds on a cluster of this size until its time is over or something is wrong."""
-        place = os.path.join(self.place, str(n_nodes))
-        os.mkdir(place)
+        work_dir = os.path.join(self.work_dir, str(n_nodes))
+        os.mkdir(work_dir)
         has_namespaces = self.capabilities["namespaces"]
         network = machines.Machines(n_nodes) if has_namespaces else machines.SharedMachine()
-        cluster = Cluster(self.options.program, place, n_nodes, network, self.faketime if "clock" in kinds else None)
+        cluster = Cluster(self.options.program, work_dir, n_nodes, network, self.faketime if "clock" in kinds else None)
         try:
             cluster.create()
-            self.note(f"{n_nodes} nodes are ready; faults: {', '.join(kinds)}")
-            inspection = Inspection(cluster, self.note)
+            self.log_event(f"{n_nodes} nodes are ready; faults: {', '.join(kinds)}")
+            inspection = Inspection(cluster, self.log_event)
             for number in itertools.count(1):
-                # A busy machine may need the whole time to start; one short round is still worth it.
+                # A busy machine may use up the whole time just to start; run one short round anyway.
                 seconds = min(max(end - time.monotonic(), ROUND_SECONDS_MIN), ROUND_SECONDS)
                 self.attack_round(cluster, inspection, kinds, f"{self.options.seed}.{n_nodes}.{number}", seconds)
                 if self.findings or time.monotonic() + ROUND_SECONDS_MIN > end:
                     break
-        except Trouble as trouble:
-            self.findings.append(str(trouble))
+        except RoundError as error:
+            self.findings.append(str(error))
         finally:
             cluster.stop(keep=bool(self.findings) or self.options.keep)
 
     def attack_round(self, cluster, inspection, kinds, seed, seconds):
-        """Load and faults for some time, then a check of everything."""
+        """Runs clients and injects faults for some time, then checks everything."""
         history, stop = History(), threading.Event()
         clients = start_clients(cluster, history, seed, stop)
-        faults = Faults(cluster, kinds, seed, self.findings, self.note)
+        faults = Faults(cluster, kinds, seed, self.findings, self.log_event)
         faults.run(seconds)
         stop.set()
-        self.note("all faults are healed; clients finish what they do")
-        self.counts.update(kind for kind, _node in faults.inflicted)
+        self.log_event("all faults are healed; clients finish what they do")
+        self.counts.update(kind for kind, _node in faults.injected)
         if not self.findings:
             for client in clients:
                 client.join()
-            self.note("clients have ended; now everything is checked")
+            self.log_event("clients have ended; now everything is checked")
             self.findings += [f"client {client.name}: {client.error!r}" for client in clients if client.error]
-            self.findings += inspection.check(history, faults.inflicted)
+            self.findings += inspection.check(history, faults.injected)
         self.n_jobs += len(history.acknowledged)
         self.slowest = max(self.slowest, history.slowest)
-        self.note(f"round {seed} is over: {len(history.acknowledged)} jobs were acknowledged")
+        self.log_event(f"round {seed} is over: {len(history.acknowledged)} jobs were acknowledged")
 
     def report(self):
         """Prints the summary; returns the exit code."""
         counts = ", ".join(f"{kind} {count}" for kind, count in sorted(self.counts.items()))
-        self.note(f"{self.n_jobs} jobs acknowledged; faults: {counts or 'none'}")
-        self.note(f"slowest answer: {self.slowest[0]:.1f} s, {self.slowest[1]}; seed {self.options.seed}")
+        self.log_event(f"{self.n_jobs} jobs acknowledged; faults: {counts or 'none'}")
+        self.log_event(f"slowest answer: {self.slowest[0]:.1f} s, {self.slowest[1]}; seed {self.options.seed}")
         if not self.findings:
             return 0
         for finding in self.findings[:FINDINGS_SHOWN]:
-            self.note(f"WRONG: {finding}")
-        self.note(f"{len(self.findings)} findings with seed {self.options.seed}; logs and state: {self.place}")
+            self.log_event(f"WRONG: {finding}")
+        self.log_event(f"{len(self.findings)} findings with seed {self.options.seed}; logs and state: {self.work_dir}")
         return 1
 
 
 def main():
-    """Runs the attack and removes what it made."""
-    options = arguments()
+    """Runs the attack, and removes its directory if nothing was found."""
+    options = parse_arguments()
     if options.self_test:
         return self_test.run()
     attack = Attack(options, machines.isolate())
 
     def end(number, _frame):
         signal.signal(number, signal.SIG_IGN)
-        raise Ended(signal.Signals(number).name)
+        raise Interrupted(signal.Signals(number).name)
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, end)
@@ -218,15 +218,15 @@ def main():
     try:
         attack.run()
         code = attack.report()
-    except Ended as ended:
-        attack.note(f"ended by {ended}")
+    except Interrupted as interruption:
+        attack.log_event(f"ended by {interruption}")
         attack.report()
     except Exception:
-        # The logs show what this tool did not expect.
-        attack.note(f"the tool failed; logs and state: {attack.place}")
+        # Keep the logs, which help to explain the exception.
+        attack.log_event(f"the tool failed; logs and state: {attack.work_dir}")
         raise
     if not attack.findings and not options.keep:
-        shutil.rmtree(attack.place, ignore_errors=True)
+        shutil.rmtree(attack.work_dir, ignore_errors=True)
     return code
 
 

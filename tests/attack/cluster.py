@@ -1,4 +1,4 @@
-"""A cluster of real daemons, and the commands that users give to it."""
+"""Starts a cluster of real daemons and runs commands against it."""
 
 import contextlib
 import dataclasses
@@ -14,9 +14,9 @@ import machines
 # A daemon answers in less than a second; a busy machine can need much longer.
 START_SECONDS = 90
 STOP_SECONDS = 30
-# Longer than any command repeats its question: 60 seconds for a submission, 120 for a job that it watches.
+# Longer than any command retries: 60 seconds for a submission, 120 for a job that it watches.
 COMMAND_SECONDS = 240
-# One attempt waits for up to two minutes until other jobs have ended.
+# Each attempt to join waits up to two minutes for other jobs to end.
 JOIN_SECONDS = 300
 POLL_SECONDS = 0.1
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
@@ -27,27 +27,27 @@ BOUNDS = (
 HOOKS = ("instance-add", "instance-remove", "instance-start", "instance-stop", "instance-reboot")
 
 
-class Trouble(Exception):
-    """Something that must not happen, and that ends the present round."""
+class RoundError(Exception):
+    """A failure that ends the current round."""
 
 
-def eventually(what, look, seconds):
-    """Looks until `look` returns something true."""
+def eventually(what, poll, seconds):
+    """Polls until `poll` returns a true value, and returns that value."""
     deadline = time.monotonic() + seconds
     while True:
-        found = look()
-        if found:
-            return found
+        result = poll()
+        if result:
+            return result
         if time.monotonic() > deadline:
-            raise Trouble(f"not within {seconds} seconds: {what}")
+            raise RoundError(f"not within {seconds} seconds: {what}")
         time.sleep(POLL_SECONDS)
 
 
 @dataclasses.dataclass
-class Answer:
-    """What a command printed, and how long it took."""
+class CommandResult:
+    """The exit code, output and duration of a command."""
 
-    words: list
+    args: list
     code: int
     out: str
     err: str
@@ -62,43 +62,43 @@ class Answer:
             return None
 
     def __str__(self):
-        return f"gantry {' '.join(self.words)} ended with {self.code} after {self.seconds:.1f} s: {self.err.strip()}"
+        return f"gantry {' '.join(self.args)} ended with {self.code} after {self.seconds:.1f} s: {self.err.strip()}"
 
 
 class Node:
     """A daemon with its state directory and its log."""
 
-    def __init__(self, number, place, address):
+    def __init__(self, number, work_dir, address):
         self.number = number
         self.name = f"node{number}.t"
-        self.state_dir = os.path.join(place, f"n{number}")
-        self.log = os.path.join(place, f"node{number}.log")
-        self.clock = os.path.join(place, f"clock{number}")
-        self.hooks = os.path.join(place, f"hooks{number}.log")
+        self.state_dir = os.path.join(work_dir, f"n{number}")
+        self.log = os.path.join(work_dir, f"node{number}.log")
+        self.clock = os.path.join(work_dir, f"clock{number}")
+        self.hooks = os.path.join(work_dir, f"hooks{number}.log")
         self.address = address
         self.daemon = None
-        # The fault that this node has now, and when it last had one.
+        # The node's current fault, and when its last fault was healed.
         self.fault = None
         self.healed_at = 0.0
 
     def read_log(self, begin):
-        """What the daemon has logged after this position."""
+        """Returns the daemon's log from this offset on."""
         with open(self.log, encoding="utf-8", errors="replace") as log:
             log.seek(begin)
             return log.read()
 
 
 class Cluster:
-    """Some nodes in a directory."""
+    """A cluster whose nodes keep their files in one directory."""
 
-    def __init__(self, program, place, n_nodes, network, faketime):
+    def __init__(self, program, work_dir, n_nodes, network, faketime):
         self.program = program
-        self.place = place
+        self.work_dir = work_dir
         self.network = network
         self.faketime = faketime
-        self.nodes = [Node(number, place, network.address(number)) for number in range(1, n_nodes + 1)]
+        self.nodes = [Node(number, work_dir, network.address(number)) for number in range(1, n_nodes + 1)]
         self.is_mounted = network.can_cut
-        # Everything that runs, so that `stop` misses nothing that another thread starts.
+        # All running processes, so that `stop` also kills those that other threads have started.
         self.running = set()
         self.is_closed = False
         self.lock = threading.Lock()
@@ -109,16 +109,16 @@ class Cluster:
             os.mkdir(node.state_dir, 0o700)
             if self.is_mounted:
                 machines.mount_small(node.state_dir)
-            # The fakes stand for machines, not for files of the daemon: they do not suffer from a full disk.
+            # The fake backends simulate hardware, so keep their files off the disk that the tool fills up.
             outside = f"{node.state_dir}.fake"
             os.mkdir(outside)
             os.symlink(outside, os.path.join(node.state_dir, "fake"))
         first = self.nodes[0]
-        self.must(first, [
+        self.must_succeed(first, [
             "cluster", "init", "--node-name", first.name, "--address", first.address,
             "--candidate-pool-size", str(len(self.nodes)), "--enabled-hypervisors", "fake", "-B", "memory=128",
             "--enabled-disk-templates", "fake,file,diskless", "--ipolicy-bounds-specs", BOUNDS,
-            "--file-storage-dir", os.path.join(self.place, "disks"), "--master-ip", "none", "cluster.t",
+            "--file-storage-dir", os.path.join(self.work_dir, "disks"), "--master-ip", "none", "cluster.t",
         ])
         self.install_hooks(first)
         self.start(first)
@@ -128,23 +128,23 @@ class Cluster:
         self.wait_voters()
 
     def join(self, node, options):
-        """Lets a node join with a new token, and starts its daemon."""
+        """Joins a node with a new token, and starts its daemon."""
         other = next(other for other in self.nodes if other is not node and not other.fault)
-        token = self.must(other, ["node", "add", "--json", *options, node.name]).document["token"]
-        words = self.network.through(node.number) + [self.program, "join", "--address", node.address]
+        token = self.must_succeed(other, ["node", "add", "--json", *options, node.name]).document["token"]
+        args = self.network.command_prefix(node.number) + [self.program, "join", "--address", node.address]
 
-        def joins():
-            joined = self.execute(words + ["--state-dir", node.state_dir, token], "join")
-            # The cluster refuses a node if other jobs run for too long, and says that it may try again.
+        def try_join():
+            joined = self.execute(args + ["--state-dir", node.state_dir, token], "join")
+            # The cluster rejects the node if other jobs run for too long, and asks for a retry.
             if joined.code != 0 and "run the same command again" not in joined.err:
-                raise Trouble(str(joined))
+                raise RoundError(str(joined))
             return joined.code == 0
 
-        eventually(f"{node.name} joins", joins, JOIN_SECONDS)
+        eventually(f"{node.name} joins", try_join, JOIN_SECONDS)
         self.start(node)
 
     def install_hooks(self, node):
-        """Scripts that note each of their runs: the same job must not run one of them twice."""
+        """Installs hooks that log each run, to detect a job that runs a hook twice."""
         for hook in HOOKS:
             for phase in ("pre", "post"):
                 directory = os.path.join(node.state_dir, "hooks", f"{hook}-{phase}.d")
@@ -156,12 +156,12 @@ class Cluster:
 
     def wait_voters(self):
         """Waits until every daemon answers and all nodes vote."""
-        def all_vote(node):
-            info = self.ask(node, ["cluster", "info"]).document or {}
+        def all_nodes_vote(node):
+            info = self.command(node, ["cluster", "info"]).document or {}
             return len(info.get("holders", {}).get("voters", [])) == len(self.nodes)
 
         for node in self.nodes:
-            eventually(f"{node.name} answers that all nodes vote", lambda node=node: all_vote(node), 120)
+            eventually(f"{node.name} answers that all nodes vote", lambda node=node: all_nodes_vote(node), 120)
 
     def launch(self, node):
         """Starts a daemon and does not wait for it."""
@@ -172,21 +172,21 @@ class Cluster:
                     "FAKETIME_CACHE_DURATION": "1", "DONT_FAKE_MONOTONIC": "1",
                     "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
             self.set_clock(node, 0)
-        words = self.network.through(node.number) + [self.program, "daemon", "--state-dir", node.state_dir]
+        args = self.network.command_prefix(node.number) + [self.program, "daemon", "--state-dir", node.state_dir]
         with open(node.log, "ab") as log:
-            node.daemon = self.spawn(words, env, stdout=log, stderr=log)
+            node.daemon = self.spawn(args, env, stdout=log, stderr=log)
 
     def spawn(self, argv, env, **options):
-        """Starts a program that ends with this cluster."""
+        """Starts a process that `stop` will kill."""
         with self.lock:
             if self.is_closed:
-                raise Trouble("the cluster is closed")
+                raise RoundError("the cluster is closed")
             process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, env=env, start_new_session=True, **options)
             self.running.add(process)
             return process
 
     def forget(self, process):
-        """Notes that a program has ended, and removes what it left."""
+        """Stops tracking a process that has ended, and removes its leftover files."""
         with self.lock:
             self.running.discard(process)
         # libfaketime leaves these if its process is killed.
@@ -207,21 +207,21 @@ class Cluster:
             os.remove(endpoint)
         self.launch(node)
 
-        def answers():
-            self.check_runs(node)
+        def is_ready():
+            self.check_running(node)
             return os.path.exists(endpoint)
 
-        eventually(f"the daemon of {node.name} answers", answers, START_SECONDS)
+        eventually(f"the daemon of {node.name} answers", is_ready, START_SECONDS)
 
-    def check_runs(self, node):
-        """No daemon may end by itself."""
+    def check_running(self, node):
+        """Raises an error if the daemon has exited."""
         if node.daemon.poll() is not None:
             last = node.read_log(0).splitlines()[-1:]
-            raise Trouble(f"the daemon of {node.name} ended with {node.daemon.returncode}: {''.join(last)}")
+            raise RoundError(f"the daemon of {node.name} ended with {node.daemon.returncode}: {''.join(last)}")
 
     def signal(self, node, number):
         """Sends a signal to a daemon, which must be running."""
-        self.check_runs(node)
+        self.check_running(node)
         node.daemon.send_signal(number)
 
     def kill(self, node):
@@ -231,9 +231,9 @@ class Cluster:
         self.forget(node.daemon)
 
     def execute(self, argv, *shown, seconds=COMMAND_SECONDS):
-        """Runs a program as a user would, with a limit on its time."""
+        """Runs a program as a user would, with a timeout."""
         begin = time.monotonic()
-        # A command must not see the faked clock: it belongs to the daemon only.
+        # Only daemons get the fake clock; commands must not see it.
         process = self.spawn(argv, ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
                              errors="replace")
         try:
@@ -243,22 +243,22 @@ class Cluster:
             out, err = process.communicate()
             err += f"(no end within {seconds} seconds)"
         self.forget(process)
-        return Answer(list(shown), process.returncode, out, err, time.monotonic() - begin)
+        return CommandResult(list(shown), process.returncode, out, err, time.monotonic() - begin)
 
-    def ask(self, node, words, seconds=COMMAND_SECONDS):
-        """Runs a command on the machine of a node; it prints JSON."""
-        argv = [self.program, *words, "--json", "--state-dir", node.state_dir]
-        return self.execute(argv, *words, seconds=seconds)
+    def command(self, node, args, seconds=COMMAND_SECONDS):
+        """Runs a gantry command with --json against a node."""
+        argv = [self.program, *args, "--json", "--state-dir", node.state_dir]
+        return self.execute(argv, *args, seconds=seconds)
 
-    def must(self, node, words):
-        """The same for a command that must succeed."""
-        answer = self.ask(node, words)
+    def must_succeed(self, node, args):
+        """Like `command`, but raises an error if the command fails."""
+        answer = self.command(node, args)
         if answer.code != 0:
-            raise Trouble(str(answer))
+            raise RoundError(str(answer))
         return answer
 
     def stop(self, keep):
-        """Ends everything that this cluster started. With `keep` its files stay."""
+        """Kills all processes of this cluster. With `keep`, its files are preserved."""
         with self.lock:
             self.is_closed = True
             running = list(self.running)

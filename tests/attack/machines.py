@@ -1,7 +1,7 @@
-"""What surrounds the daemons: namespaces, networks and small file systems that end with the tool.
+"""The daemons' environment: namespaces, networks and small file systems that disappear with the tool.
 
-As root the tool runs in process and mount namespaces of its own. The kernel then removes daemons, mounts and
-networks even if the tool is killed. Without root the daemons share the machine's loopback device.
+As root, the tool runs in its own PID and mount namespaces. The kernel then removes daemons, mounts and
+networks even if the tool is killed. Without root, the daemons share the machine's loopback device.
 """
 
 import ctypes
@@ -14,22 +14,22 @@ import sys
 CLONE_NEWNS = 0x00020000
 CLONE_NEWPID = 0x20000000
 PR_SET_PDEATHSIG = 1
-# The port of every daemon: they differ in their addresses.
+# All daemons use the same port, on different addresses.
 PORT = 1811
-# Contains a log of some thousand jobs, and can be filled in a moment.
+# Large enough for a log of a few thousand jobs, and small enough to fill quickly.
 STATE_DIR_MIB = 128
 
 
 def run(argv, seconds=60, **options):
-    """Runs a program of the system that must succeed."""
-    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, **options)
-    if done.returncode != 0:
-        raise RuntimeError(f"{' '.join(argv)} ended with {done.returncode}: {done.stderr.strip()}")
-    return done.stdout
+    """Runs a system command that must succeed."""
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, **options)
+    if result.returncode != 0:
+        raise RuntimeError(f"{' '.join(argv)} ended with {result.returncode}: {result.stderr.strip()}")
+    return result.stdout
 
 
 def isolate():
-    """Continues in namespaces of its own; returns False if the system does not allow it."""
+    """Continues in new namespaces; returns False if the system does not allow that."""
     libc = ctypes.CDLL(None, use_errno=True)
     if os.geteuid() != 0 or libc.unshare(CLONE_NEWNS | CLONE_NEWPID) != 0:
         return False
@@ -50,7 +50,7 @@ def isolate():
 
 
 class SharedMachine:
-    """All nodes on this machine's loopback device. Packets cannot be lost in one direction only."""
+    """Puts all nodes on the loopback device, where packets cannot be dropped in one direction only."""
 
     can_cut = False
 
@@ -61,10 +61,10 @@ class SharedMachine:
     def address(self, node):
         return f"{self.prefix}.{node}:{PORT}"
 
-    def through(self, _node):
+    def command_prefix(self, _node):
         return []
 
-    def mend(self, node):
+    def reconnect(self, node):
         pass
 
     def close(self):
@@ -72,7 +72,7 @@ class SharedMachine:
 
 
 class Machines:
-    """A network namespace for each node, and a bridge between them in one more."""
+    """Gives each node a network namespace, and connects them with a bridge in a further namespace."""
 
     can_cut = True
 
@@ -82,9 +82,9 @@ class Machines:
         run(["ip", "-n", self.names[0], "link", "add", "bridge", "type", "bridge"])
         run(["ip", "-n", self.names[0], "link", "set", "bridge", "up"])
         for node in range(1, n_nodes + 1):
-            self.plug_in(node)
+            self.connect(node)
 
-    def plug_in(self, node):
+    def connect(self, node):
         switch, name, port = self.names[0], self.names[node], f"port{node}"
         run(["ip", "netns", "add", name])
         run(["ip", "-n", switch, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", name])
@@ -96,17 +96,17 @@ class Machines:
     def address(self, node):
         return f"10.77.0.{node}:{PORT}"
 
-    def through(self, node):
-        """The words that start a program on the machine of a node."""
+    def command_prefix(self, node):
+        """Returns the command prefix that runs a program in the node's network namespace."""
         return ["nsenter", f"--net=/run/netns/{self.names[node]}", "--"]
 
     def cut(self, node, direction):
         """Drops all packets that a node receives (`input`) or sends (`output`)."""
         chain = f"chain cut {{ type filter hook {direction} priority 0; policy drop; }}"
-        run(self.through(node) + ["nft", f"table inet attack {{ {chain} ; }}"])
+        run(self.command_prefix(node) + ["nft", f"table inet attack {{ {chain} ; }}"])
 
-    def mend(self, node):
-        subprocess.run(self.through(node) + ["nft", "delete", "table", "inet", "attack"], capture_output=True)
+    def reconnect(self, node):
+        subprocess.run(self.command_prefix(node) + ["nft", "delete", "table", "inet", "attack"], capture_output=True)
 
     def close(self):
         for name in self.names:
@@ -114,12 +114,12 @@ class Machines:
 
 
 def mount_small(directory):
-    """Puts a small file system into an empty directory."""
+    """Mounts a small tmpfs on an empty directory."""
     run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={STATE_DIR_MIB}m", "tmpfs", directory])
 
 
 def unmount(directory, keep):
-    """Removes the small file system; with `keep` its files stay in the directory."""
+    """Unmounts the tmpfs. With `keep`, its files are copied to the directory."""
     copy = f"{directory}.kept"
     if keep:
         run(["cp", "-a", directory, copy])

@@ -1,9 +1,9 @@
-"""Two clients that are only on GitHub, unchanged. CI cannot fetch them.
+"""Tests two unmodified clients that are only available on GitHub. CI cannot fetch them.
 
     EXPORTER=prometheus-ganeti-exporter LIBRARY=ganeti-rapi-client-python tests/gateway/run PROGRAM from_source
 
-The variables are absolute paths of checkouts of ganeti/prometheus-ganeti-exporter, and of the library of the Ansible
-collection, codefritzel/ganeti-rapi-client-python.
+The variables are the absolute paths of two checkouts: ganeti/prometheus-ganeti-exporter, and the Ansible collection's
+library, codefritzel/ganeti-rapi-client-python.
 """
 
 import os
@@ -11,7 +11,7 @@ import subprocess
 import sys
 import urllib.request
 
-from rig import PASSWORD, Gateway, Rig, free_port, until
+from fixture import PASSWORD, Gateway, ClusterTestCase, free_port, wait_until
 from test_clients import HTOOLS
 
 sys.path.append(os.environ["LIBRARY"])
@@ -19,28 +19,28 @@ from client import GanetiRapiClient  # noqa: E402
 from client.models.instance import BackendParams, NewInstance  # noqa: E402
 
 
-class FromSource(Rig):
+class FromSource(ClusterTestCase):
     def test_the_library_of_the_ansible_collection(self):
-        # With these, the library would ignore ssl_verify.
+        # These variables would make the library ignore ssl_verify.
         for name in ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"]:
             os.environ.pop(name, None)
         client = GanetiRapiClient(f"127.0.0.1:{self.api.port}", "admin", PASSWORD, ssl_verify=False)
         instances = client.instance_service
 
-        def done(job):
+        def check_job(job):
             self.assertEqual(client.job_service.wait_for_job(job, poll_interval=0.05).status, "success")
 
-        done(instances.create_instance(NewInstance("db", "fake-mirrored", [{"size": 8}], [], "noop", pnode="node2.demo",
-                                                   snode="node3.demo", beparams=BackendParams(1, 32))))
-        done(instances.modify_instance("db", beparams={"vcpus": 2}))
-        done(instances.grow_instance_disk("db", 0, 8))
+        check_job(instances.create_instance(NewInstance("db", "fake-mirrored", [{"size": 8}], [], "noop", pnode="node2.demo",
+                                                        snode="node3.demo", beparams=BackendParams(1, 32))))
+        check_job(instances.modify_instance("db", beparams={"vcpus": 2}))
+        check_job(instances.grow_instance_disk("db", 0, 8))
         for verb in ["restart", "migrate", "failover", "stop", "start"]:
-            done(getattr(instances, f"{verb}_instance")("db"))
-        done(instances.get_instance_info("db"))
+            check_job(getattr(instances, f"{verb}_instance")("db"))
+        check_job(instances.get_instance_info("db"))
         self.assertEqual(instances.get_instance("db").disk_sizes, [16])
         self.assertIn("db", instances.get_instance_names())
         self.assertEqual(client.node_service.get_node(client.node_service.get_node_names()[1]).pinst_list, ["db"])
-        done(instances.delete_instance("db"))
+        check_job(instances.delete_instance("db"))
         self.assertTrue(client.job_service.get_jobs())
 
     def test_the_exporter_also_while_a_node_hangs(self):
@@ -65,6 +65,6 @@ class FromSource(Rig):
         for has_hung in [False, True]:
             if has_hung:
                 self.freeze("node3")
-            page = until("it answers", scrape)
+            page = wait_until("it answers", scrape)
             for name in ["node_mtotal", "instance_oper_ram", "cluster_jobs", "hbal_initial_score", "hspace_alloc"]:
                 self.assertRegex(page, rf"\nganeti_{name}\w*{{")

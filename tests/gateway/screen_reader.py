@@ -1,17 +1,20 @@
-"""The web interface by keyboard, with what Orca says. It needs the packages orca, xvfb, xdotool, openbox and dbus-x11."""
+"""Tests the web interface with the keyboard and the screen reader Orca.
+
+Needs the packages orca, xvfb, xdotool, openbox and dbus-x11.
+"""
 
 import os
 import re
 import subprocess
 
-from rig import PASSWORD, Rig, run, until
+from fixture import PASSWORD, ClusterTestCase, run, wait_until
 
 FOCUSED = r"tab \|.*(link|button|entry|password text|box|document web)"
 
 
-class ScreenReader(Rig):
-    def start(self, *words, **options):
-        process = subprocess.Popen([str(it) for it in words], env=self.env, stderr=subprocess.DEVNULL, **options)
+class ScreenReader(ClusterTestCase):
+    def start(self, *args, **options):
+        process = subprocess.Popen([str(word) for word in args], env=self.env, stderr=subprocess.DEVNULL, **options)
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         return process
@@ -19,7 +22,7 @@ class ScreenReader(Rig):
     def setUp(self):
         self.api.create("web1")
         self.env = {**os.environ, "HOME": str(self.work), "ACCESSIBILITY_ENABLED": "1", "PYTHONUNBUFFERED": "1"}
-        first_line = lambda *words: self.start(*words, stdout=subprocess.PIPE, text=True).stdout.readline().strip()
+        first_line = lambda *args: self.start(*args, stdout=subprocess.PIPE, text=True).stdout.readline().strip()
         self.env["DISPLAY"] = ":" + first_line("Xvfb", "-displayfd", 1, "-screen", 0, "1280x900x24")
         self.env["DBUS_SESSION_BUS_ADDRESS"] = first_line("dbus-daemon", "--session", "--print-address")
         self.start("openbox")
@@ -28,61 +31,61 @@ class ScreenReader(Rig):
         (self.work / "speechd.conf").write_text('AudioOutputMethod "libao"\nAddModule "espeak-ng" "sd_espeak-ng" ""\n')
         self.env["SPEECHD_ADDRESS"] = f"unix_socket:{self.work}/speech"
         self.start("speech-dispatcher", "-s", "-t", 0, "-C", self.work, "-S", self.work / "speech", stdout=subprocess.DEVNULL)
-        until("it can speak", (self.work / "speech").exists)
-        # On a terminal, Orca writes each line at once.
-        self.log, self.heard = self.work / "orca.log", 0
+        wait_until("it can speak", (self.work / "speech").exists)
+        # Orca flushes each line only when it writes to a terminal.
+        self.log, self.n_consumed = self.work / "orca.log", 0
         self.log.touch()
         self.start("script", "-qfc", "orca --debug-file /dev/tty", self.log, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        self.hear("Screen reader on")
+        self.expect_speech("Screen reader on")
         self.start("chromium", "--no-sandbox", "--test-type", "--ignore-certificate-errors", "--force-renderer-accessibility",
                    "--no-first-run", "--disable-background-networking", f"--app={self.api.url}")
 
-    def said(self):
+    def utterances(self):
         return re.findall(r"SPEECH OUTPUT: '(.*?)' ?(?:voice=|\{|$)", self.log.read_text(errors="replace"), re.M)
 
-    def is_said(self, pattern):
-        said = self.said()
-        found = next((n for n in range(self.heard, len(said)) if re.search(pattern, said[n])), None)
-        self.heard = self.heard if found is None else found + 1
+    def was_spoken(self, pattern):
+        utterances = self.utterances()
+        found = next((n for n in range(self.n_consumed, len(utterances)) if re.search(pattern, utterances[n])), None)
+        self.n_consumed = self.n_consumed if found is None else found + 1
         return found is not None
 
-    def hear(self, pattern):
-        until(f"Orca says {pattern}", lambda: self.is_said(pattern), 20)
+    def expect_speech(self, pattern):
+        wait_until(f"Orca says {pattern}", lambda: self.was_spoken(pattern), 20)
 
-    def keys(self, *words):
-        run("xdotool", *words, env=self.env)
+    def keys(self, *args):
+        run("xdotool", *args, env=self.env)
 
     def tab_to(self, pattern):
         for _ in range(30):
-            before = len(self.said())
+            before = len(self.utterances())
             self.keys("key", "Tab")
-            until("Orca names what has the focus", lambda: re.search(FOCUSED, "|".join(self.said()[before:])), 20)
-            if self.is_said(pattern):
+            wait_until("Orca names what has the focus", lambda: re.search(FOCUSED, "|".join(self.utterances()[before:])), 20)
+            if self.was_spoken(pattern):
                 return
         self.fail(f"no {pattern}")
 
     def test_an_instance_is_found_and_stopped(self):
-        self.addCleanup(lambda: print(*self.said(), sep="\n"))
-        self.hear("Finished loading|User.*entry")
+        self.addCleanup(lambda: print(*self.utterances(), sep="\n"))
+        self.expect_speech("Finished loading|User.*entry")
         self.tab_to("Password")
         self.keys("key", "shift+Tab")
-        self.hear("User.*entry")
+        self.expect_speech("User.*entry")
         self.keys("type", "admin\twrong\n")
-        self.hear("wrong user name or password")
+        self.expect_speech("wrong user name or password")
         self.keys("key", "ctrl+a")
         self.keys("type", f"{PASSWORD}\n")
-        self.hear("Overview")
+        self.expect_speech("Overview")
         self.tab_to("^Instances.*link")
         self.keys("key", "Return")
-        self.hear("Instances.*heading")
+        self.expect_speech("Instances.*heading")
         self.tab_to("web1.*link")
         self.keys("key", "Return")
-        self.hear("Page: web1")
+        self.expect_speech("Page: web1")
         self.tab_to("Stop.*button")
         self.keys("key", "Return")
-        self.hear("This is the plan")
+        self.expect_speech("This is the plan")
         self.tab_to("Stop.*button")
-        self.hear("web1.*is interrupted")
+        self.expect_speech("web1.*is interrupted")
         self.keys("key", "Return")
-        self.hear("success")
+        self.expect_speech("success")
         self.assertEqual(self.api.get("/3/instances/web1")["status"], "ADMIN_down")

@@ -1,4 +1,4 @@
-"""Who may do what, and what is recorded."""
+"""Tests of authentication, permissions and the audit log."""
 
 import base64
 import itertools
@@ -12,12 +12,12 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from rig import PASSWORD, Gateway, Rig, events, until
+from fixture import PASSWORD, Gateway, ClusterTestCase, events, wait_until
 
 LEVELS = ["list", "read", "operate", "write"]
 
 
-class Access(Rig):
+class Access(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
@@ -25,7 +25,7 @@ class Access(Rig):
         cls.foreign_job = cls.api.create("foreign")["id"]
 
     def routes(self, instance):
-        """Each request of the API's description, with the right that it needs. None of them is valid enough to run."""
+        """Yields each route of the OpenAPI document with its required right. No request is valid enough to run."""
         for path, methods in self.api.get("/3/openapi.json")["paths"].items():
             path = re.sub("{.*?}", "0", path.replace("{instance_name}", instance))
             for method, about in methods.items():
@@ -36,7 +36,7 @@ class Access(Rig):
 
     def test_every_route_needs_a_login(self):
         open_to_all = {request for request, _ in self.routes("own") if self.api.call(request, user=None).status != 401}
-        self.assertEqual({it.split()[1] for it in open_to_all}, {"/3/session", "/3/oidc/start", "/3/oidc/callback"})
+        self.assertEqual({request.split()[1] for request in open_to_all}, {"/3/session", "/3/oidc/start", "/3/oidc/callback"})
 
     def test_every_route_refuses_those_with_a_lower_right(self):
         jobs = self.api.get("/3/jobs")["total"]
@@ -46,19 +46,19 @@ class Access(Rig):
         self.assertEqual(self.api.get("/3/jobs")["total"], jobs)
 
     def test_only_starting_and_stopping_need_less_than_write(self):
-        changes = {it.split("/")[-1] for it, right in self.routes("own") if it[:3] != "GET" and "write" not in right}
+        changes = {request.split("/")[-1] for request, right in self.routes("own") if request[:3] != "GET" and "write" not in right}
         # The PUT is a query.
         self.assertEqual(changes, {"start", "startup", "stop", "shutdown", "reboot", "session", "0"})
 
     def test_a_tenant_cannot_tell_a_foreign_instance_from_none(self):
         for (request, right), (other, _) in zip(self.routes("foreign"), self.routes("missing")):
             if right not in ["none", "login", "read:some"]:
-                answer, absent = (self.api.call(it, user="tenant") for it in [request, other])
+                answer, absent = (self.api.call(route, user="tenant") for route in [request, other])
                 self.assertIn(answer.status, [403, 404], request)
                 self.assertEqual(answer.text.replace("foreign", "missing"), absent.text)
 
     def test_a_tenant_lists_only_its_own(self):
-        job = self.api.do("POST /3/instances/own/reboot", {"reboot_type": "hard"}, user="tenant")["id"]
+        job = self.api.run_job("POST /3/instances/own/reboot", {"reboot_type": "hard"}, user="tenant")["id"]
         for path in ["/2/instances", "/2/instances?bulk=1", "/3/instances", "/3/instances?search=o", "/3/jobs"]:
             text = self.api.call(f"GET {path}", user="tenant").text
             self.assertTrue("own" in text and "foreign" not in text, text)
@@ -72,26 +72,26 @@ class Access(Rig):
     def test_a_tenant_hears_only_of_its_own(self):
         with self.api.open("GET /3/events", user="tenant") as stream:
             for name in ["foreign", "own"]:
-                self.api.do(f"PATCH /3/instances/{name}", {"beparams": {"vcpus": 2}})
+                self.api.run_job(f"PATCH /3/instances/{name}", {"beparams": {"vcpus": 2}})
             self.assertEqual(next(data for kind, data, _ in events(stream) if kind)["name"], "own")
 
     def test_a_tenant_cannot_make_a_filter_fail_on_a_foreign_row(self):
-        status = lambda path, it: self.api.call(f"GET {path}?filter={quote(json.dumps(it))}", user="tenant").status
+        status = lambda path, expression: self.api.call(f"GET {path}?filter={quote(json.dumps(expression))}", user="tenant").status
         self.assertEqual(status("/3/instances", ["&", ["==", "name", "foreign"], ["=~", "tags", "a"]]), 403)
         self.assertEqual(status("/3/jobs", ["=~", "ops", "a"]), 403)
-        self.assertEqual([status("/3/instances", ["==", "name", it]) for it in ["foreign", "missing"]], [200, 200])
+        self.assertEqual([status("/3/instances", ["==", "name", name]) for name in ["foreign", "missing"]], [200, 200])
 
     def test_a_tenant_cannot_replay_the_time_before_it_had_an_instance(self):
         with self.api.open("GET /3/events") as stream:
             _, _, last = next(events(stream))
         self.api.create("reused")
-        self.api.do("DELETE /3/instances/reused")
+        self.api.run_job("DELETE /3/instances/reused")
         self.api.create("reused", tags=["owner:bob"])
-        job = self.api.do("POST /3/instances/reused/add-tags", {"tags": ["owner:ann"]})["id"]
+        job = self.api.run_job("POST /3/instances/reused/add-tags", {"tags": ["owner:ann"]})["id"]
         other = Gateway(self.work)
         self.addCleanup(other.stop)
         with other.open("GET /3/events", user="tenant", headers={"Last-Event-ID": last}) as stream:
-            # The first id can be from before the last change of an instance that the tenant has.
+            # The first ID can predate the last change to one of the tenant's instances.
             about = (data for _, data, _ in events(stream) if data and data.get("name") == "reused")
             self.assertEqual(next(data["job"] for data in about if "job" in data), job)
 
@@ -99,10 +99,10 @@ class Access(Rig):
         self.api.create("sold", tags=["owner:bob"])
         with self.api.open("GET /3/events", user="tenant") as stream:
             for tag in ["owner:ann", "later"]:
-                self.api.do("POST /3/instances/sold/add-tags", {"tags": [tag]})
-            # The event about the start of its guest can come this late, and has no changes.
+                self.api.run_job("POST /3/instances/sold/add-tags", {"tags": [tag]})
+            # The event for the guest's start can arrive this late. It has no changes.
             about = (data.get("changes", []) for _, data, _ in events(stream) if data and data.get("name") == "sold")
-            before = (it["before"] for changes in about for it in changes if it["field"] == "tags")
+            before = (change["before"] for changes in about for change in changes if change["field"] == "tags")
             self.assertEqual([next(before), next(before)], [None, ["owner:ann", "owner:bob"]])
 
     def test_nor_the_time_before_its_node_came_into_the_group(self):
@@ -110,7 +110,7 @@ class Access(Rig):
         self.api.create("joined", "node3.demo")
         self.gantry("group", "add", "dev")
         self.gantry("group", "assign-nodes", "dev", "node3.demo")
-        job = self.api.do("POST /3/instances/joined/add-tags", {"tags": ["new"]})["id"]
+        job = self.api.run_job("POST /3/instances/joined/add-tags", {"tags": ["new"]})["id"]
         other = Gateway(self.work)
         self.addCleanup(other.stop)
         with other.open("GET /3/events?after=0.0", user="developer") as stream:
@@ -120,11 +120,11 @@ class Access(Rig):
         for request, right in self.routes("own"):
             if right.endswith(":instance"):
                 self.assertIn(self.api.call(request, user="tenant").status, [200, 202, 400, 503], request)
-        self.api.do("POST /3/instances/own/start")
+        self.api.run_job("POST /3/instances/own/start")
 
     def test_results_and_events_need_more_than_list(self):
-        job = self.api.ended(self.api.get("/2/instances/foreign/info"))["id"]
-        results = [self.api.get(f"/2/jobs/{job}", user=it)["opresult"] for it in ["lister", "reader"]]
+        job = self.api.wait_for_job(self.api.get("/2/instances/foreign/info"))["id"]
+        results = [self.api.get(f"/2/jobs/{job}", user=user)["opresult"] for user in ["lister", "reader"]]
         self.assertEqual((results[0], list(results[1][0])), ([None], ["foreign"]))
         self.assertEqual(self.api.call("GET /3/events", user="lister").status, 403)
 
@@ -135,7 +135,7 @@ class Access(Rig):
     def test_other_sites_cannot_use_a_session(self):
         login = self.api.call("POST /3/session", {"user": "admin", "password": PASSWORD}, user=None)
         cookie = {"Cookie": login.headers["Set-Cookie"].split(";")[0]}
-        status = lambda **more: self.api.call("GET /3/nodes", user=None, headers={**cookie, **more}).status
+        status = lambda **extra: self.api.call("GET /3/nodes", user=None, headers={**cookie, **extra}).status
         self.assertEqual((status(), status(Origin="https://other.example")), (200, 403))
         self.api.call("DELETE /3/session", user=None, headers=cookie)
         self.assertEqual(status(), 401)
@@ -146,7 +146,7 @@ class Access(Rig):
             self.assertEqual(stream.status, 200)
             self.gantry("gateway", "add-user", "bob", "--directory", self.api.directory, input="another-one")
             stream.read()
-        statuses = [self.api.call("GET /3/nodes", user="bob", password=it).status for it in [PASSWORD, "another-one"]]
+        statuses = [self.api.call("GET /3/nodes", user="bob", password=password).status for password in [PASSWORD, "another-one"]]
         self.assertEqual(statuses, [401, 200])
         self.assertEqual(self.api.get("/3/session", user="bob", password="another-one")["cluster"], "operate")
         self.gantry("gateway", "remove-user", "-f", "bob", "--directory", self.api.directory)
@@ -156,40 +156,40 @@ class Access(Rig):
         self.add_user("slow", "write")
         body = json.dumps({"group_name": "late"}).encode()
         login = base64.b64encode(f"slow:{PASSWORD}".encode()).decode()
-        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:
-            line.sendall(f"POST /3/groups HTTP/1.1\r\nAuthorization: Basic {login}\r\nContent-Type: application/json\r\n"
-                         f"Content-Length: {len(body)}\r\nExpect: 100-continue\r\n\r\n".encode())
-            self.assertIn(b" 100 ", line.recv(100))
+        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as connection:
+            connection.sendall(f"POST /3/groups HTTP/1.1\r\nAuthorization: Basic {login}\r\nContent-Type: application/json\r\n"
+                               f"Content-Length: {len(body)}\r\nExpect: 100-continue\r\n\r\n".encode())
+            self.assertIn(b" 100 ", connection.recv(100))
             self.gantry("gateway", "remove-user", "-f", "slow", "--directory", self.api.directory)
-            line.sendall(body)
-            self.assertIn(b" 401 ", line.recv(100))
+            connection.sendall(body)
+            self.assertIn(b" 401 ", connection.recv(100))
 
     def test_a_waiting_job_fails_if_its_instance_changes_hands(self):
         self.add_user("local", "operate:group=default")
         self.api.create("handed", tags=["owner:ann"])
         uuid = self.api.call("POST /2/filters", {"priority": 0, "action": "PAUSE", "reason": [],
                                                  "predicates": [["opcode", ["=", "OP_ID", "OP_INSTANCE_SHUTDOWN"]]]}).json
-        jobs = [self.api.call("POST /3/instances/handed/stop", user=it).json["job"] for it in ["tenant", "local"]]
-        self.api.do("POST /3/instances/handed/remove-tags", {"tags": ["owner:ann"]})
+        jobs = [self.api.call("POST /3/instances/handed/stop", user=user).json["job"] for user in ["tenant", "local"]]
+        self.api.run_job("POST /3/instances/handed/remove-tags", {"tags": ["owner:ann"]})
         self.gantry("group", "rename", "default", "renamed")
         self.addCleanup(self.gantry, "group", "rename", "renamed", "default")
         self.api.call(f"DELETE /2/filters/{uuid}")
-        self.assertEqual([(self.api.ended(it)["ops"][0]["error"] or {}).get("code") for it in jobs], ["forbidden"] * 2)
+        self.assertEqual([(self.api.wait_for_job(job)["ops"][0]["error"] or {}).get("code") for job in jobs], ["forbidden"] * 2)
 
     def test_a_user_with_a_wrong_line_keeps_its_rights_when_it_gets_a_password(self):
         with (self.api.directory / "users").open("a") as users:
             users.write("carl old write\ncarl {crypt}x operate\n")
         self.assertEqual(self.gantry("gateway", "list-users", "--directory", self.api.directory).count("ignored"), 2)
-        said = self.gantry("gateway", "add-user", "carl", "--directory", self.api.directory, input=PASSWORD)
-        self.assertIn("with the rights operate", said)
+        output = self.gantry("gateway", "add-user", "carl", "--directory", self.api.directory, input=PASSWORD)
+        self.assertIn("with the rights operate", output)
 
     def test_wrong_rights_are_refused_before_the_password_is_read(self):
-        said = self.gantry("gateway", "add-user", "dora", "--rights", "raed", "--directory", self.api.directory, "--json",
-                           input="", codes=range(1, 20))
-        self.assertIn("is not a right", said)
+        output = self.gantry("gateway", "add-user", "dora", "--rights", "raed", "--directory", self.api.directory, "--json",
+                             input="", codes=range(1, 20))
+        self.assertIn("is not a right", output)
 
     def test_guessing_is_slowed_down_without_locking_others_out(self):
-        statuses = [self.api.call("GET /version", user="mallory", password=str(it)).status for it in range(15)]
+        statuses = [self.api.call("GET /version", user="mallory", password=str(number)).status for number in range(15)]
         self.assertEqual((statuses[0], statuses[-1], self.api.get("/version")), (401, 429, 2))
 
     def test_many_first_requests_at_once_are_one_guess(self):
@@ -207,11 +207,11 @@ class Access(Rig):
     def test_the_audit_log_has_changes_without_their_secrets(self):
         job = self.api.call("PUT /2/instances/own/modify?reason=why", {"osparams_private": {"key": "s3cret"}}).json
         self.api.call("DELETE /3/instances/own", user="reader")
-        entries = lambda name: [json.loads(it) for it in (self.api.directory / name).read_text().splitlines()]
+        entries = lambda name: [json.loads(line) for line in (self.api.directory / name).read_text().splitlines()]
         last = json.dumps(entries("audit.log")[-2:])
-        self.assertTrue(all(it in last for it in ['"admin"', "OP_INSTANCE_SET_PARAMS", "127.0.0.1", f": {job}"]), last)
+        self.assertTrue(all(text in last for text in ['"admin"', "OP_INSTANCE_SET_PARAMS", "127.0.0.1", f": {job}"]), last)
         self.assertNotIn("s3cret", last)
-        until("the refusal is recorded", lambda: entries("refused.log")[-1]["user"] == "reader")
+        wait_until("the refusal is recorded", lambda: entries("refused.log")[-1]["user"] == "reader")
 
     def test_nor_has_it_those_of_refused_requests(self):
         new = {"instance_name": "x", "mode": "create", "disk_template": "diskless", "disks": [], "nics": []}
@@ -236,33 +236,33 @@ class Access(Rig):
         self.assertEqual(systems(), ["noop"])
         self.gantry("os", "modify", "--hidden", "yes", "noop")
         self.addCleanup(self.gantry, "os", "modify", "--hidden", "no", "noop")
-        until("it is hidden", lambda: systems() == [])
+        wait_until("it is hidden", lambda: systems() == [])
 
     def test_a_large_body_is_refused(self):
         self.assertEqual(self.api.call("POST /3/session", {"user": "x" * 66_000}, user=None).status, 413)
 
     def test_plain_http_is_told_to_use_tls(self):
-        with socket.create_connection(("127.0.0.1", self.api.port), 60) as line:
-            line.sendall(b"GET / HTTP/1.1\r\n\r\n")
-            self.assertRegex(line.makefile().read(), "(?s)^HTTP/1.0 400 .*https://")
+        with socket.create_connection(("127.0.0.1", self.api.port), 60) as connection:
+            connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            self.assertRegex(connection.makefile().read(), "(?s)^HTTP/1.0 400 .*https://")
 
     def test_a_connection_that_says_nothing_is_closed(self):
-        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:
-            self.assertIn(line.recv(12), [b"", b"HTTP/1.1 408"])
+        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as connection:
+            self.assertIn(connection.recv(12), [b"", b"HTTP/1.1 408"])
 
 
-class Console(Rig):
+class Console(ClusterTestCase):
     def test_it_carries_nothing_while_the_right_to_it_cannot_be_checked(self):
         self.boot_guest("guest", "--tags", "owner:ann")
         gateway = Gateway(self.work, "--no-tls", env={"GANTRY_STATE_DIR": str(self.nodes / "node2")})
         self.addCleanup(gateway.stop)
         login = base64.b64encode(f"tenant:{PASSWORD}".encode()).decode()
-        line = self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60))
-        line.sendall(f"GET /3/instances/guest/serial HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-                     f"Sec-WebSocket-Key: a\r\nAuthorization: Basic {login}\r\n\r\n".encode())
-        until("the guest talks", lambda: b"TICK" in line.recv(9999))
+        connection = self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60))
+        connection.sendall(f"GET /3/instances/guest/serial HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+                           f"Sec-WebSocket-Key: a\r\nAuthorization: Basic {login}\r\n\r\n".encode())
+        wait_until("the guest talks", lambda: b"TICK" in connection.recv(9999))
         self.addCleanup(self.await_nodes)
         for pid in map(self.daemon, ["node1", "node3"]):
             os.kill(pid, signal.SIGSTOP)
             self.addCleanup(os.kill, pid, signal.SIGCONT)
-        until("it is silent", lambda: not select.select([line], [], [], 3)[0] or not line.recv(9999), 15)
+        wait_until("it is silent", lambda: not select.select([connection], [], [], 3)[0] or not connection.recv(9999), 15)

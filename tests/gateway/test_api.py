@@ -1,23 +1,23 @@
-"""Version 3 of the API, and the answers of version 2 that its clients do not show."""
+"""Tests of API version 3, and of the parts of version 2 responses that its clients hide."""
 
 import json
 import urllib.parse
 
 import jsonschema
 import openapi_spec_validator
-from rig import Gateway, Rig, events, run, until
+from fixture import Gateway, ClusterTestCase, events, run, wait_until
 
 
-class Api(Rig):
+class Api(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
         for number in range(1, 13):
             cls.api.create(f"web{number}", tags=["even"] * (number % 2 == 0), disk_template="sharedfile", disks=[{"size": 1}])
-        cls.api.do("POST /3/networks", {"network_name": "lan", "network": "192.0.2.0/24"})
+        cls.api.run_job("POST /3/networks", {"network_name": "lan", "network": "192.0.2.0/24"})
 
     def names(self, **arguments):
-        return [it["name"] for it in self.api.get(f"/3/instances?{urllib.parse.urlencode(arguments)}")["items"]]
+        return [item["name"] for item in self.api.get(f"/3/instances?{urllib.parse.urlencode(arguments)}")["items"]]
 
     def test_the_description_is_valid_and_all_answers_fit_it(self):
         document = self.api.get("/3/openapi.json")
@@ -28,8 +28,8 @@ class Api(Rig):
             schema = operation["responses"][status]["content"]["application/json"]["schema"]
             jsonschema.validate(answer, {**schema, "components": document["components"]})
 
-        readable = {path: it["get"] for path, it in document["paths"].items() if path[:2] == "/3" and "get" in it}
-        readable = {path: it for path, it in readable.items() if "304" in it["responses"]}
+        readable = {path: methods["get"] for path, methods in document["paths"].items() if path[:2] == "/3" and "get" in methods}
+        readable = {path: operation for path, operation in readable.items() if "304" in operation["responses"]}
         self.assertGreater(len(readable), 15)
         for path, operation in readable.items():
             with self.subTest(path):
@@ -40,13 +40,13 @@ class Api(Rig):
 
     def test_a_healthy_cluster_has_no_errors(self):
         self.gantry("cluster", "verify", "--live")
-        self.assertEqual([it for it in self.api.get("/3/health")["findings"] if it["severity"] == "error"], [])
+        self.assertEqual([finding for finding in self.api.get("/3/health")["findings"] if finding["severity"] == "error"], [])
 
     def test_pages_have_each_instance_once(self):
         seen, after = [], ""
         while after is not None:
             page = self.api.get(f"/3/instances?limit=5&fields=name{after and f'&after={after}'}")
-            seen, after = seen + [it["name"] for it in page["items"]], page["next"]
+            seen, after = seen + [item["name"] for item in page["items"]], page["next"]
         self.assertEqual(seen, [f"web{number}" for number in range(1, 13)])
 
     def test_a_page_can_follow_an_instance_that_is_gone(self):
@@ -73,9 +73,9 @@ class Api(Rig):
     def test_an_etag_saves_the_body_and_guards_a_change(self):
         tag = self.api.call("GET /3/instances/web2").headers["ETag"]
         self.assertEqual(self.api.call("GET /3/instances/web2", headers={"If-None-Match": tag}).status, 304)
-        self.api.do("PATCH /3/instances/web2", {"beparams": {"vcpus": 2}}, headers={"If-Match": tag})
+        self.api.run_job("PATCH /3/instances/web2", {"beparams": {"vcpus": 2}}, headers={"If-Match": tag})
         new = {"If-Match": self.api.call("GET /3/instances/web2").headers["ETag"]}
-        self.api.do("POST /3/instances/web2/add-tags", {"tags": ["blue"]}, headers=new)
+        self.api.run_job("POST /3/instances/web2/add-tags", {"tags": ["blue"]}, headers=new)
         late = self.api.call("PATCH /3/instances/web2", {"beparams": {"vcpus": 3}}, headers={"If-Match": tag})
         self.assertEqual(late.status, 412, late.text)
         self.assertEqual(self.api.get("/3/instances/web2")["be/vcpus"], 2)
@@ -93,7 +93,7 @@ class Api(Rig):
     def test_a_stream_resumes_at_another_gateway(self):
         with self.api.open("GET /3/events") as stream:
             _, _, last = next(events(stream))
-        job = self.api.do("POST /3/instances/web5/stop")["id"]
+        job = self.api.run_job("POST /3/instances/web5/stop")["id"]
         other = Gateway(self.work)
         self.addCleanup(other.stop)
         wanted = {("job", job, "success"), ("instance", "web5", "changed"), ("node", "node3.demo", "connected")}
@@ -133,6 +133,6 @@ class Api(Rig):
             self.assertIn("cannot reach the master", self.api.call("GET /metrics").json["detail"])
         finally:
             run(self.nodes / "start-all")
-        until("the outage is over", lambda: self.api.call("GET /3/nodes").status == 200)
+        wait_until("the outage is over", lambda: self.api.call("GET /3/nodes").status == 200)
         self.await_nodes()
-        self.api.do("POST /3/instances/web7/stop")
+        self.api.run_job("POST /3/instances/web7/stop")

@@ -4,10 +4,10 @@ import os
 import pathlib
 import subprocess
 
-from rig import PASSWORD, PROGRAM, Rig, free_port
+from fixture import PASSWORD, PROGRAM, ClusterTestCase, free_port
 
 
-class Browser(Rig):
+class Browser(ClusterTestCase):
     @classmethod
     def options(cls):
         port, cls.issuer = free_port(), f"http://127.0.0.1:{free_port()}"
@@ -18,8 +18,8 @@ class Browser(Rig):
     def node(self, name):
         env = {"URL": self.api.url, "ISSUER": self.issuer, "PASSWORD": PASSWORD, "PROGRAM": PROGRAM,
                "THIRD_DAEMON": str(self.daemon("node3"))}
-        words = ["node", "--test-reporter=spec", pathlib.Path(__file__).parent / "browser" / name]
-        subprocess.run(words, env={**os.environ, **env}, check=True, timeout=900)
+        args = ["node", "--test-reporter=spec", pathlib.Path(__file__).parent / "browser" / name]
+        subprocess.run(args, env={**os.environ, **env}, check=True, timeout=900)
 
     def test_oidc(self):
         for name, rights in [("ann@example.org", "write"), ("@staff", "read")]:

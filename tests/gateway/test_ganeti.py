@@ -1,4 +1,4 @@
-"""The services for Ganeti's own programs: LUXI, confd, the monitoring agent and ssconf."""
+"""Tests of the services for Ganeti's own programs: LUXI, confd, the monitoring agent and ssconf."""
 
 import glob
 import json
@@ -9,7 +9,7 @@ import sys
 import urllib.error
 import urllib.request
 
-from rig import CLIENTS, PASSWORD, PROGRAM, Rig, run, until
+from fixture import CLIENTS, PASSWORD, PROGRAM, ClusterTestCase, run, wait_until
 
 GANETI = CLIENTS / "debian/usr/share/ganeti/3.0"
 
@@ -27,7 +27,7 @@ print(json.dumps([[it.status, it.answer] for it in answers if it]))
 """
 
 
-class Services(Rig):
+class Services(ClusterTestCase):
     @classmethod
     def options(cls):
         cls.root = cls.work / "node1.demo"
@@ -42,13 +42,13 @@ class Services(Rig):
         cls.api.create("web", nics=[{"mode": "routed", "link": "100", "ip": "192.0.2.7"}], disk_template="fake-mirrored",
                        disks=[{"size": 8}], snode="node3.demo")
 
-    def python(self, *words, **options):
+    def python(self, *args, **options):
         env = {**os.environ, "GANETI_ROOTDIR": str(self.root), "GANETI_HOSTNAME": "node1.demo", "PYTHONPATH": str(GANETI)}
-        return run(sys.executable, *words, env=env, **options)
+        return run(sys.executable, *args, env=env, **options)
 
     def gnt(self, line, **options):
-        noun, *words = line.split()
-        return self.python(GANETI / f"gnt-{noun}", *words, **options)
+        noun, *args = line.split()
+        return self.python(GANETI / f"gnt-{noun}", *args, **options)
 
     def test_ganetis_commands_read(self):
         for line, part in [
@@ -81,29 +81,29 @@ class Services(Rig):
         self.gnt("instance startup db", codes=(1,))
 
     def test_confd_answers_ganetis_client(self):
-        questions = [
+        queries = [
             ([0, None], [0, 3010000]), ([1, "node1.demo"], [0, 0]), ([3, None], [0, "node1.demo"]),
             ([6, "100"], [0, ["192.0.2.7"]]), ([10, "/cluster/cluster_name"], [0, "demo.cluster"]),
         ]
-        port, asked = self.api.port_of("confd"), json.dumps([it for it, _ in questions])
-        answers = self.python("-c", ASK_CONFD, self.api.directory / "hmac.key", port, asked)
-        self.assertEqual(json.loads(answers), [it for _, it in questions])
+        port, queries_json = self.api.port_of("confd"), json.dumps([query for query, _ in queries])
+        answers = self.python("-c", ASK_CONFD, self.api.directory / "hmac.key", port, queries_json)
+        self.assertEqual(json.loads(answers), [expected for _, expected in queries])
 
     def test_confd_ignores_another_key(self):
         (self.work / "wrong.key").write_text("wrong\n")
         self.assertEqual(self.python("-c", ASK_CONFD, self.work / "wrong.key", self.api.port_of("confd"), "[[0, null]]"), "[]\n")
 
-    def confd(self, command, *words, **options):
+    def confd(self, command, *args, **options):
         address = f"127.0.0.1:{self.api.port_of('confd')}"
-        return self.gantry("gateway", command, "-a", address, "--directory", self.api.directory, *words, **options)
+        return self.gantry("gateway", command, "-a", address, "--directory", self.api.directory, *args, **options)
 
     def test_our_clients_of_confd(self):
         self.assertEqual(json.loads(self.confd("test-confd", "-r", 2, "--json"))["instances"], [])
         self.assertEqual(self.confd("query-config", "/cluster/cluster_name"), "/cluster/cluster_name\tdemo.cluster\n")
         self.confd("query-config", "/none", codes=(1,))
 
-    def renew(self, *words, **options):
-        return self.gantry("cluster", "renew-crypto", "-f", "--gateway-directory", self.api.directory, *words, **options)
+    def renew(self, *args, **options):
+        return self.gantry("cluster", "renew-crypto", "-f", "--gateway-directory", self.api.directory, *args, **options)
 
     def test_a_new_key_of_confd_replaces_the_old_one_at_once(self):
         (self.work / "old.key").write_text((self.api.directory / "hmac.key").read_text())
@@ -165,13 +165,13 @@ class Services(Rig):
         get = lambda path: json.load(urllib.request.urlopen(f"http://127.0.0.1:{self.api.port_of('mond')}{path}"))
         self.assertEqual((get("/"), get("/1")), ([1], None))
         collectors = get("/1/list/collectors")
-        self.assertEqual([it["name"] for it in get("/1/report/all")], [it[0] for it in collectors])
+        self.assertEqual([entry["name"] for entry in get("/1/report/all")], [entry[0] for entry in collectors])
         for name, category, _ in collectors:
             report = get(f"/1/report/{category}/{name}?verbose=1")
             self.assertEqual(set(report), {"name", "version", "format_version", "timestamp", "category", "kind", "data"})
         self.assertRaisesRegex(urllib.error.HTTPError, "404", get, "/1/report/default/none")
         self.gantry("cluster", "modify", "--enabled-data-collectors", "diskstats=false")
-        until("it is left out", lambda: "diskstats" not in [it["name"] for it in get("/1/report/all")])
+        wait_until("it is left out", lambda: "diskstats" not in [report["name"] for report in get("/1/report/all")])
 
     def test_a_collector_runs_at_the_command_line(self):
         self.assertEqual(json.loads(self.gantry("gateway", "collect", "cpu-avg-load"))["data"]["cpu_number"], os.cpu_count())
@@ -181,23 +181,23 @@ class Services(Rig):
 
     def test_ssconf_follows_the_cluster(self):
         self.gantry("cluster", "add-tags", "new")
-        until("the tag is there", lambda: (self.root / "var/lib/ganeti/ssconf_cluster_tags").read_text() == "new\n")
+        wait_until("the tag is there", lambda: (self.root / "var/lib/ganeti/ssconf_cluster_tags").read_text() == "new\n")
         read = "from ganeti import ssconf; it = ssconf.SimpleStore(); print(it.GetNodeList(), it.GetMasterNode())"
         self.assertEqual(self.python("-c", read), "['node1.demo', 'node2.demo', 'node3.demo'] node1.demo\n")
 
 
-class Demotion(Rig):
+class Demotion(ClusterTestCase):
     def test_a_node_that_is_no_longer_a_candidate_gets_the_keys_only_if_it_is_named(self):
         renew = ["cluster", "renew-crypto", "--new-confd-hmac-key", "--json", "--gateway-directory", self.api.directory]
         keyboard, terminal = os.openpty()
-        asking = subprocess.Popen([PROGRAM, *renew], stdin=terminal, stderr=terminal, stdout=subprocess.PIPE)
-        self.addCleanup(asking.kill)
-        until("it asks", lambda: b"Continue?" in os.read(keyboard, 999))
+        renewal = subprocess.Popen([PROGRAM, *renew], stdin=terminal, stderr=terminal, stdout=subprocess.PIPE)
+        self.addCleanup(renewal.kill)
+        wait_until("it asks", lambda: b"Continue?" in os.read(keyboard, 999))
         self.gantry("cluster", "modify", "--candidate-pool-size", 2)
         self.gantry("node", "modify", "--master-candidate", "no", "node3.demo")
         os.write(keyboard, b"y\n")
-        for said in [asking.communicate(timeout=60)[0], self.gantry(*renew, "-f")]:
-            self.assertEqual(json.loads(said)["gateways"]["left_out"], ["node3.demo"])
-        # Its daemon restarts for the new role.
+        for output in [renewal.communicate(timeout=60)[0], self.gantry(*renew, "-f")]:
+            self.assertEqual(json.loads(output)["gateways"]["left_out"], ["node3.demo"])
+        # The node's daemon restarts for its new role, so retry.
         named = lambda: json.loads(self.gantry(*renew, "-f", "--gateway-node", "node3.demo", codes=(0, 1)))
-        until("it gets them", lambda: "node3.demo" in named().get("gateways", {}).get("replaced", []))
+        wait_until("it gets them", lambda: "node3.demo" in named().get("gateways", {}).get("replaced", []))

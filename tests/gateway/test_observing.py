@@ -1,4 +1,4 @@
-"""Metrics, the dashboard and traces, with a guest under QEMU."""
+"""Tests of metrics, the dashboard and traces, with a guest under QEMU."""
 
 import http.server
 import json
@@ -8,7 +8,7 @@ import threading
 from google.protobuf import json_format
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
-from rig import ROOT, Rig, until
+from fixture import ROOT, ClusterTestCase, wait_until
 
 received = []
 
@@ -23,7 +23,7 @@ class Collector(http.server.BaseHTTPRequestHandler):
         pass
 
 
-class Observing(Rig):
+class Observing(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         collector = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Collector)
@@ -35,10 +35,10 @@ class Observing(Rig):
     def test_the_dashboard_uses_only_metrics_that_exist(self):
         def samples():
             families = text_string_to_metric_families(self.api.call("GET /metrics", user="reader").text)
-            found = {it.name: it for family in families for it in family.samples}
+            found = {sample.name: sample for family in families for sample in family.samples}
             return "gantry_guest_cpu_seconds_total" in found and found
 
-        found = until("the guest is measured", samples, 90)
+        found = wait_until("the guest is measured", samples, 90)
         self.assertEqual(found["gantry_guest_memory_size_bytes"].value, 32 << 20)
         self.assertGreater(found["gantry_guest_cpu_seconds_total"].value, 0)
         used = set(re.findall(r"gantry_\w+", (ROOT / "packaging/grafana.json").read_text()))
@@ -46,17 +46,17 @@ class Observing(Rig):
 
     def test_a_trace_leads_from_the_request_to_qemu(self):
         answer = self.api.call("POST /3/instances/guest/migrate", {"target_node": "node3.demo"})
-        self.assertEqual(self.api.ended(answer.json["job"])["ops"][0]["error"], None)
+        self.assertEqual(self.api.wait_for_job(answer.json["job"])["ops"][0]["error"], None)
 
         def path():
-            spans = [it for body in received for it in body["resourceSpans"][0]["scopeSpans"][0]["spans"]]
-            spans = {it["spanId"]: it for it in spans if it["traceId"] == answer.headers["Gantry-Trace"]}
-            names, span = [], next((it for it in spans.values() if it["name"] == "qmp migrate"), None)
+            spans = [span for body in received for span in body["resourceSpans"][0]["scopeSpans"][0]["spans"]]
+            spans = {span["spanId"]: span for span in spans if span["traceId"] == answer.headers["Gantry-Trace"]}
+            names, span = [], next((span for span in spans.values() if span["name"] == "qmp migrate"), None)
             while span:
                 names, span = [span["name"], *names], spans.get(span["parentSpanId"])
             return names and names[0].startswith("POST") and names
 
-        names = until("all spans have arrived", path, 20)
-        self.assertEqual([it.split()[0] for it in names[:2]], ["POST", "job"])
+        names = wait_until("all spans have arrived", path, 20)
+        self.assertEqual([name.split()[0] for name in names[:2]], ["POST", "job"])
         for body in received:
             json_format.ParseDict(body, ExportTraceServiceRequest())

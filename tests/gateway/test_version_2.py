@@ -1,27 +1,27 @@
-"""What Ganeti's remote API promises beyond the methods of its client library."""
+"""Tests of the parts of Ganeti's remote API that its client library does not cover."""
 
 import signal
 
-from rig import SMALL, Rig
+from fixture import SMALL, ClusterTestCase
 
 
-class Version2(Rig):
+class Version2(ClusterTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
         cls.api.create("web", disk_template="file", disks=[{"size": 1}], start=False)
 
-    def done(self, *request):
+    def submit_and_wait(self, *request):
         answer = self.api.call(*request)
         self.assertEqual(answer.status, 200, answer.text)
-        job = self.api.ended(answer.json)
+        job = self.api.wait_for_job(answer.json)
         self.assertEqual(job["status"], "success", job["ops"][0]["error"])
         return self.api.get(f"/2/jobs/{answer.json}")
 
     def writable(self, op_id):
         paths = self.api.get("/3/openapi.json")["paths"].values()
-        bodies = (it["patch"]["requestBody"]["content"]["application/json"]["schema"] for it in paths if "patch" in it)
-        return next(it["properties"] for it in bodies if it["title"] == op_id)
+        bodies = (methods["patch"]["requestBody"]["content"]["application/json"]["schema"] for methods in paths if "patch" in methods)
+        return next(schema["properties"] for schema in bodies if schema["title"] == op_id)
 
     def test_a_dry_run_changes_nothing(self):
         state = lambda: self.api.get("/2/instances/web")["serial_no"]
@@ -37,15 +37,15 @@ class Version2(Rig):
             for answer in [self.api.call(f"{request}?dry-run=1", body), self.api.call(request, body | {"dry_run": True})]:
                 with self.subTest(request):
                     if answer.status != 400:
-                        self.api.ended(answer.json)
+                        self.api.wait_for_job(answer.json)
                         self.assertTrue(all(op["dry_run"] for op in self.api.get(f"/2/jobs/{answer.json}")["ops"]))
                     self.assertEqual(state(), before)
 
     # covers: X25 X26
     def test_what_was_read_can_be_written_back(self):
-        # Ganeti has no words for the fake templates.
+        # Ganeti does not know the fake disk templates.
         self.gantry("cluster", "modify", "--enabled-disk-templates", "file,diskless", "--ipolicy-disk-templates", "file,diskless")
-        # Nor can Ganeti write nicparams and a node's ndparams in the form in which it shows them.
+        # Ganeti also cannot accept nicparams and a node's ndparams in the form in which it returns them.
         for read, write, fields in [
             ("/2/info", "PUT /2/modify", self.writable("OP_CLUSTER_SET_PARAMS").keys() - {"compression_tools", "nicparams"}),
             ("/2/groups/default", "PUT /2/groups/default/modify",
@@ -53,23 +53,23 @@ class Version2(Rig):
             ("/2/nodes/node2.demo", "POST /2/nodes/node2.demo/modify", self.writable("OP_NODE_SET_PARAMS").keys() - {"ndparams"}),
         ]:
             with self.subTest(read):
-                settings = lambda: {key: it for key, it in self.api.get(read).items() if key in fields}
+                settings = lambda: {key: value for key, value in self.api.get(read).items() if key in fields}
                 before = settings()
-                self.done(write, before)
+                self.submit_and_wait(write, before)
                 self.assertEqual(settings(), before)
 
     # covers: R58 R59 X13
     def test_each_table_can_be_queried(self):
         for table in "cluster export filter group instance job lock network node".split():
             with self.subTest(table):
-                names = [it["name"] for it in self.api.get(f"/2/query/{table}/fields")["fields"][:2]]
+                names = [field["name"] for field in self.api.get(f"/2/query/{table}/fields")["fields"][:2]]
                 found = self.api.get(f"/2/query/{table}?fields={',%20'.join(names)}")
-                self.assertEqual([it["name"] for it in found["fields"]], names)
+                self.assertEqual([field["name"] for field in found["fields"]], names)
 
     # covers: X8
     def test_the_reason_begins_the_trail(self):
-        trail = self.done("PUT /2/instances/web/shutdown?reason=because")["ops"][0]["reason"]
-        self.assertEqual([it[:2] for it in trail[:2]], [["gnt:user", "because"], ["gnt:library:rlib2:instances_name_shutdown", ""]])
+        trail = self.submit_and_wait("PUT /2/instances/web/shutdown?reason=because")["ops"][0]["reason"]
+        self.assertEqual([entry[:2] for entry in trail[:2]], [["gnt:user", "because"], ["gnt:library:rlib2:instances_name_shutdown", ""]])
 
     # covers: X7
     def test_a_body_cannot_name_another_object_or_an_unknown_field(self):
@@ -77,18 +77,18 @@ class Version2(Rig):
             self.assertEqual(self.api.call("PUT /2/instances/web/modify", body).status, 400, body)
 
     def test_hotplug_if_possible_of_ganeti_3_0_is_accepted(self):
-        self.done("PUT /2/instances/web/modify", {"custom_beparams": SMALL, "hotplug_if_possible": True})
+        self.submit_and_wait("PUT /2/instances/web/modify", {"custom_beparams": SMALL, "hotplug_if_possible": True})
 
     # covers: R28
     def test_an_export_is_removed(self):
-        self.done("PUT /2/instances/web/export", {"destination": "node1.demo"})
-        self.done("DELETE /2/instances/web/export")
+        self.submit_and_wait("PUT /2/instances/web/export", {"destination": "node1.demo"})
+        self.submit_and_wait("DELETE /2/instances/web/export")
         self.assertNotIn("web", self.api.call("GET /2/query/export?fields=export").text)
 
     # covers: R39
     def test_a_network_is_renamed(self):
-        self.done("POST /2/networks", {"name": "old", "network": "192.0.2.0/24"})
-        self.done("PUT /2/networks/old/rename", {"new_name": "new"})
+        self.submit_and_wait("POST /2/networks", {"name": "old", "network": "192.0.2.0/24"})
+        self.submit_and_wait("PUT /2/networks/old/rename", {"new_name": "new"})
         self.assertEqual(self.api.get("/2/networks"), [{"name": "new", "uri": "/2/networks/new"}])
 
     # covers: C9

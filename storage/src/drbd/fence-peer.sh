@@ -9,7 +9,7 @@ resource=${DRBD_RESOURCE:-${2-}}
 
 if [ "$1" = fence-peer ]; then
   case $resource in ????????-????-????-????-????????????)
-    # The pipe gets its name when it is open, so one without a reader is a leftover.
+    # The pipe is renamed only after it is open, so a renamed pipe without a reader is stale.
     until mkfifo -m 600 "$directory/$$"; do
       rm -f "$directory/$$"
       sleep 1

@@ -1,9 +1,9 @@
-# LOG SCRIPT [ARGUMENT]: runs a script of an OS definition, and leaves nothing of it behind.
-# SIGTERM means that the daemon has died or given up.
+# Runs a script of an OS definition, and cleans up its processes, mounts and loop devices.
+# Arguments: LOG SCRIPT [ARGUMENT]. SIGTERM means that the daemon has died or abandoned the call.
 umask 077
 exec >"$1" 2>&1
 shift
-# Every process inherits this lock, so it is free when the last one has gone.
+# Every child inherits this lock, so it is released only when the last one has exited.
 flock 1 || exit
 
 loops() {
@@ -15,7 +15,8 @@ loops() {
 }
 before=$(loops)
 
-# Its mounts and processes end with it. It needs most rights of root, but not these.
+# The namespaces remove the script's mounts and processes when it ends. The script needs most
+# capabilities of root, but not these.
 [ "$(id -u)" != 0 ] || set -- unshare --mount --pid --fork --kill-child --mount-proc \
   setpriv --no-new-privs --bounding-set \
   -sys_module,-sys_boot,-sys_time,-sys_rawio,-sys_ptrace,-net_admin,-mac_admin,-mac_override,-audit_control \
@@ -34,7 +35,7 @@ trap '' TERM
 kill -9 -$! 2>/dev/null
 wait
 
-# They would keep the disks open.
+# Detach the loop devices that the script has left, because they would keep the disks open.
 for loop in $(loops | grep -vxF "${before:--}"); do
   if command -v kpartx >/dev/null; then
     for _ in 1 2 3 4 5; do kpartx -d "$loop" && break; sleep 1; done
