@@ -110,7 +110,8 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fa
         FactQuery::Victims { repository, victims } => {
             let victims = victims.clone();
             let keep = repository.keep;
-            let list = move |archive: Archive| archive.victims(&victims, keep).map(Fact::Backups);
+            let list =
+                move |archive: Archive| archive.preview_prune(&victims, keep).map(Fact::Backups);
             Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {

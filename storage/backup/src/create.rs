@@ -15,13 +15,13 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
 
-use crate::error::{BackupError, failed};
+use crate::error::{BackupError, io_error};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
-use crate::repository::{Archive, Entry, Header, Pruning, StoredDisk, blob_name};
+use crate::repository::{Archive, Entry, Header, PruneMarker, StoredDisk, blob_name};
 use crate::seal::BlobId;
 use crate::source::Source;
-use crate::store::{Buffers, blob_directories, in_parallel};
-use crate::{Progress, Work, in_mib};
+use crate::store::{BufferPool, blob_directories, in_parallel};
+use crate::{BackupOperation, Progress, format_mib};
 
 /// Blobs per step. A higher value delays cancellation; a lower one leaves threads idle more often.
 const STEP_BLOBS: usize = 64;
@@ -32,29 +32,29 @@ const PART_BYTES_MIN: u64 = 4096;
 static ZEROS: [u8; 4096] = [0; 4096];
 
 /// The latest backup of an instance, on which the next one builds.
-pub struct Base {
+pub struct BaseBackup {
     id: Option<BackupId>,
     disks: Vec<(StoredDisk, DiskMap)>,
-    pruning: Pruning,
+    pruning: PruneMarker,
     /// Whether blobs are written even if the repository has them.
     rewrites: bool,
     /// Explains why the latest backup is not used as the base, if there is a problem with it.
     pub warning: Option<String>,
 }
 
-impl Base {
+impl BaseBackup {
     /// Finds the base for the new backup `id`. A `full` backup relies on nothing in the repository.
     ///
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable, [`BackupError::Pruning`] during a
     /// prune, and [`BackupError::Settings`] if the latest backup is dated after `id`.
-    pub fn of(
+    pub fn find(
         archive: &Archive,
         instance: &InstanceName,
         id: BackupId,
         full: bool,
     ) -> Result<Self, BackupError> {
-        let pruning = Some(archive.pruning()?).filter(|marker| !marker.is_active);
+        let pruning = Some(archive.prune_marker()?).filter(|marker| !marker.is_active);
         let pruning = pruning.ok_or(BackupError::Pruning)?;
         let empty = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
         let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(empty) };
@@ -68,7 +68,11 @@ impl Base {
             )));
         } else if full {
             return Ok(empty);
-        } else if archive.store.has(&entry.damage()).map_err(failed("look for", "damage"))? {
+        } else if archive
+            .store
+            .has(&entry.instance_damage_marker())
+            .map_err(io_error("look for", "damage"))?
+        {
             let warning = "A verification has found damage, so everything is sent".to_owned();
             return Ok(Self { warning: Some(warning), rewrites: true, ..empty });
         }
@@ -76,7 +80,7 @@ impl Base {
         let header = archive.read::<Header>(&entry.name());
         match header.and_then(|header| header.disks.into_iter().map(with_map).collect()) {
             Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..empty }),
-            Err(error) if error.is_loss() => {
+            Err(error) if error.is_data_loss() => {
                 let warning = format!("Backup {} cannot be restored: {error}", entry.id);
                 Ok(Self { warning: Some(warning), rewrites: true, ..empty })
             }
@@ -87,7 +91,7 @@ impl Base {
     /// Returns the base's id and the length of `disk` in it, in bytes, if the disk can be backed up
     /// incrementally from there.
     #[must_use]
-    pub fn continues(&self, disk: DiskUuid) -> Option<(BackupId, u64)> {
+    pub fn incremental_base(&self, disk: DiskUuid) -> Option<(BackupId, u64)> {
         let (stored, map) = self.disks.iter().find(|(stored, _)| stored.uuid == disk)?;
         self.id.filter(|_| !map.is_fragmented(stored.bytes)).zip(Some(stored.bytes))
     }
@@ -99,7 +103,7 @@ pub struct DiskSource {
     pub uuid: DiskUuid,
     /// Reads the disk's content.
     pub source: Box<dyn Source>,
-    /// Whether the source yields only the ranges that changed since [`Base::continues`].
+    /// Whether the source yields only the ranges that changed since [`BaseBackup::incremental_base`].
     pub is_incremental: bool,
 }
 
@@ -117,13 +121,13 @@ pub struct BackupMetadata {
 
 /// The content of a blob, and the extents of the disk that it holds.
 #[derive(Default)]
-struct Cut {
+struct Chunk {
     content: Vec<u8>,
     extents: Vec<Extent>,
 }
 
 /// Reads a disk from start to end and splits it into blobs.
-struct Cutter {
+struct Chunker {
     disk: DiskSource,
     length: u64,
     position: u64,
@@ -131,15 +135,15 @@ struct Cutter {
     part: Range<u64>,
     /// The ranges read so far. They replace the same ranges of the old map.
     changed: Vec<Range<u64>>,
-    small: Cut,
-    old: DiskMap,
-    new: DiskMap,
+    pending: Chunk,
+    old_map: DiskMap,
+    new_map: DiskMap,
     read_bytes: u64,
 }
 
-impl Cutter {
+impl Chunker {
     /// The next range to read. It never crosses a blob boundary.
-    fn piece(&mut self) -> io::Result<Option<Range<u64>>> {
+    fn next_range(&mut self) -> io::Result<Option<Range<u64>>> {
         if self.position >= self.part.end && self.position < self.length {
             let unit = if self.disk.is_incremental { PART_BYTES_MIN } else { BLOB_BYTES };
             let part = self.disk.source.next_part(self.position)?;
@@ -154,8 +158,8 @@ impl Cutter {
     }
 
     /// Reads about one blob, which is empty for zeros. `None` at the end of the disk.
-    fn cut(&mut self, mut content: Vec<u8>) -> io::Result<Option<Cut>> {
-        while let Some(piece) = self.piece()? {
+    fn next_chunk(&mut self, mut content: Vec<u8>) -> io::Result<Option<Chunk>> {
+        while let Some(piece) = self.next_range()? {
             content.resize((piece.end - piece.start) as usize, 0);
             self.disk.source.read(piece.start, &mut content)?;
             self.read_bytes += content.len() as u64;
@@ -166,36 +170,38 @@ impl Cutter {
             let extent =
                 Extent { start: piece.start, length: content.len() as u32, blob: 0, offset: 0 };
             if content.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
-                return Ok(Some(Cut::default()));
+                return Ok(Some(Chunk::default()));
             } else if content.len() as u64 == BLOB_BYTES {
-                return Ok(Some(Cut { content, extents: vec![extent] }));
+                return Ok(Some(Chunk { content, extents: vec![extent] }));
             }
-            let is_full = (self.small.content.len() + content.len()) as u64 > BLOB_BYTES;
-            let full = is_full.then(|| std::mem::take(&mut self.small));
-            self.small.extents.push(Extent { offset: self.small.content.len() as u32, ..extent });
-            self.small.content.extend_from_slice(&content);
+            let is_full = (self.pending.content.len() + content.len()) as u64 > BLOB_BYTES;
+            let full = is_full.then(|| std::mem::take(&mut self.pending));
+            self.pending
+                .extents
+                .push(Extent { offset: self.pending.content.len() as u32, ..extent });
+            self.pending.content.extend_from_slice(&content);
             if full.is_some() {
                 return Ok(full);
             }
         }
-        Ok(Some(std::mem::take(&mut self.small)).filter(|rest| !rest.content.is_empty()))
+        Ok(Some(std::mem::take(&mut self.pending)).filter(|rest| !rest.content.is_empty()))
     }
 }
 
 /// A backup in progress. Until its last step, it only adds unreferenced blobs to the repository.
-pub struct Create {
+pub struct CreateOperation {
     archive: Archive,
     entry: Entry,
     header: Header,
-    pruning: Pruning,
+    pruning: PruneMarker,
     rewrites: bool,
-    cutters: VecDeque<Cutter>,
+    chunkers: VecDeque<Chunker>,
     /// Blobs that the repository already has, or that the current step stores.
     known: Mutex<HashSet<BlobId>>,
     total_bytes: u64,
 }
 
-impl Create {
+impl CreateOperation {
     /// Prepares the backup. `config` describes the instance, with the disks in the same order.
     ///
     /// # Errors
@@ -203,34 +209,34 @@ impl Create {
     /// too large, or is incremental and has a different size than in `base`.
     pub fn new(
         archive: Archive,
-        mut base: Base,
+        mut base: BaseBackup,
         metadata: BackupMetadata,
         config: ExportConfig,
         disks: Vec<DiskSource>,
     ) -> Result<Self, BackupError> {
         let BackupMetadata { uuid, instance, id, capture } = metadata;
         let known = base.disks.iter().flat_map(|(_, map)| map.blobs.iter().copied()).collect();
-        let mut cutters = VecDeque::new();
+        let mut chunkers = VecDeque::new();
         for (index, mut disk) in disks.into_iter().enumerate() {
             let reject = |reason| Err(BackupError::Settings(format!("disk {index} {reason}")));
-            let length = disk.source.length().map_err(failed("measure", "a disk"))?;
+            let length = disk.source.length().map_err(io_error("measure", "a disk"))?;
             let is_same =
                 |entry: &&mut (StoredDisk, _)| (entry.0.uuid, entry.0.bytes) == (disk.uuid, length);
-            let old = match base.disks.iter_mut().find(is_same) {
+            let old_map = match base.disks.iter_mut().find(is_same) {
                 _ if length > DISK_SIZE_MAX.bytes() => return reject("is larger than 16 TiB"),
                 _ if !disk.is_incremental => DiskMap::default(),
                 Some((_, map)) => std::mem::take(map),
                 None => return reject("has another size than in the previous backup"),
             };
-            cutters.push_back(Cutter {
+            chunkers.push_back(Chunker {
                 disk,
                 length,
                 position: 0,
                 part: 0..0,
                 changed: Vec::new(),
-                small: Cut::default(),
-                old,
-                new: DiskMap::default(),
+                pending: Chunk::default(),
+                old_map,
+                new_map: DiskMap::default(),
                 read_bytes: 0,
             });
         }
@@ -244,41 +250,45 @@ impl Create {
                 read_bytes: 0,
                 sent_bytes: 0,
             },
-            total_bytes: cutters.iter().map(|cutter| cutter.length).sum(),
+            total_bytes: chunkers.iter().map(|cutter| cutter.length).sum(),
             pruning: base.pruning,
             rewrites: base.rewrites,
             known: Mutex::new(known),
             archive,
-            cutters,
+            chunkers,
         })
     }
 
     /// Returns the id of the blob, and how many bytes were sent.
-    fn store(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
+    fn store_blob(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
         let id = self.archive.keys.id_of(content);
         let name = blob_name(&id);
         let is_new = self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
-        let has = || self.archive.store.has(&name).map_err(failed("look for", &name));
+        let has = || self.archive.store.has(&name).map_err(io_error("look for", &name));
         let is_needed = is_new && (self.rewrites || !has()?);
         Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))
     }
 
     /// Stores the disk's next blobs. Returns whether the end of the disk was reached.
-    fn advance(&mut self, cutter: &mut Cutter) -> Result<bool, BackupError> {
+    fn advance(&mut self, cutter: &mut Chunker) -> Result<bool, BackupError> {
         let disk = format!("disk {}", self.header.disks.len());
-        let buffers = Buffers::default();
-        let chunks = std::iter::from_fn(|| cutter.cut(buffers.take()).transpose()).take(STEP_BLOBS);
+        let buffers = BufferPool::default();
+        let chunks =
+            std::iter::from_fn(|| cutter.next_chunk(buffers.take()).transpose()).take(STEP_BLOBS);
         let stored = in_parallel(self.archive.store.n_workers(), chunks, |cut| {
-            let Cut { content, extents } = cut.map_err(failed("read", &disk))?;
-            let blob = (!content.is_empty()).then(|| self.store(&content)).transpose()?;
-            buffers.give(content);
+            let Chunk { content, extents } = cut.map_err(io_error("read", &disk))?;
+            let blob = (!content.is_empty()).then(|| self.store_blob(&content)).transpose()?;
+            buffers.recycle(content);
             Ok::<_, BackupError>(blob.map(|blob| (blob, extents)))
         })?;
         let has_ended = stored.len() < STEP_BLOBS;
         for ((id, sent_bytes), extents) in stored.into_iter().flatten() {
-            let blob = cutter.new.blobs.len() as u32;
-            cutter.new.blobs.push(id);
-            cutter.new.extents.extend(extents.into_iter().map(|extent| Extent { blob, ..extent }));
+            let blob = cutter.new_map.blobs.len() as u32;
+            cutter.new_map.blobs.push(id);
+            cutter
+                .new_map
+                .extents
+                .extend(extents.into_iter().map(|extent| Extent { blob, ..extent }));
             self.header.sent_bytes += sent_bytes;
         }
         Ok(has_ended)
@@ -286,9 +296,9 @@ impl Create {
 
     /// Adds a finished disk to the header. Its map is always written, never shared with an older
     /// copy.
-    fn add_disk(&mut self, cutter: Cutter) -> Result<(), BackupError> {
+    fn add_disk(&mut self, cutter: Chunker) -> Result<(), BackupError> {
         let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
-        let map = cutter.old.patched(&cutter.changed, cutter.new);
+        let map = cutter.old_map.patched(&cutter.changed, cutter.new_map);
         for part in map.encode().chunks(BLOB_BYTES as usize) {
             let id = self.archive.keys.id_of(part);
             self.header.sent_bytes += self.archive.put(&blob_name(&id), part)?;
@@ -303,38 +313,39 @@ impl Create {
         let archive = &self.archive;
         let name = self.entry.name();
         for directory in blob_directories() {
-            archive.store.flush(&directory).map_err(failed("flush", &directory))?;
+            archive.store.flush(&directory).map_err(io_error("flush", &directory))?;
         }
         // The cluster's lock does not stop a prune by another cluster or by an abandoned node.
-        let check_not_pruned =
-            || if archive.pruning()? == self.pruning { Ok(()) } else { Err(BackupError::Pruning) };
+        let check_not_pruned = || {
+            if archive.prune_marker()? == self.pruning { Ok(()) } else { Err(BackupError::Pruning) }
+        };
         check_not_pruned()?;
         if let Err(error) = archive.write(&name, &self.header).and_then(|()| check_not_pruned()) {
-            archive.store.remove(&name).map_err(failed("remove", &name))?;
+            archive.store.remove(&name).map_err(io_error("remove", &name))?;
             return Err(error);
         }
         if self.rewrites {
             // If the marker cannot be removed, the next backup is a full one too.
-            let _removed = archive.store.remove(&self.entry.damage());
+            let _removed = archive.store.remove(&self.entry.instance_damage_marker());
         }
         let Header { read_bytes, sent_bytes, .. } = self.header;
-        let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(in_mib);
+        let [total, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(format_mib);
         Ok(format!("Backup {} is complete: read {read} of {total}, sent {sent}", self.entry.id))
     }
 }
 
-impl Work for Create {
+impl BackupOperation for CreateOperation {
     fn step(&mut self) -> Result<Progress, BackupError> {
-        let Some(mut cutter) = self.cutters.pop_front() else {
+        let Some(mut cutter) = self.chunkers.pop_front() else {
             return self.finish().map(Progress::Done);
         };
         if self.advance(&mut cutter)? {
             self.add_disk(cutter)?;
         } else {
-            self.cutters.push_front(cutter);
+            self.chunkers.push_front(cutter);
         }
         let remaining: u64 =
-            self.cutters.iter().map(|cutter| cutter.length.saturating_sub(cutter.position)).sum();
-        Ok(Progress::of(Activity::Backup, self.total_bytes - remaining, self.total_bytes))
+            self.chunkers.iter().map(|cutter| cutter.length.saturating_sub(cutter.position)).sum();
+        Ok(Progress::running(Activity::Backup, self.total_bytes - remaining, self.total_bytes))
     }
 }

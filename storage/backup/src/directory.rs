@@ -9,11 +9,11 @@ use gantry_host::fs::{durable, sparse};
 
 use crate::store::{OBJECT_BYTES_MAX, Store, blob_directories};
 
-const TEMPORARY: &str = "tmp";
+const TEMP_DIR: &str = "tmp";
 
 pub(crate) struct Directory(pub(crate) PathBuf);
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -28,7 +28,7 @@ impl Store for Directory {
             result => result,
         };
         make("")?;
-        let subdirectories = [TEMPORARY, "backups", "blobs"];
+        let subdirectories = [TEMP_DIR, "backups", "blobs"];
         let is_foreign =
             |name: &String| name != "lost+found" && !subdirectories.contains(&name.as_str());
         if self.list("", "")?.iter().any(is_foreign) {
@@ -36,7 +36,7 @@ impl Store for Directory {
         }
         for name in subdirectories.map(String::from).into_iter().chain(blob_directories()) {
             // An interrupted earlier attempt leaves only empty directories.
-            let entries = unless_missing(self.list(&name, ""))?.unwrap_or_default();
+            let entries = none_if_missing(self.list(&name, ""))?.unwrap_or_default();
             if entries.iter().any(|entry| name != "blobs" || entry.len() != 2) {
                 return Ok(false);
             }
@@ -46,7 +46,7 @@ impl Store for Directory {
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(file) = unless_missing(File::open(self.0.join(name)))? else { return Ok(None) };
+        let Some(file) = none_if_missing(File::open(self.0.join(name)))? else { return Ok(None) };
         let metadata = file.metadata()?;
         // Anything but a file is reported as an empty object, which counts as damage.
         if !metadata.is_file() {
@@ -58,11 +58,11 @@ impl Store for Directory {
 
     /// NFS asks its server when a file is opened, but answers `stat` from its cache.
     fn has(&self, name: &str) -> io::Result<bool> {
-        unless_missing(File::open(self.0.join(name))).map(|file| file.is_some())
+        none_if_missing(File::open(self.0.join(name))).map(|file| file.is_some())
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.0.join(TEMPORARY).join(uuid::Uuid::new_v4().to_string());
+        let temporary = self.0.join(TEMP_DIR).join(uuid::Uuid::new_v4().to_string());
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         // Blobs must leave a reserve, so that pruning still works when no more of them fit.
         let reserve = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
@@ -75,7 +75,7 @@ impl Store for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        unless_missing(fs::remove_file(self.0.join(name))).map(drop)
+        none_if_missing(fs::remove_file(self.0.join(name))).map(drop)
     }
 
     /// A missing directory is an error: without `backups`, all blobs would look unused.
@@ -94,9 +94,9 @@ impl Store for Directory {
     }
 
     fn clean(&self) -> io::Result<()> {
-        for name in self.list(TEMPORARY, "")? {
+        for name in self.list(TEMP_DIR, "")? {
             if name.parse::<uuid::Uuid>().is_ok() {
-                self.remove(&format!("{TEMPORARY}/{name}"))?;
+                self.remove(&format!("{TEMP_DIR}/{name}"))?;
             }
         }
         Ok(())

@@ -50,14 +50,14 @@ pub enum BackupError {
          that they still contain, and lets older backups expire",
         .0.join("\n")
     )]
-    Unsound(Vec<String>),
+    VerificationFailed(Vec<String>),
     /// A prune finished but kept expired backups because newer ones are damaged. Contains its
     /// summary and the findings.
     #[error(
         "{}\nOlder backups of these instances were kept. Make a new backup of each whose disks \
          are good, or remove the damaged ones with `gantry backup forget`"
     , .0.join("\n"))]
-    Spared(Vec<String>),
+    ExpiredKept(Vec<String>),
     /// The target of a restore cannot hold the backup.
     #[error("the backup has {needed} bytes, but the disk only {present}; grow it first")]
     TooSmall {
@@ -75,7 +75,7 @@ impl BackupError {
     }
 
     /// Whether the repository has lost data, as opposed to being unreachable.
-    pub(crate) fn is_loss(&self) -> bool {
+    pub(crate) fn is_data_loss(&self) -> bool {
         /// The errno for a bad sector.
         const EIO: i32 = 5;
         match self {
@@ -85,6 +85,6 @@ impl BackupError {
     }
 }
 
-pub(crate) fn failed(verb: &str, object: &str) -> impl FnOnce(io::Error) -> BackupError {
+pub(crate) fn io_error(verb: &str, object: &str) -> impl FnOnce(io::Error) -> BackupError {
     move |source| BackupError::Io { attempt: format!("{verb} {object}"), source }
 }

@@ -11,16 +11,16 @@ use gantry_host::nbd::{self, Export};
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 
-use crate::error::{BackupError, failed};
+use crate::error::{BackupError, io_error};
 use crate::reader::Reader;
 use crate::repository::Archive;
 
 /// The delay before a failed read is retried.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A read-only NBD server that accepts one client at a time until it is dropped. A client that is
 /// connected at that point is served until it disconnects.
-pub struct Lender {
+pub struct BackupNbdServer {
     /// The listening socket, as a stream because `UnixListener` has no `shutdown`.
     socket: UnixStream,
     _alive: Sender<()>,
@@ -44,7 +44,7 @@ impl Export for Disk {
     /// damaged data although the restore succeeds. A lasting failure also fails the restore.
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         while self.reader.borrow_mut().read(0, offset, bytes).is_err() {
-            if self.alive.recv_timeout(RETRY_PAUSE) != Err(RecvTimeoutError::Timeout) {
+            if self.alive.recv_timeout(RETRY_DELAY) != Err(RecvTimeoutError::Timeout) {
                 return Err(ErrorKind::InvalidData.into());
             }
         }
@@ -60,7 +60,7 @@ impl Export for Disk {
     }
 }
 
-impl Lender {
+impl BackupNbdServer {
     /// Serves a disk of backup `id` on a new thread. `disk` is the UUID that the disk had.
     ///
     /// # Errors
@@ -75,8 +75,8 @@ impl Lender {
         listener: UnixListener,
     ) -> Result<Self, BackupError> {
         let (sender, alive) = channel();
-        let reader = RefCell::new(Reader::of_disk(archive, instance, id, disk)?);
-        let socket = listener.try_clone().map_err(failed("serve", "the backup"))?;
+        let reader = RefCell::new(Reader::for_disk(archive, instance, id, disk)?);
+        let socket = listener.try_clone().map_err(io_error("serve", "the backup"))?;
         let serve = move || {
             let disk = Disk { reader, alive };
             while let Ok((client, _)) = listener.accept() {
@@ -85,12 +85,12 @@ impl Lender {
             }
         };
         let thread = std::thread::Builder::new().name("gantry-lend".into());
-        thread.spawn(serve).map_err(failed("serve", "the backup"))?;
+        thread.spawn(serve).map_err(io_error("serve", "the backup"))?;
         Ok(Self { socket: OwnedFd::from(socket).into(), _alive: sender })
     }
 }
 
-impl Drop for Lender {
+impl Drop for BackupNbdServer {
     fn drop(&mut self) {
         // Makes `accept` fail.
         let _closed = self.socket.shutdown(std::net::Shutdown::Both);

@@ -6,7 +6,7 @@
 //! never depends on another one. *Invariant: a header is written after all its blobs are durable,
 //! and removed before any of them.*
 //!
-//! Long operations implement [`Work`], and the caller advances them step by step. All calls block
+//! Long operations implement [`BackupOperation`], and the caller advances them step by step. All calls block
 //! their thread. This crate knows nothing about guests, volumes or cluster locks.
 
 #![warn(missing_docs)]
@@ -29,19 +29,19 @@ mod store;
 mod tests;
 mod verify;
 
-pub use create::{BackupMetadata, Base, Create, DiskSource};
+pub use create::{BackupMetadata, BaseBackup, CreateOperation, DiskSource};
 pub use error::BackupError;
-pub use lend::Lender;
+pub use lend::BackupNbdServer;
 pub use nbd::NbdSource;
-pub use prune::Prune;
+pub use prune::PruneOperation;
 pub use reader::Reader;
 pub use repository::Archive;
-pub use restore::Restore;
-pub use source::{Head, Parts, Source};
-pub use verify::Verify;
+pub use restore::RestoreOperation;
+pub use source::{FilePrefix, FileRanges, Source};
+pub use verify::VerifyOperation;
 
 /// A long repository operation. It only makes progress while `step` runs.
-pub trait Work: Send {
+pub trait BackupOperation: Send {
     /// Processes a few dozen MiB. Must not be called again after an error or [`Progress::Done`].
     ///
     /// # Errors
@@ -58,21 +58,21 @@ pub trait Work: Send {
     }
 }
 
-/// The result of one step of a [`Work`].
+/// The result of one step of a [`BackupOperation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The operation needs more steps.
-    Part(gantry_model::rpc::progress::Progress),
+    Running(gantry_model::rpc::progress::Progress),
     /// The operation has finished. Contains a summary for the user.
     Done(String),
 }
 
 impl Progress {
-    fn of(activity: gantry_model::rpc::progress::Activity, done: u64, total: u64) -> Self {
-        Self::Part(gantry_model::rpc::progress::Progress::new(activity, done.min(total), total))
+    fn running(activity: gantry_model::rpc::progress::Activity, done: u64, total: u64) -> Self {
+        Self::Running(gantry_model::rpc::progress::Progress::new(activity, done.min(total), total))
     }
 }
 
-fn in_mib(bytes: u64) -> String {
+fn format_mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }

@@ -32,11 +32,11 @@ impl Extent {
     }
 
     /// The extent's bytes within its blob's `content`; `None` if the blob is too short.
-    pub(crate) fn within<'a>(&self, content: &'a [u8]) -> Option<&'a [u8]> {
+    pub(crate) fn slice_of<'a>(&self, content: &'a [u8]) -> Option<&'a [u8]> {
         content.get(self.offset as usize..)?.get(..self.length as usize)
     }
 
-    pub(crate) fn part(&self, part: Range<u64>) -> Option<Self> {
+    pub(crate) fn intersect(&self, part: Range<u64>) -> Option<Self> {
         let start = part.start.max(self.start);
         let end = part.end.min(self.end());
         (start < end).then(|| Self {
@@ -70,10 +70,10 @@ impl DiskMap {
             let first = changed.partition_point(|part| part.end <= old.start);
             let mut from = old.start;
             for part in changed[first..].iter().take_while(|part| part.start < old.end()) {
-                extents.extend(old.part(from..part.start));
+                extents.extend(old.intersect(from..part.start));
                 from = part.end;
             }
-            extents.extend(old.part(from..old.end()));
+            extents.extend(old.intersect(from..old.end()));
         }
         let shift = self.blobs.len() as u32;
         extents.extend(

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::source::Source;
 
 /// The socket's read and write timeout. A lower value fails backups while storage recovers.
-const SILENCE: Duration = Duration::from_secs(300);
+const IO_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The longest reply other than disk data. QEMU sends at most 1 MiB of extents.
 const REPLY_BYTES_MAX: usize = 2 << 20;
@@ -43,16 +43,16 @@ pub struct NbdSource<S = UnixStream> {
     known_until: u64,
 }
 
-fn broken() -> io::Error {
+fn protocol_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the hypervisor has broken the NBD protocol")
 }
 
-fn said(text: &[u8]) -> io::Error {
+fn server_error(text: &[u8]) -> io::Error {
     let text: String = String::from_utf8_lossy(text).chars().take(200).collect();
     io::Error::other(format!("the hypervisor says: {}", text.replace(char::is_control, " ")))
 }
 
-fn counted(text: &str) -> Vec<u8> {
+fn length_prefixed(text: &str) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
 }
 
@@ -65,29 +65,34 @@ impl NbdSource {
     /// offer the export or the bitmap.
     pub fn connect(socket: &Path, export: &str, bitmap: Option<&str>) -> io::Result<Self> {
         let stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(SILENCE)).and(stream.set_write_timeout(Some(SILENCE)))?;
-        let mut source = Self::on(stream, 0, bitmap.is_some());
-        if source.take::<18>()?[..16] != *b"NBDMAGICIHAVEOPT" {
-            return Err(broken());
+        stream
+            .set_read_timeout(Some(IO_TIMEOUT))
+            .and(stream.set_write_timeout(Some(IO_TIMEOUT)))?;
+        let mut source = Self::from_stream(stream, 0, bitmap.is_some());
+        if source.read_array::<18>()?[..16] != *b"NBDMAGICIHAVEOPT" {
+            return Err(protocol_error());
         }
         // Client flags: fixed newstyle handshake, without the trailing zeros.
         source.stream.write_all(&3_u32.to_be_bytes())?;
-        source.option(OPTION_STRUCTURED, &[])?;
+        source.negotiate_option(OPTION_STRUCTURED, &[])?;
         let context =
             bitmap.map_or("base:allocation".into(), |name| format!("qemu:dirty-bitmap:{name}"));
-        let query = [counted(export), 1_u32.to_be_bytes().to_vec(), counted(&context)].concat();
-        if source.option(OPTION_CONTEXT, &query)?.len() != 1 {
+        let query =
+            [length_prefixed(export), 1_u32.to_be_bytes().to_vec(), length_prefixed(&context)]
+                .concat();
+        if source.negotiate_option(OPTION_CONTEXT, &query)?.len() != 1 {
             return Err(io::Error::other(format!("the hypervisor does not offer {context}")));
         }
-        let infos = source.option(OPTION_GO, &[counted(export), vec![0, 0]].concat())?;
+        let infos =
+            source.negotiate_option(OPTION_GO, &[length_prefixed(export), vec![0, 0]].concat())?;
         let length = infos.iter().find_map(|info| info.strip_prefix(&[0, 0])?.first_chunk());
-        source.length = u64::from_be_bytes(*length.ok_or_else(broken)?);
+        source.length = u64::from_be_bytes(*length.ok_or_else(protocol_error)?);
         Ok(source)
     }
 }
 
 impl<S: Read + Write> NbdSource<S> {
-    fn on(stream: S, length: u64, has_bitmap: bool) -> Self {
+    fn from_stream(stream: S, length: u64, has_bitmap: bool) -> Self {
         Self {
             stream,
             length,
@@ -101,48 +106,48 @@ impl<S: Read + Write> NbdSource<S> {
     /// Keeps each read within an aligned block of `piece_bytes`, for servers that otherwise answer
     /// incorrectly. Such a server is not asked for holes, so they are read too.
     #[must_use]
-    pub fn in_pieces(self, piece_bytes: Option<u64>) -> Self {
+    pub fn with_aligned_reads(self, piece_bytes: Option<u64>) -> Self {
         Self { piece_bytes, ..self }
     }
 
     fn read_piece(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let part = offset..offset + bytes.len() as u64;
         let (length, is_done) = self.request([DO_NOT_FRAGMENT, READ], part, CHUNK_DATA)?;
-        if length != 8 + bytes.len() || self.take()? != offset.to_be_bytes() {
-            return Err(broken());
+        if length != 8 + bytes.len() || self.read_array()? != offset.to_be_bytes() {
+            return Err(protocol_error());
         }
-        self.stream.read_exact(bytes).and_then(|()| self.end(is_done))
+        self.stream.read_exact(bytes).and_then(|()| self.finish_reply(is_done))
     }
 
-    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.stream.read_exact(&mut bytes).map(|()| bytes)
     }
 
-    fn payload(&mut self, length: usize) -> io::Result<Vec<u8>> {
+    fn read_payload(&mut self, length: usize) -> io::Result<Vec<u8>> {
         if length > REPLY_BYTES_MAX {
-            return Err(broken());
+            return Err(protocol_error());
         }
         let mut bytes = vec![0; length];
         self.stream.read_exact(&mut bytes).map(|()| bytes)
     }
 
     /// Negotiates an option and returns the replies that precede the acknowledgement.
-    fn option(&mut self, option: u32, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    fn negotiate_option(&mut self, option: u32, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         let header = [option, data.len() as u32].map(u32::to_be_bytes);
         self.stream.write_all(&[b"IHAVEOPT", header.as_flattened(), data].concat())?;
         let mut replies = Vec::new();
         while replies.len() < 8 {
-            let header = self.take::<20>()?;
+            let header = self.read_array::<20>()?;
             let [kind, length] =
                 [3, 4].map(|index| u32::from_be_bytes(header.as_chunks().0[index]));
-            match (kind, self.payload(length as usize)?) {
+            match (kind, self.read_payload(length as usize)?) {
                 (REPLY_ACK, _) => return Ok(replies),
-                (0x8000_0000.., text) => return Err(said(&text)),
+                (0x8000_0000.., text) => return Err(server_error(&text)),
                 (_, reply) => replies.push(reply),
             }
         }
-        Err(broken())
+        Err(protocol_error())
     }
 
     /// Sends a request whose reply is one chunk. Returns the chunk's length and whether it is the
@@ -159,31 +164,37 @@ impl<S: Read + Write> NbdSource<S> {
         let magic = 0x2560_9513_u32.to_be_bytes();
         let request = [&magic, command.as_flattened(), &offset, &offset, &length.to_be_bytes()];
         self.stream.write_all(&request.concat())?;
-        self.chunk(kind)
+        self.read_chunk_header(kind)
     }
 
-    fn chunk(&mut self, expected: u16) -> io::Result<(usize, bool)> {
-        let header = self.take::<20>()?;
+    fn read_chunk_header(&mut self, expected: u16) -> io::Result<(usize, bool)> {
+        let header = self.read_array::<20>()?;
         let [magic, kind, length] =
             [0, 1, 4].map(|index| u32::from_be_bytes(header.as_chunks().0[index]));
         match kind as u16 {
-            _ if magic != 0x668e_33ef => Err(broken()),
-            0x8000.. => Err(said(self.payload(length as usize)?.get(6..).unwrap_or_default())),
+            _ if magic != 0x668e_33ef => Err(protocol_error()),
+            0x8000.. => {
+                Err(server_error(self.read_payload(length as usize)?.get(6..).unwrap_or_default()))
+            }
             found if found == expected => Ok((length as usize, (kind >> 16) & 1 == 1)),
-            _ => Err(broken()),
+            _ => Err(protocol_error()),
         }
     }
 
-    fn end(&mut self, is_done: bool) -> io::Result<()> {
-        if is_done || self.chunk(CHUNK_NONE)? == (0, true) { Ok(()) } else { Err(broken()) }
+    fn finish_reply(&mut self, is_done: bool) -> io::Result<()> {
+        if is_done || self.read_chunk_header(CHUNK_NONE)? == (0, true) {
+            Ok(())
+        } else {
+            Err(protocol_error())
+        }
     }
 
-    fn ask_status(&mut self, from: u64) -> io::Result<()> {
+    fn query_block_status(&mut self, from: u64) -> io::Result<()> {
         let end = self.length.min(from.saturating_add(STATUS_BYTES));
         let (length, is_done) = self.request([0, BLOCK_STATUS], from..end, CHUNK_STATUS)?;
-        let payload = self.payload(length)?;
+        let payload = self.read_payload(length)?;
         let mut at = from;
-        self.end(is_done)?;
+        self.finish_reply(is_done)?;
         for extent in payload.get(4..).unwrap_or_default().as_chunks::<8>().0 {
             let [length, flags] =
                 [0, 1].map(|index| u32::from_be_bytes(extent.as_chunks().0[index]));
@@ -196,7 +207,7 @@ impl<S: Read + Write> NbdSource<S> {
             }
         }
         self.known_until = at;
-        if at == from { Err(broken()) } else { Ok(()) }
+        if at == from { Err(protocol_error()) } else { Ok(()) }
     }
 }
 
@@ -214,7 +225,7 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
                 Some(part) if part.end > from => return Ok(Some(part.clone())),
                 Some(_) => drop(self.parts.pop_front()),
                 None if self.known_until.max(from) >= self.length => return Ok(None),
-                None => self.ask_status(self.known_until.max(from))?,
+                None => self.query_block_status(self.known_until.max(from))?,
             }
         }
     }
@@ -224,7 +235,7 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
             let limit = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
             let (piece, rest) = bytes.split_at_mut(limit.min(bytes.len() as u64) as usize);
             self.read_piece(offset, piece)?;
-            offset = offset + piece.len() as u64;
+            offset += piece.len() as u64;
             bytes = rest;
         }
         Ok(())
@@ -261,14 +272,15 @@ mod fuzz {
         };
         let reply = [(3, 1), (4, 4), (8, 2)].map(data).concat();
         let mut bytes = [0; 7];
-        let mut source = NbdSource::on(Script(&reply), 16, true).in_pieces(Some(4));
+        let mut source =
+            NbdSource::from_stream(Script(&reply), 16, true).with_aligned_reads(Some(4));
         source.read(3, &mut bytes).expect("read");
         assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);
     }
 
     #[test]
     fn a_server_that_needs_pieces_is_not_asked_for_holes() {
-        let mut source = NbdSource::on(Script(&[]), 16, false).in_pieces(Some(4));
+        let mut source = NbdSource::from_stream(Script(&[]), 16, false).with_aligned_reads(Some(4));
         assert_eq!(source.next_part(4).expect("no request"), Some(4..16));
     }
 
@@ -277,7 +289,7 @@ mod fuzz {
         bolero::check!().for_each(|bytes: &[u8]| {
             let head = [0x668e_33ef, 0x1_0005, 0, 0, bytes.len() as u32].map(u32::to_be_bytes);
             let reply = [head.as_flattened(), bytes].concat();
-            let part = NbdSource::on(Script(&reply), 1 << 28, true).next_part(0);
+            let part = NbdSource::from_stream(Script(&reply), 1 << 28, true).next_part(0);
             assert!(
                 part.ok().flatten().is_none_or(|range| !range.is_empty() && range.end <= 1 << 28)
             );

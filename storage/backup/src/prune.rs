@@ -10,30 +10,30 @@ use gantry_model::config::backups::{BackupId, Retention, Victims};
 use gantry_model::rpc::progress::Activity;
 use uuid::Uuid;
 
-use crate::error::{BackupError, failed};
-use crate::repository::{Archive, BACKUPS, Entry, Header, Pruning, blob_name};
+use crate::error::{BackupError, io_error};
+use crate::repository::{Archive, BACKUPS, Entry, Header, PruneMarker, blob_name};
 use crate::seal::BlobId;
 use crate::store::{blob_directories, in_parallel};
-use crate::verify::Verify;
-use crate::{Progress, Work};
+use crate::verify::VerifyOperation;
+use crate::{BackupOperation, Progress};
 
 /// How many objects a step removes.
 const STEP_OBJECTS: usize = 256;
 
 /// How many removed backups the summary lists. The others are only counted.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// A prune in progress. No backup can be created meanwhile.
-pub struct Prune {
+pub struct PruneOperation {
     archive: Arc<Archive>,
-    mark: Pruning,
+    marker: PruneMarker,
     to_remove: Vec<Entry>,
     /// Whether the user named the backups. Otherwise they are only removed if all remaining
     /// backups are readable.
-    is_chosen: bool,
+    is_explicit: bool,
     /// The series whose expired backups wait until the retained ones have been verified.
     unchecked: Vec<Series>,
-    checking: Option<(Verify, Vec<Entry>)>,
+    checking: Option<(VerifyOperation, Vec<Entry>)>,
     /// Descriptions of the damage because of which expired backups are kept.
     findings: Vec<String>,
     removed: Vec<BackupId>,
@@ -54,11 +54,11 @@ struct Series {
     expired: Vec<Entry>,
 }
 
-fn short(id: &BlobId) -> u64 {
+fn id_prefix(id: &BlobId) -> u64 {
     u64::from_le_bytes(id.as_chunks().0[0])
 }
 
-fn expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
+fn select_expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
     let of_instance = |backups: &[Entry]| {
         let kept = keep.kept(backups.iter().map(|entry| entry.id));
         backups.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
@@ -70,9 +70,13 @@ fn expired(mut entries: Vec<Entry>, keep: Retention) -> Vec<Entry> {
 
 impl Archive {
     /// The backups that `selection` selects for removal, sorted.
-    fn doomed(&self, selection: &Victims, keep: Retention) -> Result<Vec<Entry>, BackupError> {
+    fn select_for_removal(
+        &self,
+        selection: &Victims,
+        keep: Retention,
+    ) -> Result<Vec<Entry>, BackupError> {
         let mut selected = match selection {
-            Victims::Expired => expired(self.entries(None)?, keep),
+            Victims::Expired => select_expired(self.entries(None)?, keep),
             Victims::Instance(name) => self.entries(Some(name))?,
             Victims::Backups(ids) => {
                 let mut entries = self.entries(None)?;
@@ -89,17 +93,17 @@ impl Archive {
         Ok(selected)
     }
 
-    /// The backups that a [`Prune`] would remove now, unless it finds new damage.
+    /// The backups that a [`PruneOperation`] would remove now, unless it finds new damage.
     ///
     /// # Errors
     /// [`BackupError::Settings`] if an id is ambiguous, and [`BackupError::Io`] if the repository
     /// is unreachable.
-    pub fn victims(
+    pub fn preview_prune(
         &self,
         selection: &Victims,
         keep: Retention,
     ) -> Result<Vec<BackupId>, BackupError> {
-        let mut selected = self.doomed(selection, keep)?;
+        let mut selected = self.select_for_removal(selection, keep)?;
         if *selection == Victims::Expired {
             let mut spared = HashSet::new();
             for entry in self.entries(None)? {
@@ -113,7 +117,7 @@ impl Archive {
     }
 }
 
-impl Prune {
+impl PruneOperation {
     /// Selects the backups and marks the repository as being pruned.
     ///
     /// # Errors
@@ -125,12 +129,12 @@ impl Prune {
         keep: Retention,
     ) -> Result<Self, BackupError> {
         // A repeated call finds that its backups are already gone, which is not an error.
-        let to_remove = archive.doomed(selection, keep)?;
+        let to_remove = archive.select_for_removal(selection, keep)?;
         let mut prune = Self {
-            mark: archive.begin_pruning()?,
+            marker: archive.begin_pruning()?,
             archive: Arc::new(archive),
             to_remove,
-            is_chosen: *selection != Victims::Expired,
+            is_explicit: *selection != Victims::Expired,
             unchecked: Vec::new(),
             checking: None,
             findings: Vec::new(),
@@ -147,7 +151,7 @@ impl Prune {
         prune.unmarked = entries.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.to_remove.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
-        if !prune.is_chosen {
+        if !prune.is_explicit {
             prune.hold_back_expired();
         }
         Ok(prune)
@@ -167,7 +171,7 @@ impl Prune {
     }
 
     /// Builds the verification that must pass before backups of this series expire.
-    fn check_of(&self, series: &Series) -> Result<Verify, BackupError> {
+    fn verification_for(&self, series: &Series) -> Result<VerifyOperation, BackupError> {
         let mut backups = Vec::new();
         for entry in &series.kept {
             if self.archive.is_damaged(entry)? {
@@ -179,7 +183,7 @@ impl Prune {
             if backups.is_empty() { self.shared_blobs(&series.expired)? } else { HashSet::new() };
         backups.extend(series.kept.last().cloned());
         backups.dedup();
-        Ok(Verify::of(Arc::clone(&self.archive), backups, shared))
+        Ok(VerifyOperation::for_entries(Arc::clone(&self.archive), backups, shared))
     }
 
     /// The blobs that all of these backups have in common. Unreadable backups are ignored.
@@ -189,7 +193,7 @@ impl Prune {
             match (self.archive.blobs_of(entry), &mut shared) {
                 (Ok(blobs), Some(shared)) => shared.retain(|id| blobs.contains(id)),
                 (Ok(blobs), None) => shared = Some(blobs),
-                (Err(error), _) if error.is_loss() => {}
+                (Err(error), _) if error.is_data_loss() => {}
                 (Err(error), _) => return Err(error),
             }
         }
@@ -198,15 +202,15 @@ impl Prune {
 
     fn continue_check(
         &mut self,
-        mut check: Verify,
+        mut check: VerifyOperation,
         expired: Vec<Entry>,
     ) -> Result<(), BackupError> {
         match check.step() {
-            Ok(Progress::Part(_)) => self.checking = Some((check, expired)),
+            Ok(Progress::Running(_)) => self.checking = Some((check, expired)),
             Ok(Progress::Done(_)) => self.to_remove.extend(expired),
-            Err(BackupError::Unsound(lines)) => {
+            Err(BackupError::VerificationFailed(lines)) => {
                 self.findings.extend(lines.into_iter().skip(1));
-                self.findings.truncate(NAMED_MAX);
+                self.findings.truncate(LISTED_MAX);
                 self.n_kept += expired.len();
                 self.unmarked.extend(expired);
             }
@@ -217,39 +221,39 @@ impl Prune {
 
     fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
         // Another prune has taken over, and may have allowed backups to start again.
-        if self.archive.pruning()? != self.mark {
+        if self.archive.prune_marker()? != self.marker {
             return Err(BackupError::Pruning);
         }
-        if self.mark == Pruning::UNWRITTEN {
+        if self.marker == PruneMarker::UNWRITTEN {
             // There may now be space for a marker that distinguishes this prune from others.
-            self.mark = self.archive.begin_pruning()?;
+            self.marker = self.archive.begin_pruning()?;
         }
         let store = &self.archive.store;
-        let remove = |name: String| store.remove(&name).map_err(failed("remove", &name));
+        let remove = |name: String| store.remove(&name).map_err(io_error("remove", &name));
         in_parallel(store.n_workers(), names, remove).map(drop)
     }
 
     fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
         for disk in self.archive.read::<Header>(&entry.name())?.disks {
-            self.used.extend(self.archive.map(&disk)?.blobs.iter().chain(&disk.map).map(short));
+            self.used.extend(self.archive.map(&disk)?.blobs.iter().chain(&disk.map).map(id_prefix));
         }
         Ok(())
     }
 
     fn find_unused(&mut self, directory: &str) -> Result<(), BackupError> {
-        let names = self.archive.store.list(directory, "").map_err(failed("list", directory))?;
+        let names = self.archive.store.list(directory, "").map_err(io_error("list", directory))?;
         let ids = names.iter().filter_map(|name| blake3::Hash::from_hex(name).ok());
-        let unused = ids.map(BlobId::from).filter(|id| !self.used.contains(&short(id)));
+        let unused = ids.map(BlobId::from).filter(|id| !self.used.contains(&id_prefix(id)));
         self.unused = unused.map(|id| blob_name(&id)).collect();
         Ok(())
     }
 
     fn summary(&self) -> String {
         let named: String =
-            self.removed.iter().take(NAMED_MAX).map(|id| format!(" {id}")).collect();
+            self.removed.iter().take(LISTED_MAX).map(|id| format!(" {id}")).collect();
         let n_removed = self.removed.len();
         let Self { n_kept, n_freed, .. } = self;
-        let more = if n_removed > NAMED_MAX { " ..." } else { "" };
+        let more = if n_removed > LISTED_MAX { " ..." } else { "" };
         let colon = if n_removed > 0 { ":" } else { "" };
         format!(
             "Kept {n_kept} backup(s); removed {n_freed} unused blob(s) and {n_removed} \
@@ -258,25 +262,25 @@ impl Prune {
     }
 }
 
-impl Work for Prune {
+impl BackupOperation for PruneOperation {
     fn step(&mut self) -> Result<Progress, BackupError> {
         if let Some((check, expired)) = self.checking.take() {
             self.continue_check(check, expired)?;
         } else if let Some(series) = self.unchecked.pop() {
-            self.checking = Some((self.check_of(&series)?, series.expired));
-        } else if !self.to_remove.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
+            self.checking = Some((self.verification_for(&series)?, series.expired));
+        } else if !self.to_remove.is_empty() && (self.is_explicit || self.unmarked.is_empty()) {
             let next = self.to_remove.split_off(self.to_remove.len().saturating_sub(STEP_OBJECTS));
             self.remove(next.iter().map(Entry::name))?;
-            self.remove(next.iter().map(Entry::own_damage))?;
+            self.remove(next.iter().map(Entry::damage_marker))?;
             self.removed.extend(next.iter().map(|entry| entry.id));
         } else if let Some(entry) = self.unmarked.pop() {
             match self.mark_blobs(&entry) {
-                Err(error) if error.is_loss() && self.is_chosen => {
+                Err(error) if error.is_data_loss() && self.is_explicit => {
                     let note =
                         format!(". No space is freed while backup {} is unreadable", entry.id);
                     return self.abandon().map(|()| Progress::Done(self.summary() + &note));
                 }
-                Err(error) if error.is_loss() => {
+                Err(error) if error.is_data_loss() => {
                     return Err(BackupError::Unreadable(entry.id, Box::new(error)));
                 }
                 marked => marked?,
@@ -285,22 +289,22 @@ impl Work for Prune {
             let next = self.unused.split_off(self.unused.len().saturating_sub(STEP_OBJECTS));
             self.n_freed += next.len();
             // Otherwise a crash could bring a header back without its blobs.
-            self.archive.store.flush(BACKUPS).map_err(failed("flush", BACKUPS))?;
+            self.archive.store.flush(BACKUPS).map_err(io_error("flush", BACKUPS))?;
             self.remove(next.into_iter())?;
         } else if let Some(directory) = self.unswept.pop() {
             self.find_unused(&directory)?;
         } else {
-            self.archive.store.clean().map_err(failed("remove", "temporary files"))?;
+            self.archive.store.clean().map_err(io_error("remove", "temporary files"))?;
             self.abandon()?;
             if self.findings.is_empty() {
                 return Ok(Progress::Done(self.summary()));
             }
-            return Err(BackupError::Spared(
+            return Err(BackupError::ExpiredKept(
                 [vec![self.summary()], self.findings.clone()].concat(),
             ));
         }
         let total = self.n_kept + 256;
-        Ok(Progress::of(
+        Ok(Progress::running(
             Activity::RepositoryScan,
             (total - self.unmarked.len() - self.unswept.len()) as u64,
             total as u64,
@@ -308,9 +312,9 @@ impl Work for Prune {
     }
 
     fn abandon(&mut self) -> Result<(), BackupError> {
-        if self.archive.pruning()? != self.mark {
+        if self.archive.prune_marker()? != self.marker {
             return Ok(());
         }
-        self.archive.set_pruning(Pruning { is_active: false, token: Uuid::new_v4() })
+        self.archive.set_prune_marker(PruneMarker { is_active: false, token: Uuid::new_v4() })
     }
 }

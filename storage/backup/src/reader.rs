@@ -47,7 +47,7 @@ impl Reader {
     }
 
     /// Opens a single disk of a backup. `disk` is the UUID that the disk had.
-    pub(crate) fn of_disk(
+    pub(crate) fn for_disk(
         archive: Archive,
         name: &InstanceName,
         id: BackupId,
@@ -82,14 +82,16 @@ impl Reader {
         let Some((_, map)) = self.disks.get(disk) else { return Ok(()) };
         let first = map.extents.partition_point(|extent| extent.end() <= start);
         let range = start..start.saturating_add(bytes.len() as u64);
-        for part in map.extents[first..].iter().map_while(|extent| extent.part(range.clone())) {
+        for part in map.extents[first..].iter().map_while(|extent| extent.intersect(range.clone()))
+        {
             let id = map.blobs[part.blob as usize];
             let cached = self.cache.iter().position(|(cached, _)| *cached == id);
             let content = match cached.and_then(|index| self.cache.remove(index)) {
                 Some((_, content)) => content,
                 None => self.archive.blob(&id)?,
             };
-            let data = part.within(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
+            let data =
+                part.slice_of(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
             bytes[(part.start - start) as usize..][..data.len()].copy_from_slice(data);
             self.cache.push_back((id, content));
             if self.cache.len() > CACHED_BLOBS {

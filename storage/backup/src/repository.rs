@@ -18,19 +18,19 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::directory::Directory;
-use crate::error::{BackupError, failed};
+use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
 use crate::s3::S3;
 use crate::seal::{BlobId, Keys};
-use crate::store::{Buffers, Store, in_parallel};
+use crate::store::{BufferPool, Store, in_parallel};
 
-type Done<T = ()> = Result<T, BackupError>;
+type RepositoryResult<T = ()> = Result<T, BackupError>;
 
 /// The version of `docs/repository-format.md`.
 const FORMAT: u32 = 1;
 
-const FIRST: &str = "repository";
-const FIRST_COPY: &str = "repository-copy";
+const KEYRING: &str = "repository";
+const KEYRING_COPY: &str = "repository-copy";
 const PRUNING: &str = "pruning";
 pub(crate) const BACKUPS: &str = "backups";
 
@@ -56,12 +56,12 @@ pub(crate) struct StoredDisk {
 
 /// The prune marker. A backup is only valid if the marker was inactive and unchanged throughout.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pruning {
+pub(crate) struct PruneMarker {
     pub(crate) is_active: bool,
     pub(crate) token: Uuid,
 }
 
-impl Pruning {
+impl PruneMarker {
     pub(crate) const UNWRITTEN: Self = Self { is_active: true, token: Uuid::nil() };
 }
 
@@ -80,12 +80,12 @@ impl Entry {
     }
 
     /// The name of the marker that flags this backup as damaged.
-    pub(crate) fn own_damage(&self) -> String {
+    pub(crate) fn damage_marker(&self) -> String {
         format!("{BACKUPS}/{}-{}-damaged", self.owner, self.id)
     }
 
     /// The name of the marker that flags some backup with this instance name as damaged.
-    pub(crate) fn damage(&self) -> String {
+    pub(crate) fn instance_damage_marker(&self) -> String {
         format!("{BACKUPS}/{}-damage", self.owner)
     }
 }
@@ -94,7 +94,7 @@ pub(crate) fn blob_name(id: &BlobId) -> String {
     format!("blobs/{:02x}/{}", id[0], blake3::Hash::from(*id).to_hex())
 }
 
-/// The content of the object [`FIRST`].
+/// The content of the object [`KEYRING`].
 #[derive(Serialize, Deserialize)]
 struct Keyring {
     format: u32,
@@ -104,12 +104,12 @@ struct Keyring {
 
 /// The keys that encrypt the keyring. A node has the node key; `gantry backup extract` has the
 /// operator's key and derives the node key from it.
-fn outer_keys(key: &SecretParams) -> Done<Keys> {
+fn keyring_keys(key: &SecretParams) -> RepositoryResult<Keys> {
     if let Some(node_key) = key.reveal(NODE_KEY) {
-        return Ok(Keys::of_node_key(node_key));
+        return Ok(Keys::from_node_key(node_key));
     }
     let key = key.reveal(KEY).unwrap_or_default().parse::<RepositoryKey>();
-    Ok(Keys::of_node_key(
+    Ok(Keys::from_node_key(
         &key.map_err(|error| BackupError::Settings(error.to_string()))?.node_key(),
     ))
 }
@@ -119,11 +119,11 @@ pub struct Archive {
     pub(crate) store: Box<dyn Store>,
     pub(crate) keys: Keys,
     pub(crate) id: Uuid,
-    sealing: Buffers,
+    seal_buffers: BufferPool,
 }
 
 impl Archive {
-    fn unchecked(repository: &Repository) -> Done<Self> {
+    fn open_unchecked(repository: &Repository) -> RepositoryResult<Self> {
         let secret = |name| {
             let missing = || BackupError::Settings(format!("the repository has no {name}"));
             repository.credentials.reveal(name).ok_or_else(missing)
@@ -133,15 +133,15 @@ impl Archive {
             Ok(Place::S3(place)) => {
                 let keys = [secret(ACCESS_KEY)?, secret(SECRET_KEY)?];
                 let s3 = S3::new(&place, &repository.region, keys);
-                Box::new(s3.map_err(failed("use", &repository.place))?)
+                Box::new(s3.map_err(io_error("use", &repository.place))?)
             }
             Err(error) => return Err(BackupError::Settings(error.to_string())),
         };
         Ok(Self {
             store,
-            keys: outer_keys(&repository.key)?,
+            keys: keyring_keys(&repository.key)?,
             id: Uuid::nil(),
-            sealing: Buffers::default(),
+            seal_buffers: BufferPool::default(),
         })
     }
 
@@ -150,11 +150,15 @@ impl Archive {
     /// # Errors
     /// [`BackupError::NoRepository`], [`BackupError::WrongKey`], [`BackupError::Io`] if it is
     /// unreachable, and [`BackupError::Settings`] if its settings or its format are not usable.
-    pub fn open(repository: &Repository) -> Done<Self> {
-        let archive = Self::unchecked(repository)?;
+    pub fn open(repository: &Repository) -> RepositoryResult<Self> {
+        let archive = Self::open_unchecked(repository)?;
         let location = repository.place.clone();
-        let keyring = archive.read(FIRST).or_else(|error| {
-            if error.is_loss() { archive.read(FIRST_COPY).or(Err(error)) } else { Err(error) }
+        let keyring = archive.read(KEYRING).or_else(|error| {
+            if error.is_data_loss() {
+                archive.read(KEYRING_COPY).or(Err(error))
+            } else {
+                Err(error)
+            }
         });
         match keyring {
             Ok(Keyring { format: FORMAT, id, keys }) => Ok(Self { id, keys, ..archive }),
@@ -163,7 +167,7 @@ impl Archive {
             ))),
             Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(location)),
             Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(location)),
-            Err(BackupError::Io { source, .. }) => Err(failed("open", &location)(source)),
+            Err(BackupError::Io { source, .. }) => Err(io_error("open", &location)(source)),
             Err(error) => Err(error),
         }
     }
@@ -172,41 +176,41 @@ impl Archive {
     ///
     /// # Errors
     /// As for [`Archive::open`], and [`BackupError::NotEmpty`] if the location has other content.
-    pub fn create(repository: &Repository) -> Done<bool> {
+    pub fn create(repository: &Repository) -> RepositoryResult<bool> {
         let location = match Self::open(repository) {
             Err(BackupError::NoRepository(location)) => location,
             opened => return opened.map(|_| false),
         };
-        let archive = Self::unchecked(repository)?;
-        if !archive.store.create().map_err(failed("create", &location))? {
+        let archive = Self::open_unchecked(repository)?;
+        if !archive.store.create().map_err(io_error("create", &location))? {
             return Err(BackupError::NotEmpty(location));
         }
-        let keys = Keys::generate().map_err(failed("create", &location))?;
+        let keys = Keys::generate().map_err(io_error("create", &location))?;
         archive.write_keyring(&Keyring { format: FORMAT, id: Uuid::new_v4(), keys })?;
-        Self::open(repository)?.set_pruning(Pruning::default()).map(|()| true)
+        Self::open(repository)?.set_prune_marker(PruneMarker::default()).map(|()| true)
     }
 
     /// Makes `new` the only key that opens the repository. Safe to repeat.
     ///
     /// # Errors
     /// As for [`Archive::open`]; [`BackupError::WrongKey`] means that neither key opens it.
-    pub fn change_key(repository: &Repository, new: &SecretParams) -> Done {
+    pub fn change_key(repository: &Repository, new: &SecretParams) -> RepositoryResult {
         let changed = Repository { key: new.clone(), ..repository.clone() };
         let Self { id, keys, .. } = match Self::open(&changed) {
             Err(BackupError::WrongKey(_)) => {
                 let mut archive = Self::open(repository)?;
-                archive.keys.rotate().map_err(failed("change", "the key"))?;
+                archive.keys.rotate().map_err(io_error("change", "the key"))?;
                 archive
             }
             opened => opened?,
         };
-        Self::unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT, id, keys })
+        Self::open_unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT, id, keys })
     }
 
     /// Writes two copies, because no backup can be read without the keyring.
-    fn write_keyring(&self, keyring: &Keyring) -> Done {
-        self.write(FIRST, keyring)?;
-        self.write(FIRST_COPY, keyring)
+    fn write_keyring(&self, keyring: &Keyring) -> RepositoryResult {
+        self.write(KEYRING, keyring)?;
+        self.write(KEYRING_COPY, keyring)
     }
 
     /// The repository's unique id, which does not depend on its name.
@@ -215,80 +219,83 @@ impl Archive {
         self.id
     }
 
-    fn get(&self, name: &str) -> Done<Vec<u8>> {
-        let object = self.store.get(name).map_err(failed("read", name))?;
+    fn get(&self, name: &str) -> RepositoryResult<Vec<u8>> {
+        let object = self.store.get(name).map_err(io_error("read", name))?;
         let object = object.ok_or_else(|| BackupError::Missing(name.to_owned()))?;
         self.keys.open(name, object).ok_or_else(|| BackupError::Damaged(name.to_owned()))
     }
 
     /// Returns how many bytes were sent.
-    pub(crate) fn put(&self, name: &str, content: &[u8]) -> Done<u64> {
-        let mut buffer = self.sealing.take();
-        let object = self.keys.seal(name, content, &mut buffer).map_err(failed("write", name))?;
+    pub(crate) fn put(&self, name: &str, content: &[u8]) -> RepositoryResult<u64> {
+        let mut buffer = self.seal_buffers.take();
+        let object = self.keys.seal(name, content, &mut buffer).map_err(io_error("write", name))?;
         let sent = self.store.put(name, object).map(|()| object.len() as u64);
-        self.sealing.give(buffer);
-        sent.map_err(failed("write", name))
+        self.seal_buffers.recycle(buffer);
+        sent.map_err(io_error("write", name))
     }
 
-    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> Done<T> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> RepositoryResult<T> {
         serde_json::from_slice(&self.get(name)?).map_err(|_| BackupError::Damaged(name.to_owned()))
     }
 
     /// Writes an object durably.
-    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> Done {
+    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> RepositoryResult {
         let text =
-            serde_json::to_vec(value).map_err(|error| failed("write", name)(error.into()))?;
+            serde_json::to_vec(value).map_err(|error| io_error("write", name)(error.into()))?;
         self.put(name, &text)?;
-        self.store.flush(name.rsplit_once('/').unwrap_or_default().0).map_err(failed("flush", name))
+        self.store
+            .flush(name.rsplit_once('/').unwrap_or_default().0)
+            .map_err(io_error("flush", name))
     }
 
-    pub(crate) fn blob(&self, id: &BlobId) -> Done<Vec<u8>> {
+    pub(crate) fn blob(&self, id: &BlobId) -> RepositoryResult<Vec<u8>> {
         let name = blob_name(id);
         let content = self.get(&name)?;
         if self.keys.id_of(&content) == *id { Ok(content) } else { Err(BackupError::Damaged(name)) }
     }
 
-    pub(crate) fn map(&self, disk: &StoredDisk) -> Done<DiskMap> {
-        let parts = disk.map.iter().map(|id| self.blob(id)).collect::<Done<Vec<_>>>()?;
+    pub(crate) fn map(&self, disk: &StoredDisk) -> RepositoryResult<DiskMap> {
+        let parts =
+            disk.map.iter().map(|id| self.blob(id)).collect::<RepositoryResult<Vec<_>>>()?;
         let damaged = || BackupError::Damaged(format!("the map of disk {}", disk.uuid));
         DiskMap::decode(&parts.concat(), disk.bytes).ok_or_else(damaged)
     }
 
     /// A marker that is missing or damaged counts as active, and is replaced by the next prune.
-    pub(crate) fn pruning(&self) -> Done<Pruning> {
+    pub(crate) fn prune_marker(&self) -> RepositoryResult<PruneMarker> {
         match self.read(PRUNING) {
-            Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(Pruning::UNWRITTEN),
+            Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(PruneMarker::UNWRITTEN),
             other => other,
         }
     }
 
     /// Marks the repository as being pruned, even if it has no space left. Returns the marker.
-    pub(crate) fn begin_pruning(&self) -> Done<Pruning> {
-        let marker = Pruning { is_active: true, token: Uuid::new_v4() };
-        match self.set_pruning(marker) {
+    pub(crate) fn begin_pruning(&self) -> RepositoryResult<PruneMarker> {
+        let marker = PruneMarker { is_active: true, token: Uuid::new_v4() };
+        match self.set_prune_marker(marker) {
             Err(error) if error.is_full() => {
                 self.store
                     .remove(PRUNING)
                     .and_then(|()| self.store.flush(""))
-                    .map_err(failed("remove", PRUNING))?;
-                Ok(Pruning::UNWRITTEN)
+                    .map_err(io_error("remove", PRUNING))?;
+                Ok(PruneMarker::UNWRITTEN)
             }
             written => written.map(|()| marker),
         }
     }
 
     /// Flags a backup as damaged, for the catalog, the next prune and the next backup.
-    pub(crate) fn record_damage(&self, entry: &Entry) -> Done {
-        self.write(&entry.own_damage(), &())?;
-        self.write(&entry.damage(), &())
+    pub(crate) fn record_damage(&self, entry: &Entry) -> RepositoryResult {
+        self.write(&entry.damage_marker(), &())?;
+        self.write(&entry.instance_damage_marker(), &())
     }
 
-    pub(crate) fn is_damaged(&self, entry: &Entry) -> Done<bool> {
-        self.store.has(&entry.own_damage()).map_err(failed("look for", "damage"))
+    pub(crate) fn is_damaged(&self, entry: &Entry) -> RepositoryResult<bool> {
+        self.store.has(&entry.damage_marker()).map_err(io_error("look for", "damage"))
     }
 
     /// The blobs with the data of a backup.
-    pub(crate) fn blobs_of(&self, entry: &Entry) -> Done<HashSet<BlobId>> {
+    pub(crate) fn blobs_of(&self, entry: &Entry) -> RepositoryResult<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
         for disk in self.read::<Header>(&entry.name())?.disks {
             blobs.extend(self.map(&disk)?.blobs);
@@ -296,14 +303,14 @@ impl Archive {
         Ok(blobs)
     }
 
-    pub(crate) fn set_pruning(&self, pruning: Pruning) -> Done {
+    pub(crate) fn set_prune_marker(&self, pruning: PruneMarker) -> RepositoryResult {
         self.write(PRUNING, &pruning)
     }
 
     pub(crate) fn entry(&self, uuid: InstanceUuid, name: &InstanceName, id: BackupId) -> Entry {
         let series = u64::from_le_bytes(self.keys.id_of(uuid.0.as_bytes()).as_chunks().0[0]);
         // Keep the series below 53 bits, the precision of JSON numbers.
-        Entry { owner: self.keys.hide(name.as_str()), id, series: series >> 16 }
+        Entry { owner: self.keys.hash_name(name.as_str()), id, series: series >> 16 }
     }
 
     /// Reads the header of the instance's backup `id`, or of its latest backup.
@@ -311,16 +318,16 @@ impl Archive {
         &self,
         name: &InstanceName,
         id: Option<BackupId>,
-    ) -> Done<(BackupId, Header)> {
-        let entry = self.chosen(Some(name), id)?.pop();
+    ) -> RepositoryResult<(BackupId, Header)> {
+        let entry = self.select_entries(Some(name), id)?.pop();
         let entry = entry.ok_or_else(|| BackupError::NoBackup(name.to_string()))?;
         Ok((entry.id, self.read(&entry.name())?))
     }
 
     /// The backups of one instance or of all instances, sorted by instance and time.
-    pub(crate) fn entries(&self, instance: Option<&InstanceName>) -> Done<Vec<Entry>> {
-        let prefix = instance.map(|name| self.keys.hide(name.as_str())).unwrap_or_default();
-        let names = self.store.list(BACKUPS, &prefix).map_err(failed("list", BACKUPS))?;
+    pub(crate) fn entries(&self, instance: Option<&InstanceName>) -> RepositoryResult<Vec<Entry>> {
+        let prefix = instance.map(|name| self.keys.hash_name(name.as_str())).unwrap_or_default();
+        let names = self.store.list(BACKUPS, &prefix).map_err(io_error("list", BACKUPS))?;
         let parse = |name: &String| {
             let [owner, id, series] = name.split('-').collect::<Vec<_>>()[..] else { return None };
             let id = id.parse().ok()?;
@@ -333,11 +340,11 @@ impl Archive {
     }
 
     /// Like [`Self::entries`], optionally filtered by `id`. Fails if a filter matches nothing.
-    pub(crate) fn chosen(
+    pub(crate) fn select_entries(
         &self,
         instance: Option<&InstanceName>,
         id: Option<BackupId>,
-    ) -> Done<Vec<Entry>> {
+    ) -> RepositoryResult<Vec<Entry>> {
         let mut entries = self.entries(instance)?;
         entries.retain(|entry| id.is_none_or(|id| id == entry.id));
         if entries.is_empty() && (id.is_some() || instance.is_some()) {
@@ -354,7 +361,7 @@ impl Archive {
     ///
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable.
-    pub fn has(&self, instance: &InstanceName, id: BackupId) -> Done<bool> {
+    pub fn has(&self, instance: &InstanceName, id: BackupId) -> RepositoryResult<bool> {
         Ok(self.entries(Some(instance))?.iter().any(|entry| entry.id == id))
     }
 
@@ -364,7 +371,11 @@ impl Archive {
     /// # Errors
     /// [`BackupError::NoBackup`] if there is none. [`BackupError::Io`], [`BackupError::Missing`] or
     /// [`BackupError::Damaged`] if its header cannot be read.
-    pub fn find(&self, instance: &InstanceName, id: Option<BackupId>) -> Done<FoundExport> {
+    pub fn find(
+        &self,
+        instance: &InstanceName,
+        id: Option<BackupId>,
+    ) -> RepositoryResult<FoundExport> {
         let (id, Header { mut config, disks, .. }) = self.header(instance, id)?;
         let mut dump_bytes = BTreeMap::new();
         for (index, disk) in disks.iter().enumerate() {
@@ -389,7 +400,7 @@ impl Archive {
     /// # Errors
     /// [`BackupError::Io`] if the repository is unreachable, and [`BackupError::Settings`] if there
     /// are more than [`CATALOG_ROWS_MAX`] rows.
-    pub fn catalog(&self, instance: Option<&InstanceName>) -> Done<Vec<BackupInfo>> {
+    pub fn catalog(&self, instance: Option<&InstanceName>) -> RepositoryResult<Vec<BackupInfo>> {
         let entries = self.entries(instance)?;
         let groups = entries.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
         let rows: Vec<_> = groups.filter_map(|group| Some((group.last()?, group.len()))).collect();
@@ -410,7 +421,7 @@ impl Archive {
                     info.sent_bytes = header.sent_bytes;
                     Ok(info)
                 }
-                Err(error) if error.is_loss() => Ok(info),
+                Err(error) if error.is_data_loss() => Ok(info),
                 Err(error) => Err(error),
             }
         };

@@ -8,12 +8,12 @@ use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
 
-use crate::error::{BackupError, failed};
+use crate::error::{BackupError, io_error};
 use crate::map::DiskMap;
 use crate::repository::{Archive, Entry, blob_name};
 use crate::source::Source;
 use crate::store::in_parallel;
-use crate::{Progress, Work, in_mib};
+use crate::{BackupOperation, Progress, format_mib};
 
 /// How many blobs a step keeps in memory.
 const STEP_BLOBS: usize = 32;
@@ -22,7 +22,7 @@ const STEP_BLOBS: usize = 32;
 const STEP_ZERO_BYTES: u64 = 256 << 20;
 
 /// A restore in progress.
-pub struct Restore {
+pub struct RestoreOperation {
     archive: Archive,
     entry: Option<Entry>,
     target: File,
@@ -36,7 +36,7 @@ pub struct Restore {
     zeros: Vec<Range<u64>>,
 }
 
-impl Restore {
+impl RestoreOperation {
     /// Prepares the restore. `disk` is the UUID that the disk had. Unless `is_blank`, all ranges of
     /// `target` that the backup does not cover are zeroed.
     ///
@@ -54,7 +54,7 @@ impl Restore {
         let (_, header) = archive.header(instance, Some(id))?;
         let stored = header.disks.iter().find(|stored| stored.uuid.to_string() == disk);
         let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
-        let present = target.length().map_err(failed("measure", "the disk"))?;
+        let present = target.length().map_err(io_error("measure", "the disk"))?;
         if present < stored.bytes {
             return Err(BackupError::TooSmall { needed: stored.bytes, present });
         }
@@ -64,7 +64,7 @@ impl Restore {
         let gaps = ends.zip(starts).map(|(end, start)| end..start);
         let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
         map.extents.sort_by_key(|extent| extent.blob);
-        let entry = archive.chosen(Some(instance), Some(id))?.pop();
+        let entry = archive.select_entries(Some(instance), Some(id))?.pop();
         let total_bytes = map.extents.iter().map(|extent| u64::from(extent.length)).sum();
         Ok(Self { archive, entry, target, map, n_done: 0, done_bytes: 0, total_bytes, zeros })
     }
@@ -77,7 +77,7 @@ impl Restore {
                 self.archive.blob(id).map(|content| (id, content, extents))
             });
         if let (Err(error), Some(entry)) = (&fetched, &self.entry)
-            && error.is_loss()
+            && error.is_data_loss()
         {
             // The repository may be read-only, and the loss is the error that matters.
             let _recorded = self.archive.record_damage(entry);
@@ -87,9 +87,9 @@ impl Restore {
         let writer = BulkWriter::new(&self.target);
         for (id, content, extents) in fetched {
             for extent in extents {
-                let part = extent.within(&content);
+                let part = extent.slice_of(&content);
                 let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
-                writer.write(extent.start, part).map_err(failed("write", "the disk"))?;
+                writer.write(extent.start, part).map_err(io_error("write", "the disk"))?;
                 self.done_bytes += u64::from(extent.length);
             }
             self.n_done += extents.len();
@@ -103,7 +103,7 @@ impl Restore {
         while let Some(gap) = self.zeros.pop_if(|_| budget > 0) {
             let end = gap.end.min(gap.start + budget);
             budget -= end - gap.start;
-            writer.zero(gap.start..end).map_err(failed("clear", "the disk"))?;
+            writer.zero(gap.start..end).map_err(io_error("clear", "the disk"))?;
             if end < gap.end {
                 self.zeros.push(end..gap.end);
             }
@@ -112,17 +112,20 @@ impl Restore {
     }
 }
 
-impl Work for Restore {
+impl BackupOperation for RestoreOperation {
     fn step(&mut self) -> Result<Progress, BackupError> {
         if self.n_done < self.map.extents.len() {
             self.write_blobs()?;
         } else if !self.zeros.is_empty() {
             self.write_zeros()?;
         } else {
-            self.target.sync_all().map_err(failed("flush", "the disk"))?;
-            return Ok(Progress::Done(format!("Restored {} of data", in_mib(self.total_bytes))));
+            self.target.sync_all().map_err(io_error("flush", "the disk"))?;
+            return Ok(Progress::Done(format!(
+                "Restored {} of data",
+                format_mib(self.total_bytes)
+            )));
         }
-        self.target.sync_data().map_err(failed("flush", "the disk"))?;
-        Ok(Progress::of(Activity::Restore, self.done_bytes, self.total_bytes))
+        self.target.sync_data().map_err(io_error("flush", "the disk"))?;
+        Ok(Progress::running(Activity::Restore, self.done_bytes, self.total_bytes))
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::OBJECT_BYTES_MAX;
 
-const HEAD_BYTES: usize = 25;
+const HEADER_BYTES: usize = 25;
 const TAG_BYTES: usize = 16;
 const PLAIN: u8 = 0;
 /// Followed by the length as a little-endian `u32`, and a block of LZ4.
@@ -45,7 +45,7 @@ impl Keys {
     }
 
     /// The keys that encrypt only the keyring.
-    pub(crate) fn of_node_key(node_key: &str) -> Self {
+    pub(crate) fn from_node_key(node_key: &str) -> Self {
         let key = blake3::derive_key("gantry backup 1: keyring", node_key.as_bytes());
         Self { blobs: [0; 32], instances: [0; 32], objects: vec![key] }
     }
@@ -63,7 +63,7 @@ impl Keys {
         blake3::keyed_hash(&self.blobs, content).into()
     }
 
-    pub(crate) fn hide(&self, instance: &str) -> String {
+    pub(crate) fn hash_name(&self, instance: &str) -> String {
         blake3::keyed_hash(&self.instances, instance.as_bytes()).to_hex()[..32].to_owned()
     }
 
@@ -82,8 +82,8 @@ impl Keys {
     ) -> io::Result<&'a [u8]> {
         let encryption_error = || io::Error::other("encryption has failed");
         let compressed_max = lz4_flex::block::get_maximum_output_size(content.len());
-        buffer.resize(buffer.len().max(HEAD_BYTES + 5 + compressed_max + TAG_BYTES), 0);
-        let (header, rest) = buffer.split_at_mut(HEAD_BYTES);
+        buffer.resize(buffer.len().max(HEADER_BYTES + 5 + compressed_max + TAG_BYTES), 0);
+        let (header, rest) = buffer.split_at_mut(HEADER_BYTES);
         header[0] = self.objects.len().saturating_sub(1) as u8;
         SystemRandom::new().fill(&mut header[1..]).map_err(|_| encryption_error())?;
         let compressed = lz4_flex::block::compress_into(content, &mut rest[5..]);
@@ -100,12 +100,12 @@ impl Keys {
         let (key, nonce) = self.cipher(header).ok_or_else(encryption_error)?;
         let tag = key.seal_in_place_separate_tag(nonce, Aad::from(name), &mut rest[..length]);
         rest[length..][..TAG_BYTES].copy_from_slice(tag.map_err(|_| encryption_error())?.as_ref());
-        Ok(&buffer[..HEAD_BYTES + length + TAG_BYTES])
+        Ok(&buffer[..HEADER_BYTES + length + TAG_BYTES])
     }
 
     /// Decrypts an object. Returns `None` if it is damaged or belongs to another name or key.
     pub(crate) fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
-        let (header, body) = object.split_at_mut_checked(HEAD_BYTES)?;
+        let (header, body) = object.split_at_mut_checked(HEADER_BYTES)?;
         let (key, nonce) = self.cipher(header)?;
         match key.open_in_place(nonce, Aad::from(name), body).ok()?.split_first()? {
             (&PLAIN, content) => Some(content.to_vec()),

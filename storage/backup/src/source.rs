@@ -33,9 +33,9 @@ impl Source for File {
 }
 
 /// Reads a file only up to the given length in bytes.
-pub struct Head(pub File, pub u64);
+pub struct FilePrefix(pub File, pub u64);
 
-impl Source for Head {
+impl Source for FilePrefix {
     fn length(&mut self) -> io::Result<u64> {
         self.0.length().map(|length| length.min(self.1))
     }
@@ -50,9 +50,9 @@ impl Source for Head {
 }
 
 /// Reads only the given byte ranges of a file. They must be sorted by their starts.
-pub struct Parts(pub File, pub std::collections::VecDeque<Range<u64>>);
+pub struct FileRanges(pub File, pub std::collections::VecDeque<Range<u64>>);
 
-impl Source for Parts {
+impl Source for FileRanges {
     fn length(&mut self) -> io::Result<u64> {
         self.0.length()
     }

@@ -21,7 +21,7 @@ use crate::store::blob_directories;
 const MIB: usize = 1 << 20;
 const DISK: DiskUuid = DiskUuid(Uuid::from_u128(7));
 
-struct Bench {
+struct Fixture {
     repository: Repository,
     dir: tempfile::TempDir,
     /// The id of the instance `web1`.
@@ -29,9 +29,9 @@ struct Bench {
 }
 
 /// The content of a disk and the ranges that have changed.
-struct Changed(Vec<u8>, Vec<Range<u64>>);
+struct ChangedDisk(Vec<u8>, Vec<Range<u64>>);
 
-impl Source for Changed {
+impl Source for ChangedDisk {
     fn length(&mut self) -> io::Result<u64> {
         self.0.length()
     }
@@ -49,13 +49,13 @@ fn web1() -> InstanceName {
     "web1".parse().expect("a name")
 }
 
-fn noise(seed: u64, length: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
     bytes
 }
 
-fn run(mut operation: impl Work) -> Result<String, BackupError> {
+fn run(mut operation: impl BackupOperation) -> Result<String, BackupError> {
     loop {
         if let Progress::Done(summary) =
             operation.step().inspect_err(|_| drop(operation.abandon()))?
@@ -65,7 +65,7 @@ fn run(mut operation: impl Work) -> Result<String, BackupError> {
     }
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("made");
         let s3 = std::env::var("GANTRY_TEST_S3").unwrap_or_default();
@@ -88,8 +88,14 @@ impl Bench {
         Archive::open(&self.repository).expect("opens")
     }
 
-    fn begin(&self, id: u64, disk: Box<dyn Source>, is_incremental: bool, full: bool) -> Create {
-        let base = Base::of(&self.open(), &web1(), BackupId(id), full).expect("read");
+    fn begin(
+        &self,
+        id: u64,
+        disk: Box<dyn Source>,
+        is_incremental: bool,
+        full: bool,
+    ) -> CreateOperation {
+        let base = BaseBackup::find(&self.open(), &web1(), BackupId(id), full).expect("read");
         let disks = vec![DiskSource { uuid: DISK, source: disk, is_incremental }];
         let metadata = BackupMetadata {
             uuid: self.instance,
@@ -97,7 +103,7 @@ impl Bench {
             id: BackupId(id),
             capture: Capture::Stopped,
         };
-        Create::new(self.open(), base, metadata, Default::default(), disks).expect("begun")
+        CreateOperation::new(self.open(), base, metadata, Default::default(), disks).expect("begun")
     }
 
     fn back_up(&self, id: u64, disk: &[u8]) {
@@ -110,7 +116,14 @@ impl Bench {
             .and_then(|mut file| file.write_all(&vec![9; length]))
             .expect("made");
         let target = std::fs::File::options().write(true).open(&path).expect("opens");
-        run(Restore::new(self.open(), &web1(), BackupId(id), &DISK.to_string(), target, false)?)?;
+        run(RestoreOperation::new(
+            self.open(),
+            &web1(),
+            BackupId(id),
+            &DISK.to_string(),
+            target,
+            false,
+        )?)?;
         let mut content = Vec::new();
         std::fs::File::open(&path)
             .and_then(|mut file| file.read_to_end(&mut content))
@@ -119,12 +132,12 @@ impl Bench {
     }
 
     fn verify(&self) -> Result<String, BackupError> {
-        run(Verify::new(self.open(), None, None, Vec::new())?)
+        run(VerifyOperation::new(self.open(), None, None, Vec::new())?)
     }
 
     fn keep_last(&self) -> Result<String, BackupError> {
         let keep = Retention { last: 1, ..Retention::default() };
-        run(Prune::new(self.open(), &Victims::Expired, keep)?)
+        run(PruneOperation::new(self.open(), &Victims::Expired, keep)?)
     }
 
     fn ids(&self) -> Vec<u64> {
@@ -138,7 +151,7 @@ impl Bench {
 
     fn forget(&self, ids: &[u64]) -> Result<String, BackupError> {
         let selection = Victims::Backups(ids.iter().copied().map(BackupId).collect());
-        run(Prune::new(self.open(), &selection, Retention::default())?)
+        run(PruneOperation::new(self.open(), &selection, Retention::default())?)
     }
 
     fn blobs(&self) -> Vec<String> {
@@ -162,9 +175,9 @@ impl Bench {
 
 #[test]
 fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_gone() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let mut rng = fastrand::Rng::with_seed(1);
-    let mut disk = [noise(1, 2 * MIB), vec![0; MIB], noise(2, MIB + 512)].concat();
+    let mut disk = [random_bytes(1, 2 * MIB), vec![0; MIB], random_bytes(2, MIB + 512)].concat();
     let mut versions = vec![disk.clone()];
     fixture.back_up(0, &disk);
     for id in 1..8 {
@@ -172,12 +185,15 @@ fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_go
         for _ in 0..rng.usize(..20) {
             let start = rng.usize(..=disk.len() / 8192) * 8192;
             let end = disk.len().min(start + rng.choice([8192, 40960, 2 * MIB]).expect("one"));
-            let new =
-                if rng.bool() { vec![0; end - start] } else { noise(rng.u64(..), end - start) };
+            let new = if rng.bool() {
+                vec![0; end - start]
+            } else {
+                random_bytes(rng.u64(..), end - start)
+            };
             disk[start..end].copy_from_slice(&new);
             changes.push(start as u64..end as u64);
         }
-        run(fixture.begin(id, Box::new(Changed(disk.clone(), changes)), true, false))
+        run(fixture.begin(id, Box::new(ChangedDisk(disk.clone(), changes)), true, false))
             .expect("stored");
         versions.push(disk.clone());
     }
@@ -196,23 +212,23 @@ fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_go
 
 #[test]
 fn scattered_changes_cost_only_their_own_size() {
-    let fixture = Bench::new();
-    let mut disk = noise(1, 4 * MIB);
+    let fixture = Fixture::new();
+    let mut disk = random_bytes(1, 4 * MIB);
     fixture.back_up(1, &disk);
     let starts = (0..4).map(|index| index * MIB + 8192);
     for start in starts.clone() {
         disk[start] ^= 1;
     }
     let changes = starts.map(|start| start as u64..start as u64 + 8192).collect();
-    run(fixture.begin(2, Box::new(Changed(disk, changes)), true, false)).expect("stored");
+    run(fixture.begin(2, Box::new(ChangedDisk(disk, changes)), true, false)).expect("stored");
     let [read, sent] = fixture.costs();
     assert!(read == 4 * 8192 && sent < 5 * 8192, "{read} {sent}");
 }
 
 #[test]
 fn equal_content_is_sent_once_however_many_steps_it_takes() {
-    let fixture = Bench::new();
-    let disk = noise(1, MIB).repeat(65);
+    let fixture = Fixture::new();
+    let disk = random_bytes(1, MIB).repeat(65);
     fixture.back_up(1, &disk);
     assert!(fixture.costs()[1] < MIB + 4096);
     fixture.back_up(2, &disk);
@@ -221,7 +237,7 @@ fn equal_content_is_sent_once_however_many_steps_it_takes() {
 
 #[test]
 fn a_larger_target_is_cleared_and_a_smaller_one_is_refused() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(1, b"content");
     assert_eq!(fixture.restore(1, 9).expect("restored"), b"content\0\0");
     assert!(matches!(fixture.restore(1, 6), Err(BackupError::TooSmall { .. })));
@@ -229,7 +245,7 @@ fn a_larger_target_is_cleared_and_a_smaller_one_is_refused() {
 
 #[test]
 fn nothing_can_be_read_without_the_key() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(1, b"sesame");
     let archive = fixture.open();
     let header = archive.entry(fixture.instance, &web1(), BackupId(1)).name();
@@ -245,8 +261,8 @@ fn nothing_can_be_read_without_the_key() {
 
 #[test]
 fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repairs_it() {
-    let fixture = Bench::new();
-    let disk = noise(1, MIB + 512);
+    let fixture = Fixture::new();
+    let disk = random_bytes(1, MIB + 512);
     fixture.back_up(1, &disk);
     let store = fixture.open().store;
     let blobs = fixture.blobs();
@@ -260,7 +276,7 @@ fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repai
                 Some(bytes) => store.put(name, &bytes).expect("written"),
                 None => store.remove(name).expect("removed"),
             }
-            assert!(matches!(fixture.verify(), Err(BackupError::Unsound(_))));
+            assert!(matches!(fixture.verify(), Err(BackupError::VerificationFailed(_))));
             assert!(fixture.restore(1, disk.len()).is_err());
         }
         run(fixture.begin(2, Box::new(disk.clone()), false, true)).expect("stored");
@@ -270,8 +286,8 @@ fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repai
 
 #[test]
 fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
-    let fixture = Bench::new();
-    let mut create = fixture.begin(1, Box::new(noise(1, MIB)), false, false);
+    let fixture = Fixture::new();
+    let mut create = fixture.begin(1, Box::new(random_bytes(1, MIB)), false, false);
     create.step().expect("its blobs are stored");
     fixture.forget(&[]).expect("pruned");
     assert!(matches!(run(create), Err(BackupError::Pruning)));
@@ -280,12 +296,13 @@ fn a_backup_fails_if_the_repository_was_pruned_meanwhile() {
 
 #[test]
 fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(1, b"content");
     let selection = Victims::Instance(web1());
-    let interrupted = Prune::new(fixture.open(), &selection, Retention::default()).expect("begun");
+    let interrupted =
+        PruneOperation::new(fixture.open(), &selection, Retention::default()).expect("begun");
     assert!(matches!(
-        Base::of(&fixture.open(), &web1(), BackupId(2), false),
+        BaseBackup::find(&fixture.open(), &web1(), BackupId(2), false),
         Err(BackupError::Pruning)
     ));
     fixture.forget(&[]).expect("pruned");
@@ -296,19 +313,19 @@ fn an_interrupted_prune_blocks_backups_and_cannot_continue_after_the_next_prune(
 
 #[test]
 fn no_blob_is_removed_while_a_backup_is_unreadable() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(1, b"content");
     let before = fixture.blobs();
     fixture.damage_header(1);
     assert!(fixture.forget(&[]).expect("done").contains("No space is freed"));
     assert_eq!(fixture.blobs(), before);
-    let base = Base::of(&fixture.open(), &web1(), BackupId(2), false);
+    let base = BaseBackup::find(&fixture.open(), &web1(), BackupId(2), false);
     assert!(base.expect("not held back").warning.is_some());
 }
 
 #[test]
 fn good_backups_do_not_expire_in_favour_of_an_unreadable_one() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     for id in 1..3 {
         fixture.back_up(id, b"content");
     }
@@ -319,7 +336,7 @@ fn good_backups_do_not_expire_in_favour_of_an_unreadable_one() {
 
 #[test]
 fn a_new_instance_does_not_make_the_backups_of_its_namesake_expire() {
-    let mut fixture = Bench::new();
+    let mut fixture = Fixture::new();
     for id in 1..5 {
         fixture.instance = InstanceUuid(Uuid::from_u128((id / 3).into()));
         fixture.back_up(id, b"content");
@@ -330,8 +347,8 @@ fn a_new_instance_does_not_make_the_backups_of_its_namesake_expire() {
 
 #[test]
 fn only_the_first_backup_after_a_failed_verification_sends_everything() {
-    let fixture = Bench::new();
-    let disk = noise(1, MIB);
+    let fixture = Fixture::new();
+    let disk = random_bytes(1, MIB);
     fixture.back_up(1, &disk);
     let archive = fixture.open();
     archive.store.remove(&repository::blob_name(&archive.keys.id_of(&disk))).expect("removed");
@@ -344,23 +361,23 @@ fn only_the_first_backup_after_a_failed_verification_sends_everything() {
 
 #[test]
 fn a_backup_is_rejected_if_the_latest_one_is_dated_later() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(2, b"content");
-    assert!(Base::of(&fixture.open(), &web1(), BackupId(1), true).is_err());
+    assert!(BaseBackup::find(&fixture.open(), &web1(), BackupId(1), true).is_err());
 }
 
 #[test]
 fn padding_is_not_backed_up() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let mut file = tempfile::tempfile().expect("made");
     file.write_all(b"content and padding").expect("written");
-    run(fixture.begin(1, Box::new(Head(file, 7)), false, false)).expect("stored");
+    run(fixture.begin(1, Box::new(FilePrefix(file, 7)), false, false)).expect("stored");
     assert_eq!(fixture.restore(1, 7).expect("fits"), b"content");
 }
 
 #[test]
 fn a_location_with_other_content_does_not_become_a_repository() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     fixture.back_up(1, b"content");
     let store = fixture.open().store;
     for keyring in ["repository", "repository-copy"] {
@@ -371,7 +388,7 @@ fn a_location_with_other_content_does_not_become_a_repository() {
 
 #[test]
 fn a_listing_has_more_than_one_page() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let store = fixture.open().store;
     let put = |n: u32| store.put(&format!("backups/{n}"), b"");
     crate::store::in_parallel(8, 0..1_001, put).expect("written");
@@ -379,16 +396,17 @@ fn a_listing_has_more_than_one_page() {
 }
 
 /// Creates a good backup 1 and a backup 2, and applies `damage` to a blob that only 2 uses.
-fn with_bad_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Bench {
-    let fixture = Bench::new();
-    fixture.back_up(1, &[noise(1, MIB), noise(2, MIB)].concat());
-    fixture.back_up(2, &[noise(1, MIB), noise(3, MIB)].concat());
+fn with_bad_latest(damage: fn(&Archive, &str) -> io::Result<()>) -> Fixture {
+    let fixture = Fixture::new();
+    fixture.back_up(1, &[random_bytes(1, MIB), random_bytes(2, MIB)].concat());
+    fixture.back_up(2, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
     let archive = fixture.open();
-    damage(&archive, &repository::blob_name(&archive.keys.id_of(&noise(3, MIB)))).expect("changed");
+    damage(&archive, &repository::blob_name(&archive.keys.id_of(&random_bytes(3, MIB))))
+        .expect("changed");
     fixture
 }
 
-fn damaged_in_catalog(fixture: &Bench) -> Vec<bool> {
+fn damaged_in_catalog(fixture: &Fixture) -> Vec<bool> {
     fixture
         .open()
         .catalog(Some(&web1()))
@@ -403,7 +421,7 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
     let removed = with_bad_latest(|archive, name| archive.store.remove(name));
     let changed = with_bad_latest(|archive, name| archive.store.put(name, b"damage"));
     for fixture in [removed, changed] {
-        assert!(matches!(fixture.keep_last(), Err(BackupError::Spared(_))));
+        assert!(matches!(fixture.keep_last(), Err(BackupError::ExpiredKept(_))));
         fixture.restore(1, 2 * MIB).expect("it was kept");
         assert_eq!(damaged_in_catalog(&fixture), [false, true]);
     }
@@ -413,7 +431,7 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
     let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     let keep = Retention { last: 1, ..Retention::default() };
-    let planned = || fixture.open().victims(&Victims::Expired, keep).expect("listed");
+    let planned = || fixture.open().preview_prune(&Victims::Expired, keep).expect("listed");
     assert_eq!(planned(), [BackupId(1)]);
     fixture.verify().expect_err("the latest is damaged");
     assert_eq!(planned(), []);
@@ -423,7 +441,7 @@ fn the_prune_preview_omits_backups_that_are_kept_because_of_damage() {
 fn the_next_good_backup_lets_the_others_expire() {
     let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     fixture.keep_last().expect_err("the latest is damaged");
-    fixture.back_up(3, &[noise(1, MIB), noise(3, MIB)].concat());
+    fixture.back_up(3, &[random_bytes(1, MIB), random_bytes(3, MIB)].concat());
     fixture.keep_last().expect("the latest is good");
     assert_eq!(fixture.ids(), [3]);
 }
@@ -433,7 +451,7 @@ fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
     let fixture = with_bad_latest(|archive, name| archive.store.remove(name));
     fixture.restore(2, 2 * MIB).expect_err("a blob is missing");
     assert_eq!(damaged_in_catalog(&fixture), [false, true]);
-    fixture.back_up(3, &noise(3, MIB));
+    fixture.back_up(3, &random_bytes(3, MIB));
     fixture.verify().expect("the blob is back");
     assert_eq!(damaged_in_catalog(&fixture), [false; 3]);
 }
@@ -444,8 +462,8 @@ fn other_key() -> SecretParams {
 
 #[test]
 fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
-    let mut fixture = Bench::new();
-    fixture.back_up(1, &noise(1, MIB));
+    let mut fixture = Fixture::new();
+    fixture.back_up(1, &random_bytes(1, MIB));
     let with_old_keys = fixture.open();
     for _repetition in 0..2 {
         Archive::change_key(&fixture.repository, &other_key()).expect("changed");
@@ -453,17 +471,19 @@ fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
     assert!(matches!(Archive::open(&fixture.repository), Err(BackupError::WrongKey(_))));
 
     fixture.repository.key = other_key();
-    fixture.back_up(2, &noise(2, MIB));
+    fixture.back_up(2, &random_bytes(2, MIB));
     for id in [1, 2] {
-        assert!(fixture.restore(id, MIB).expect("restored") == noise(id, MIB));
+        assert!(fixture.restore(id, MIB).expect("restored") == random_bytes(id, MIB));
     }
-    with_old_keys.blob(&with_old_keys.keys.id_of(&noise(2, MIB))).expect_err("it has another key");
+    with_old_keys
+        .blob(&with_old_keys.keys.id_of(&random_bytes(2, MIB)))
+        .expect_err("it has another key");
 }
 
 #[test]
 fn a_damaged_keyring_is_read_from_its_copy() {
-    let fixture = Bench::new();
-    fixture.back_up(1, &noise(1, MIB));
+    let fixture = Fixture::new();
+    fixture.back_up(1, &random_bytes(1, MIB));
     fixture.open().store.put("repository", b"damage").expect("written");
     fixture.restore(1, MIB).expect("restored");
 }

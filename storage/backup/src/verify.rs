@@ -7,16 +7,16 @@ use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::rpc::progress::Activity;
 
-use crate::error::{BackupError, failed};
+use crate::error::{BackupError, io_error};
 use crate::repository::{Archive, Entry, Header};
 use crate::seal::BlobId;
 use crate::store::in_parallel;
-use crate::{Progress, Work, in_mib};
+use crate::{BackupOperation, Progress, format_mib};
 
 const STEP_BLOBS: usize = 64;
 
 /// How many damaged backups the error lists. The others are only counted.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// The backup that is being verified.
 #[derive(Default)]
@@ -28,7 +28,7 @@ struct CurrentBackup {
 }
 
 /// A verification in progress.
-pub struct Verify {
+pub struct VerifyOperation {
     archive: Arc<Archive>,
     waiting: Vec<Entry>,
     n_backups: usize,
@@ -42,7 +42,7 @@ pub struct Verify {
     findings: Vec<String>,
 }
 
-impl Verify {
+impl VerifyOperation {
     /// Prepares to verify all backups, or only those that match `instance` and `id`. If `disks` is
     /// not empty, only the disks that had these UUIDs are read.
     ///
@@ -55,12 +55,16 @@ impl Verify {
         id: Option<BackupId>,
         disks: Vec<String>,
     ) -> Result<Self, BackupError> {
-        let waiting = archive.chosen(instance, id)?;
-        Ok(Self { disks, ..Self::of(Arc::new(archive), waiting, HashSet::new()) })
+        let waiting = archive.select_entries(instance, id)?;
+        Ok(Self { disks, ..Self::for_entries(Arc::new(archive), waiting, HashSet::new()) })
     }
 
     /// The blobs in `skipped` count as intact.
-    pub(crate) fn of(archive: Arc<Archive>, backups: Vec<Entry>, skipped: HashSet<BlobId>) -> Self {
+    pub(crate) fn for_entries(
+        archive: Arc<Archive>,
+        backups: Vec<Entry>,
+        skipped: HashSet<BlobId>,
+    ) -> Self {
         Self {
             archive,
             n_backups: backups.len(),
@@ -97,7 +101,7 @@ impl Verify {
         let new = next.iter().filter(|id| !self.checked.contains_key(*id));
         let check = |id: &BlobId| match self.archive.blob(id) {
             Ok(content) => Ok((*id, content.len() as u64, None)),
-            Err(error) if error.is_loss() => Ok((*id, 0, Some(error.to_string().into()))),
+            Err(error) if error.is_data_loss() => Ok((*id, 0, Some(error.to_string().into()))),
             Err(error) => Err(error),
         };
         for (id, bytes, damage) in in_parallel(self.archive.store.n_workers(), new, check)? {
@@ -107,30 +111,30 @@ impl Verify {
         Ok(next.iter().find_map(|id| self.checked.get(id)?.clone()))
     }
 
-    fn verdict(&mut self) -> Result<Progress, BackupError> {
+    fn finish(&mut self) -> Result<Progress, BackupError> {
         let n_backups = self.n_backups;
         let n_damaged = self.findings.len();
         if n_damaged == 0 {
-            let read = in_mib(self.read_bytes);
+            let read = format_mib(self.read_bytes);
             return Ok(Progress::Done(format!("{n_backups} backup(s) are intact; read {read}")));
         }
         let summary = format!("{n_damaged} of {n_backups} backup(s) cannot be restored");
-        let listed = self.findings.drain(..).take(NAMED_MAX);
-        Err(BackupError::Unsound([summary].into_iter().chain(listed).collect()))
+        let listed = self.findings.drain(..).take(LISTED_MAX);
+        Err(BackupError::VerificationFailed([summary].into_iter().chain(listed).collect()))
     }
 }
 
-impl Work for Verify {
+impl BackupOperation for VerifyOperation {
     fn step(&mut self) -> Result<Progress, BackupError> {
         let damage = if !self.current.unchecked.is_empty() {
             self.check_blobs()?
         } else if let Some(entry) = self.waiting.pop() {
             match self.begin(&entry) {
-                Err(error) if error.is_loss() => Some(error.to_string().into()),
+                Err(error) if error.is_data_loss() => Some(error.to_string().into()),
                 result => result.map(|()| None)?,
             }
         } else {
-            return self.verdict();
+            return self.finish();
         };
         if let Some(damage) = damage {
             let recorded = match &self.entry {
@@ -149,13 +153,13 @@ impl Work for Verify {
             && self.archive.is_damaged(entry)?
         {
             // A later backup has written the blobs again.
-            let name = entry.own_damage();
-            self.archive.store.remove(&name).map_err(failed("remove", &name))?;
+            let name = entry.damage_marker();
+            self.archive.store.remove(&name).map_err(io_error("remove", &name))?;
         }
         let per_backup = self.current.n_blobs.max(1) as u64;
         let total = self.n_backups as u64 * per_backup;
         let remaining =
             self.waiting.len() as u64 * per_backup + self.current.unchecked.len() as u64;
-        Ok(Progress::of(Activity::RepositoryScan, total - remaining, total))
+        Ok(Progress::running(Activity::RepositoryScan, total - remaining, total))
     }
 }

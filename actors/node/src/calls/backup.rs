@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_backup::{Archive, BackupError, Progress, Prune, Restore, Verify, Work};
+use gantry_backup::{
+    Archive, BackupError, BackupOperation, Progress, PruneOperation, RestoreOperation,
+    VerifyOperation,
+};
 use gantry_hv::Left;
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
@@ -56,7 +59,7 @@ async fn begin(
     env: &NodeEnv,
     call: &NodeBackup,
     outcome: &mut CallOutcome,
-) -> Result<Option<Box<dyn Work>>, Failure> {
+) -> Result<Option<Box<dyn BackupOperation>>, Failure> {
     let repository = call.repository.clone();
     let keep = call.repository.keep;
     let open = async || {
@@ -81,7 +84,8 @@ async fn begin(
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
             let archive = open().await?;
             let target = open_disk(env, &disk, true).await?;
-            let start = move || Restore::new(archive, &instance, id, &from, target, is_blank);
+            let start =
+                move || RestoreOperation::new(archive, &instance, id, &from, target, is_blank);
             Box::new(on_thread(env, start).await?)
         }
         BackupAction::Live(live) => {
@@ -89,18 +93,21 @@ async fn begin(
             let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
             let archive = open().await?;
             let target = open_disk(env, &disk, true).await?;
-            let start = move || Restore::new(archive, &live.name, live.id, &from, target, is_blank);
+            let start = move || {
+                RestoreOperation::new(archive, &live.name, live.id, &from, target, is_blank)
+            };
             Box::new(on_thread(env, start).await?)
         }
         BackupAction::Verify { instance, id, disks } => {
             let archive = open().await?;
             Box::new(
-                on_thread(env, move || Verify::new(archive, instance.as_ref(), id, disks)).await?,
+                on_thread(env, move || VerifyOperation::new(archive, instance.as_ref(), id, disks))
+                    .await?,
             )
         }
         BackupAction::Prune(selection) => {
             let archive = open().await?;
-            Box::new(on_thread(env, move || Prune::new(archive, &selection, keep)).await?)
+            Box::new(on_thread(env, move || PruneOperation::new(archive, &selection, keep)).await?)
         }
     }))
 }
@@ -149,8 +156,8 @@ async fn advance(
                 outcome.notes.push(summary);
                 return Ok(None);
             }
-            Progress::Part(part) if started_at.elapsed() >= time_slice => return Ok(Some(part)),
-            Progress::Part(_) => {}
+            Progress::Running(part) if started_at.elapsed() >= time_slice => return Ok(Some(part)),
+            Progress::Running(_) => {}
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use gantry_backup::Work;
+use gantry_backup::BackupOperation;
 use gantry_model::ids::InstanceUuid;
 use uuid::Uuid;
 
 /// Keyed by instance, or by the operation's own ID if it has no instance. The value includes that
 /// ID.
-pub(crate) type Resting = BTreeMap<Uuid, (Uuid, Box<dyn Work>)>;
+pub(crate) type Resting = BTreeMap<Uuid, (Uuid, Box<dyn BackupOperation>)>;
 
 /// The suspended operations. They are lost when the daemon stops.
 #[derive(Default)]

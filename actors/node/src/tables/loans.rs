@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use gantry_backup::Lender;
+use gantry_backup::BackupNbdServer;
 use gantry_model::ids::InstanceUuid;
 
 /// The exports are lost when the daemon stops. The guest then waits until the job repeats its step.
 #[derive(Default)]
-pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<Lender>>>);
+pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<BackupNbdServer>>>);
 
 impl Loans {
-    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<Lender>>> {
+    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<BackupNbdServer>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

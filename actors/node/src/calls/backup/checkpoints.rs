@@ -5,7 +5,7 @@
 
 use std::fs::File;
 
-use gantry_backup::{Base, DiskSource, Parts, Source};
+use gantry_backup::{BaseBackup, DiskSource, FileRanges, Source};
 use gantry_model::config::Volume;
 use gantry_model::config::backups::BackupId;
 use gantry_model::ids::DiskUuid;
@@ -61,12 +61,12 @@ impl<'a> Marked<'a> {
     pub(crate) async fn prepare(
         env: &NodeEnv,
         new: &NewBackup,
-        base: &Base,
+        base: &BaseBackup,
         uuid: DiskUuid,
         disk: &'a Volume,
     ) -> Result<Self, Failure> {
         let storage = env.storage.get(disk.template())?;
-        let since = base.continues(uuid).map(|(id, bytes)| (name(new, id), bytes));
+        let since = base.incremental_base(uuid).map(|(id, bytes)| (name(new, id), bytes));
         let kept = since.as_ref().map(|(checkpoint, _)| checkpoint.as_str());
         let exists = keep_only(marks_of(&*storage)?, disk, new, kept).await?;
         Ok(Self { uuid, disk, since: since.filter(|_| exists) })
@@ -100,7 +100,7 @@ impl<'a> Marked<'a> {
         };
         let (source, is_incremental): (Box<dyn Source>, _) =
             match checkpoints.changes(disk, [&previous, &checkpoint]).await {
-                Ok(parts) => (Box::new(Parts(file, parts.into())), true),
+                Ok(parts) => (Box::new(FileRanges(file, parts.into())), true),
                 Err(error) => {
                     let index = disk.index;
                     let reason = ErrorChain(&error);

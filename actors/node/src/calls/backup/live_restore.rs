@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gantry_backup::{Archive, Lender};
+use gantry_backup::{Archive, BackupNbdServer};
 use gantry_hv::{Left, Progress};
 use gantry_model::config::backups::Repository;
 use gantry_model::rpc::calls::LiveRestore;
@@ -43,7 +43,8 @@ pub(crate) async fn lend(
         let name = live.name.clone();
         let id = live.id;
         let from = from.clone();
-        let start = move || Lender::start(Archive::open(&repository)?, &name, id, &from, listener);
+        let start =
+            move || BackupNbdServer::start(Archive::open(&repository)?, &name, id, &from, listener);
         exports.push(backup::on_thread(env, start).await?);
     }
     env.loans.all().insert(live.instance, exports);

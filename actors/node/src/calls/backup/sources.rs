@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::Read;
 
 use gantry_backup::{
-    Archive, BackupMetadata, Base, Create, DiskSource, Head, NbdSource, Source, Work,
+    Archive, BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
+    NbdSource, Source,
 };
 use gantry_hv::{Freeze, HeldFor, Hypervisor, OpenViews, ViewRequest, ViewedDisk};
 use gantry_model::config::{Capture, Volume};
@@ -91,7 +92,7 @@ async fn of_guest(
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
     series: &str,
-    base: &Base,
+    base: &BaseBackup,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     // An earlier attempt may have left the guest paused, and stale fleecing images.
     let_go(hypervisor, new.instance, &[]).await?;
@@ -104,7 +105,7 @@ async fn of_guest(
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk(env, disk, false).await?));
         } else if used_by(env, disk, ATTEMPTED).await.map_err(plain)?.is_some() {
-            let since = base.continues(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
+            let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             fleeced.push(ViewedDisk { disk: *uuid, since });
         } else {
             // The disk was added without hotplug, so the guest does not use it.
@@ -125,7 +126,8 @@ async fn of_guest(
         let socket = images.socket.clone();
         let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
-        let source = Box::new(on_thread(env, connect).await?.in_pieces(images.piece_bytes));
+        let source =
+            Box::new(on_thread(env, connect).await?.with_aligned_reads(images.piece_bytes));
         sources.push(DiskSource { uuid: disk, source, is_incremental });
     }
     sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
@@ -137,7 +139,7 @@ async fn of_marks(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
-    base: &Base,
+    base: &BaseBackup,
     warnings: &mut Vec<String>,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     let_go(hypervisor, new.instance, &[]).await?;
@@ -170,7 +172,7 @@ async fn of_marks(
 async fn of_disk(
     env: &NodeEnv,
     new: &NewBackup,
-    base: &Base,
+    base: &BaseBackup,
     uuid: gantry_model::ids::DiskUuid,
     disk: &Volume,
     warnings: &mut Vec<String>,
@@ -184,7 +186,7 @@ async fn of_disk(
         warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
     }
     let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
-    let source = Box::new(Head(open_disk(env, disk, false).await?, length_max));
+    let source = Box::new(FilePrefix(open_disk(env, disk, false).await?, length_max));
     Ok(DiskSource { uuid, source, is_incremental: false })
 }
 
@@ -194,12 +196,12 @@ pub(crate) async fn begin(
     archive: Archive,
     new: &NewBackup,
     warnings: &mut Vec<String>,
-) -> Result<Option<Box<dyn Work>>, Failure> {
+) -> Result<Option<Box<dyn BackupOperation>>, Failure> {
     let name = new.name.clone();
     let id = new.id;
     let full = new.full;
     let find = move || {
-        let base = (!archive.has(&name, id)?).then(|| Base::of(&archive, &name, id, full));
+        let base = (!archive.has(&name, id)?).then(|| BaseBackup::find(&archive, &name, id, full));
         Ok(base.transpose()?.map(|base| (archive, base)))
     };
     let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
@@ -227,7 +229,7 @@ pub(crate) async fn begin(
     }
     let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
     let config = new.config.clone();
-    let create = move || Create::new(archive, base, metadata, config, sources);
+    let create = move || CreateOperation::new(archive, base, metadata, config, sources);
     Ok(Some(Box::new(backup::on_thread(env, create).await?)))
 }
 
