@@ -15,20 +15,23 @@ use tokio::net::UnixListener;
 
 use crate::child::{children_cpu_us, command};
 use crate::daemon_rig::block_on;
-use crate::guests::{IMAGE, Monitor, Rig};
+use crate::guests::{GuestCluster, IMAGE, Monitor};
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::Voters;
+use crate::voters_rig::VoterCluster;
 
 const FIRST_MIB: u64 = 1024;
 
 /// MiB per CPU second, counting the daemon and the programs that `work` waits for.
-fn rate(fixture: &Rig, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
+fn mib_per_cpu_second(
+    fixture: &GuestCluster,
+    work: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<f64> {
     let before = fixture.0.cpu_us()? + children_cpu_us()?;
     work()?;
     Ok(FIRST_MIB as f64 * 1e6 / (fixture.0.cpu_us()? + children_cpu_us()? - before))
 }
 
-fn peer(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
+fn run_tool(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
     let mut peer = command(&Path::new("/usr/bin").join(program));
     peer.args(line.split(' ')).current_dir(dir).env("HOME", dir);
     let output = peer.env("RESTIC_PASSWORD", "bench").env("BORG_PASSPHRASE", "bench").output();
@@ -37,12 +40,12 @@ fn peer(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn add_repository(fixture: &Rig, dir: &Path) -> anyhow::Result<String> {
+fn add_repository(fixture: &GuestCluster, dir: &Path) -> anyhow::Result<String> {
     fixture.run(&format!("repository add --key-file {0}/key main {0}/gantry", dir.display()))
 }
 
-fn first(fixture: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
-    let disk = fixture.add("web", "-t file -s 1G")?.context("no disk")?;
+fn measure_first_backup(fixture: &GuestCluster, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
+    let disk = fixture.add_instance("web", "-t file -s 1G")?.context("no disk")?;
     let mut tar = command(Path::new("/bin/tar"));
     tar.args(["-c", "--sort=name", "-C", "/", "usr"]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut tar = tar.spawn()?;
@@ -59,21 +62,28 @@ fn first(fixture: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
         let dir = temp_dir.path();
         let disk = disk.display();
         add_repository(fixture, dir)?;
-        peer(dir, "restic", "-r restic init")?;
-        peer(dir, "borg", "init -e repokey borg")?;
-        ours.push(rate(fixture, || fixture.run("backup create web").map(drop))?);
-        restic.push(rate(fixture, || peer(dir, "restic", &format!("-r restic backup {disk}")))?);
-        borg.push(rate(fixture, || peer(dir, "borg", &format!("create borg::first {disk}")))?);
+        run_tool(dir, "restic", "-r restic init")?;
+        run_tool(dir, "borg", "init -e repokey borg")?;
+        ours.push(mib_per_cpu_second(fixture, || fixture.run("backup create web").map(drop))?);
+        restic.push(mib_per_cpu_second(fixture, || {
+            run_tool(dir, "restic", &format!("-r restic backup {disk}"))
+        })?);
+        borg.push(mib_per_cpu_second(fixture, || {
+            run_tool(dir, "borg", &format!("create borg::first {disk}"))
+        })?);
         fixture.run("repository remove -f main")?;
     }
     fixture.run("instance remove -f web")?;
-    let figure = |peer| Figure::of_passes("first backup", "MiB per CPU s", &ours, peer);
+    let figure = |peer| Figure::from_passes("first backup", "MiB per CPU s", &ours, peer);
     let peers = [("restic", &restic[..]), ("borg", &borg[..])];
     Ok(peers.map(|peer| figure(peer).budget(Budget::RatioMin(1.5))).into())
 }
 
-async fn next(fixture: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
-    let disk = fixture.add("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
+async fn measure_incremental_backup(
+    fixture: &GuestCluster,
+    mib: u64,
+) -> anyhow::Result<Vec<Figure>> {
+    let disk = fixture.add_instance("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
     let mut file = File::options().write(true).open(disk)?;
     let mut block_data = vec![0; 1 << 20];
     let mut rng = fastrand::Rng::with_seed(1);
@@ -92,15 +102,15 @@ async fn next(fixture: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
     let mut monitor = Monitor::accept(&listener).await?;
     add_repository(fixture, fixture.0.dir())?;
     fixture.run("backup create web")?;
-    monitor.tell("query-block", json!({})).await?;
-    let devices = monitor.until(|message| message["return"].is_array()).await?;
+    monitor.send("query-block", json!({})).await?;
+    let devices = monitor.wait_for(|message| message["return"].is_array()).await?;
     let device = devices["return"][0]["qdev"].as_str().context("no device")?;
     for block in (99..mib * 256).step_by(100) {
         let line =
             format!("qemu-io -d {device} \"write -q -P {} {} 4k\"", rng.u8(1..), block * 4096);
-        monitor.tell("human-monitor-command", json!({ "command-line": line })).await?;
+        monitor.send("human-monitor-command", json!({ "command-line": line })).await?;
         ensure!(
-            monitor.until(|message| message["event"].is_null()).await?["return"] == "",
+            monitor.wait_for(|message| message["event"].is_null()).await?["return"] == "",
             "no write"
         );
     }
@@ -110,7 +120,7 @@ async fn next(fixture: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
         let percent = rows[0][field].as_f64().context("no size")? * 100.0 / mib as f64;
         ensure!(percent > 0.5, "the changes are missing");
         let what = format!("{field} after 1 % of {mib} MiB has changed");
-        Ok(Figure::alone(what, "%", percent).budget(Budget::Max(3.0)))
+        Ok(Figure::without_peer(what, "%", percent).budget(Budget::Max(3.0)))
     };
     ["read", "sent"].into_iter().map(figure).collect()
 }
@@ -118,9 +128,12 @@ async fn next(fixture: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
 /// Needs 41 GiB of free space, or 3 GiB with `--quick`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let fixture = Rig(Voters::start(1).await?);
-        let mut figures = first(&fixture, options.passes(3))?;
-        figures.extend(next(&fixture, if options.quick { 512 } else { 20 << 10 }).await?);
+        let fixture = GuestCluster(VoterCluster::start(1).await?);
+        let mut figures = measure_first_backup(&fixture, options.passes(3))?;
+        figures.extend(
+            measure_incremental_backup(&fixture, if options.quick { 512 } else { 20 << 10 })
+                .await?,
+        );
         Ok(figures)
     })
 }

@@ -28,7 +28,7 @@ pub fn serve(args: &[String]) -> anyhow::Result<()> {
 
 /// Sends one line to the parent.
 #[expect(clippy::print_stdout, reason = "standard output leads to the parent")]
-pub(crate) fn tell_parent(line: &str) -> anyhow::Result<()> {
+pub(crate) fn print_to_parent(line: &str) -> anyhow::Result<()> {
     println!("{line}");
     std::io::stdout().flush().context("tell the parent")
 }
@@ -46,13 +46,13 @@ pub(crate) fn command(program: &Path) -> Command {
 }
 
 /// A peer process, which is killed on drop.
-pub(crate) struct Served {
+pub(crate) struct PeerProcess {
     child: Child,
     /// The first line that the process printed.
-    pub(crate) line: String,
+    pub(crate) first_line: String,
 }
 
-impl Served {
+impl PeerProcess {
     /// Starts the harness as a peer and waits for its first line.
     pub(crate) fn start(args: &[&str]) -> anyhow::Result<Self> {
         let mut command = command(&std::env::current_exe().context("find the harness")?);
@@ -61,8 +61,8 @@ impl Served {
         let stdout = child.stdout.take().context("standard output of the far side")?;
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line).context("hear the far side")?;
-        let peer = Self { child, line: line.trim().to_owned() };
-        if peer.line.is_empty() {
+        let peer = Self { child, first_line: line.trim().to_owned() };
+        if peer.first_line.is_empty() {
             bail!("the far side {args:?} ended without a word");
         }
         Ok(peer)
@@ -74,7 +74,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for PeerProcess {
     fn drop(&mut self) {
         drop(self.child.stdin.take());
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait().map(drop)) {

@@ -28,9 +28,9 @@ pub(crate) const NODE: &str = "node1.bench";
 /// Environment variable that sets the state's parent directory, and thus the disk to measure.
 const DIR_VARIABLE: &str = "GANTRY_BENCH_DIR";
 /// Long enough for a daemon to start on a slow disk.
-const START_WAIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval for checking whether the daemon has started.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// CPU time and wall time of a client process.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct Cost {
 }
 
 /// A running single-node cluster. Its daemon is stopped on drop.
-pub(crate) struct Rig {
+pub(crate) struct DaemonFixture {
     pub(crate) client: Client,
     daemon: Child,
     binary: PathBuf,
@@ -48,11 +48,11 @@ pub(crate) struct Rig {
     dir: TempDir,
 }
 
-impl Rig {
+impl DaemonFixture {
     /// Initialises a cluster and starts its daemon.
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let binary = gantry()?;
-        let dir = place()?;
+        let binary = gantry_binary()?;
+        let dir = bench_dir()?;
         let state = dir.path().join("state");
         let address = free_address()?;
         let output = command(&binary)
@@ -87,7 +87,7 @@ impl Rig {
         }
     }
 
-    fn state(&self) -> PathBuf {
+    fn state_dir(&self) -> PathBuf {
         self.dir.path().join("state")
     }
 
@@ -107,13 +107,13 @@ impl Rig {
     }
 
     /// Runs a `gantry` command to completion and returns its cost.
-    pub(crate) fn cost_of(&self, args: &[&str]) -> anyhow::Result<Cost> {
+    pub(crate) fn measure_command(&self, args: &[&str]) -> anyhow::Result<Cost> {
         let start = Instant::now();
         let before = children_cpu_us()?;
         let mut command = command(&self.binary);
         command.args(args).stdin(Stdio::null());
         if args != ["--version"] {
-            command.arg("--state-dir").arg(self.state());
+            command.arg("--state-dir").arg(self.state_dir());
         }
         let output = command.output().with_context(|| format!("run gantry {args:?}"))?;
         let wall_ms = start.elapsed().as_secs_f64() * 1e3;
@@ -135,12 +135,12 @@ impl Rig {
 
     /// Creates and starts `n` fake diskless instances, numbered from `from`.
     pub(crate) async fn add_instances(&self, from: usize, n: usize) -> anyhow::Result<f64> {
-        let ops = (from..from + n).map(create).collect::<anyhow::Result<_>>()?;
+        let ops = (from..from + n).map(create_op).collect::<anyhow::Result<_>>()?;
         self.many_jobs_ms(ops).await
     }
 }
 
-impl Drop for Rig {
+impl Drop for DaemonFixture {
     fn drop(&mut self) {
         let pid = i32::try_from(self.daemon.id()).expect("process ids fit");
         let signaled = kill(Pid::from_raw(pid), Signal::SIGTERM);
@@ -151,7 +151,7 @@ impl Drop for Rig {
 }
 
 /// The path of the `gantry` binary next to the harness.
-pub(crate) fn gantry() -> anyhow::Result<PathBuf> {
+pub(crate) fn gantry_binary() -> anyhow::Result<PathBuf> {
     let harness = std::env::current_exe().context("find the harness")?;
     let binary = harness.with_file_name("gantry");
     if !binary.exists() {
@@ -161,7 +161,7 @@ pub(crate) fn gantry() -> anyhow::Result<PathBuf> {
 }
 
 /// Creates a temporary directory on the disk to measure.
-pub(crate) fn place() -> anyhow::Result<TempDir> {
+pub(crate) fn bench_dir() -> anyhow::Result<TempDir> {
     Ok(match std::env::var_os(DIR_VARIABLE) {
         Some(parent) => tempfile::tempdir_in(parent)?,
         None => tempfile::tempdir()?,
@@ -175,12 +175,12 @@ pub(crate) fn free_address() -> anyhow::Result<String> {
 }
 
 async fn connect(state: &Path, log: &Path, daemon: &mut Child) -> anyhow::Result<Client> {
-    let deadline = Instant::now() + START_WAIT;
+    let deadline = Instant::now() + START_TIMEOUT;
     while !state.join(gantry_client::ENDPOINT_FILE).exists() {
         if Instant::now() > deadline || daemon.try_wait()?.is_some() {
             bail!("the daemon did not start: {}", read(log)?);
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let config = ClientConfig::discover(state, None).await?;
     Client::connect(config).await.context("connect to the daemon")
@@ -191,7 +191,7 @@ pub(crate) fn instance_name(number: usize) -> anyhow::Result<InstanceName> {
     Ok(InstanceName::new(&format!("instance{number:05}.bench"))?)
 }
 
-fn create(number: usize) -> anyhow::Result<OpRequest> {
+fn create_op(number: usize) -> anyhow::Result<OpRequest> {
     let small = Some(1);
     Ok(OpRequest::from(InstanceCreate {
         pnode: Some(NodeName::new(NODE)?),
@@ -204,7 +204,7 @@ fn create(number: usize) -> anyhow::Result<OpRequest> {
 }
 
 /// The opcode that stops a fake instance and marks it as down in the configuration.
-pub(crate) fn stop(number: usize) -> anyhow::Result<OpRequest> {
+pub(crate) fn shutdown_op(number: usize) -> anyhow::Result<OpRequest> {
     Ok(OpRequest::from(InstanceShutdown {
         instance_name: instance_name(number)?,
         timeout: Millis(1_000).into(),
@@ -215,7 +215,7 @@ pub(crate) fn stop(number: usize) -> anyhow::Result<OpRequest> {
 }
 
 /// The opcode that starts a fake instance.
-pub(crate) fn start(number: usize) -> anyhow::Result<OpRequest> {
+pub(crate) fn startup_op(number: usize) -> anyhow::Result<OpRequest> {
     Ok(OpRequest::from(InstanceStartup::new(instance_name(number)?)))
 }
 

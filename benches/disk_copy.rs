@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::child::{children_cpu_us, command};
 use crate::daemon_rig::{block_on, free_address};
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::Voters;
+use crate::voters_rig::VoterCluster;
 
 const SOCAT: &str = "/usr/bin/socat";
 const DISK_MIB: u64 = 1000;
@@ -26,7 +26,7 @@ const PIPELINE: &str =
   dd if=$1 bs=1M status=none |
   socat -b1048576 -u - OPENSSL:127.0.0.1:$2,verify=0,retry=500,interval=0.01 && wait $! && rm copy";
 
-const CERTIFICATE: &str =
+const CERTIFICATE_COMMAND: &str =
     "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout pem -out pem";
 
 fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
@@ -36,7 +36,7 @@ fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn disk_of(cluster: &Voters, name: &str) -> anyhow::Result<PathBuf> {
+fn disk_path(cluster: &VoterCluster, name: &str) -> anyhow::Result<PathBuf> {
     let listed =
         cluster.gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
     let listed: Value = serde_json::from_str(&listed)?;
@@ -44,7 +44,7 @@ fn disk_of(cluster: &Voters, name: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Adds an instance with random data in every `nth` MiB of its disk.
-fn add(cluster: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
+fn add_instance(cluster: &VoterCluster, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
     let command_line =
         format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
     cluster.gantry(
@@ -54,7 +54,7 @@ fn add(cluster: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()
             .chain(["--ignore-ipolicy", "-n", cluster.name(0), name])
             .collect::<Vec<_>>(),
     )?;
-    let file = std::fs::File::options().write(true).open(disk_of(cluster, name)?)?;
+    let file = std::fs::File::options().write(true).open(disk_path(cluster, name)?)?;
     let mut random = std::fs::File::open("/dev/urandom")?;
     let mut block = vec![0; 1 << 20];
     for mib in (0..size).step_by(nth) {
@@ -65,12 +65,12 @@ fn add(cluster: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()
 }
 
 /// CPU seconds and wall seconds of our copy, and of the pipeline.
-fn pass(cluster: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
+fn run_pass(cluster: &VoterCluster, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
     let start = Instant::now();
     let before = cluster.cpu_us()?;
     cluster.gantry(0, &["instance", "move", "-f", "-n", cluster.name((number + 1) % 2), name])?;
     let ours = ((cluster.cpu_us()? - before) / 1e6, start.elapsed().as_secs_f64());
-    let source = disk_of(cluster, name)?.display().to_string();
+    let source = disk_path(cluster, name)?.display().to_string();
     let address = free_address()?;
     let start = Instant::now();
     let before = children_cpu_us()?;
@@ -80,23 +80,24 @@ fn pass(cluster: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f6
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !Path::new(SOCAT).exists() {
-        return Ok(vec![Figure::alone("skipped: the package socat is missing", "-", 0.0)]);
+        return Ok(vec![Figure::without_peer("skipped: the package socat is missing", "-", 0.0)]);
     }
     block_on(async {
-        let cluster = Voters::start(3).await?;
+        let cluster = VoterCluster::start(3).await?;
         let size = if options.quick { 20 } else { DISK_MIB };
-        shell(CERTIFICATE, cluster.dir(), &[])?;
+        shell(CERTIFICATE_COMMAND, cluster.dir(), &[])?;
         let measure = |name, nth, value: &dyn Fn((f64, f64)) -> f64| -> anyhow::Result<_> {
-            add(&cluster, name, size, nth)?;
-            let passes = (0..options.passes(5)).map(|number| pass(&cluster, name, number));
+            add_instance(&cluster, name, size, nth)?;
+            let passes = (0..options.passes(5)).map(|number| run_pass(&cluster, name, number));
             let passes = passes.collect::<anyhow::Result<Vec<_>>>()?;
             Ok([0, 1].map(|side| passes.iter().map(|times| value(times[side])).collect::<Vec<_>>()))
         };
         let [ours, theirs] = measure("full.bench", 1, &|(cpu, _)| size as f64 / cpu)?;
         let full =
-            Figure::of_passes("a full disk, per CPU second", "MiB", &ours, ("socat", &theirs));
+            Figure::from_passes("a full disk, per CPU second", "MiB", &ours, ("socat", &theirs));
         let [ours, theirs] = measure("sparse.bench", 10, &|(_, wall)| wall * 1e3)?;
-        let sparse = Figure::of_passes("a disk that is 10 % full", "ms", &ours, ("socat", &theirs));
+        let sparse =
+            Figure::from_passes("a disk that is 10 % full", "ms", &ours, ("socat", &theirs));
         Ok(vec![full.budget(Budget::RatioMin(2.0)), sparse.budget(Budget::RatioMax(0.2))])
     })
 }

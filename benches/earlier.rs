@@ -14,27 +14,27 @@ use crate::harness::{Budget, Figure, Options};
 const FOLDER_VARIABLE: &str = "GANTRY_BENCH_EARLIER";
 
 /// A result of another benchmark that is compared between the commits.
-struct Compared {
-    question: &'static str,
+struct Comparison {
+    benchmark: &'static str,
     /// Prefix and suffix of the result's name. The number of instances is between them.
-    what: (&'static str, &'static str),
+    name_pattern: (&'static str, &'static str),
     unit: &'static str,
     n_passes: usize,
     budget: Budget,
 }
 
-const COMPARED: [Compared; 2] = [
-    Compared {
-        question: "lists",
-        what: ("instance add, ", " in a batch"),
+const COMPARISONS: [Comparison; 2] = [
+    Comparison {
+        benchmark: "lists",
+        name_pattern: ("instance add, ", " in a batch"),
         unit: "jobs/s",
         n_passes: 3,
         budget: Budget::RatioMin(3.0),
     },
     // One pass takes minutes, and is itself the median of seven lists.
-    Compared {
-        question: "large",
-        what: ("instance list at ", ", CPU"),
+    Comparison {
+        benchmark: "large",
+        name_pattern: ("instance list at ", ", CPU"),
         unit: "ms",
         n_passes: 1,
         budget: Budget::RatioMax(0.5),
@@ -43,12 +43,16 @@ const COMPARED: [Compared; 2] = [
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
-        return Ok(vec![Figure::alone(format!("skipped: {FOLDER_VARIABLE} is not set"), "-", 0.0)]);
+        return Ok(vec![Figure::without_peer(
+            format!("skipped: {FOLDER_VARIABLE} is not set"),
+            "-",
+            0.0,
+        )]);
     };
     let own = std::env::current_exe()?;
     let earlier = folder.join("gantry-benches");
     let mut figures = Vec::new();
-    for compared in &COMPARED {
+    for compared in &COMPARISONS {
         let mut what = String::new();
         let mut ours = Vec::new();
         let mut theirs = Vec::new();
@@ -58,7 +62,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             what = name;
             ours.push(value);
         }
-        let figure = Figure::of_passes(what, compared.unit, &ours, ("earlier", &theirs));
+        let figure = Figure::from_passes(what, compared.unit, &ours, ("earlier", &theirs));
         figures.push(figure.budget(compared.budget));
     }
     Ok(figures)
@@ -67,21 +71,22 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 /// Runs the benchmark with `harness`, and returns the name and the value of the result.
 fn measure(
     harness: &Path,
-    compared: &Compared,
+    compared: &Comparison,
     options: &Options,
 ) -> anyhow::Result<(String, f64)> {
     let mut command = command(harness);
-    command.args([compared.question, "--json"]).args(options.quick.then_some("--quick"));
+    command.args([compared.benchmark, "--json"]).args(options.quick.then_some("--quick"));
     let output = command.output().with_context(|| format!("run {}", harness.display()))?;
     if !output.status.success() {
         bail!("{} failed: {}", harness.display(), String::from_utf8_lossy(&output.stderr));
     }
     let report: Value = serde_json::from_slice(&output.stdout)?;
-    let figures = report["questions"][compared.question].as_array().into_iter().flatten();
+    let figures = report["questions"][compared.benchmark].as_array().into_iter().flatten();
     let mut figures =
         figures.filter_map(|figure| Some((figure["what"].as_str()?, figure["ours"].as_f64()?)));
-    let found = figures
-        .find(|(what, _)| what.starts_with(compared.what.0) && what.ends_with(compared.what.1));
-    let (what, value) = found.with_context(|| format!("no figure {:?}", compared.what))?;
+    let found = figures.find(|(what, _)| {
+        what.starts_with(compared.name_pattern.0) && what.ends_with(compared.name_pattern.1)
+    });
+    let (what, value) = found.with_context(|| format!("no figure {:?}", compared.name_pattern))?;
     Ok((what.to_owned(), value))
 }

@@ -6,7 +6,7 @@ use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 
-use crate::daemon_rig::{NODE, Rig, block_on, no_op};
+use crate::daemon_rig::{DaemonFixture, NODE, block_on, no_op};
 use crate::harness::{Budget, Figure, Options, median};
 
 const N_WAITING: usize = 1_000;
@@ -16,8 +16,8 @@ const N_TIMED: usize = 20;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let idle = Rig::start().await?;
-        let flooded = Rig::start().await?;
+        let idle = DaemonFixture::start().await?;
+        let flooded = DaemonFixture::start().await?;
         flood(&flooded).await?;
         let mut idle_ms = Vec::new();
         let mut flooded_ms = Vec::new();
@@ -26,34 +26,34 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             flooded_ms.push(job_ms(&flooded).await?);
         }
         let what = format!("no-op job while {N_WAITING} jobs of another user wait");
-        let figure = Figure::of_passes(what, "ms", &flooded_ms, ("on an idle cluster", &idle_ms));
+        let figure = Figure::from_passes(what, "ms", &flooded_ms, ("on an idle cluster", &idle_ms));
         Ok(vec![figure.budget(Budget::RatioMax(1.5))])
     })
 }
 
-async fn flood(fixture: &Rig) -> anyhow::Result<()> {
-    fixture.cost_of(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
+async fn flood(fixture: &DaemonFixture) -> anyhow::Result<()> {
+    fixture.measure_command(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
     let hold = TestDelay {
         duration: Millis(600_000).into(),
         on_master: false,
         on_nodes: vec![NODE.parse()?],
         ..TestDelay::default()
     };
-    let jobs = vec![NewJob { ops: vec![of_tenant(hold.into(), "bob")] }; N_WAITING];
+    let jobs = vec![NewJob { ops: vec![as_tenant(hold.into(), "bob")] }; N_WAITING];
     ensure!(fixture.client.submit(jobs).await?.iter().all(Result::is_ok), "a job was refused");
     Ok(())
 }
 
-async fn job_ms(fixture: &Rig) -> anyhow::Result<f64> {
+async fn job_ms(fixture: &DaemonFixture) -> anyhow::Result<f64> {
     let mut times = Vec::new();
     for _ in 0..N_TIMED {
-        times.push(fixture.one_job_ms(of_tenant(no_op(), "alice")).await?);
+        times.push(fixture.one_job_ms(as_tenant(no_op(), "alice")).await?);
     }
     Ok(median(&times))
 }
 
 /// Adds the user and the tenant to the reason trail, as the gateway does.
-fn of_tenant(mut op: OpRequest, name: &str) -> OpRequest {
+fn as_tenant(mut op: OpRequest, name: &str) -> OpRequest {
     for (source, text) in [(USER_SOURCE, name), (TENANT_SOURCE, "")] {
         op.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use crate::harness::us_of;
+use crate::harness::time_us;
 
 const RECORD: [u8; 200] = [7; 200];
 
@@ -22,7 +22,7 @@ impl FsyncFloor {
 
     /// One append with `fdatasync`, in milliseconds.
     pub(crate) fn append_ms(&mut self) -> anyhow::Result<f64> {
-        let (us, done) = us_of(|| self.0.write_all(&RECORD).and_then(|()| self.0.sync_data()));
+        let (us, done) = time_us(|| self.0.write_all(&RECORD).and_then(|()| self.0.sync_data()));
         done.context("append to the floor file")?;
         Ok(us / 1e3)
     }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::{Cost, Rig, block_on};
+use crate::daemon_rig::{Cost, DaemonFixture, block_on};
 use crate::harness::{Figure, Options};
 
 /// Environment variable with a space-separated prefix for each Ganeti command.
@@ -31,25 +31,25 @@ const COMMANDS: [&str; 7] = [
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Some(ganeti) = Ganeti::find()? else {
         let text = format!("skipped: no Ganeti here, and {PREFIX_VARIABLE} does not lead to one");
-        return Ok(vec![Figure::alone(text, "-", 0.0)]);
+        return Ok(vec![Figure::without_peer(text, "-", 0.0)]);
     };
     block_on(async {
-        let fixture = Rig::start().await?;
+        let fixture = DaemonFixture::start().await?;
         let mut figures = Vec::new();
         for command_line in COMMANDS {
             let mut ours = Vec::<Cost>::new();
             let mut theirs = Vec::<Cost>::new();
             let args: Vec<&str> = command_line.split(' ').collect();
             for _ in 0..options.passes(7) {
-                theirs.push(ganeti.cost_of(command_line)?);
-                ours.push(fixture.cost_of(&args)?);
+                theirs.push(ganeti.measure_command(command_line)?);
+                ours.push(fixture.measure_command(&args)?);
             }
             for (what, metric) in
                 [("wall", (|cost| cost.wall_ms) as fn(&Cost) -> f64), ("CPU", |cost| cost.cpu_ms)]
             {
                 let samples = |costs: &[Cost]| costs.iter().map(metric).collect::<Vec<_>>();
                 let peer = samples(&theirs);
-                figures.push(Figure::of_passes(
+                figures.push(Figure::from_passes(
                     format!("{command_line}, {what}"),
                     "ms",
                     &samples(&ours),
@@ -72,14 +72,14 @@ impl Ganeti {
         let variable = std::env::var(PREFIX_VARIABLE).unwrap_or_default();
         let prefix: Vec<String> = variable.split_whitespace().map(str::to_owned).collect();
         let ganeti = Self { prefix };
-        match ganeti.cost_of("cluster getmaster") {
+        match ganeti.measure_command("cluster getmaster") {
             Ok(_) => Ok(Some(ganeti)),
             Err(_) if ganeti.prefix.is_empty() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn cost_of(&self, command_line: &str) -> anyhow::Result<Cost> {
+    fn measure_command(&self, command_line: &str) -> anyhow::Result<Cost> {
         let (noun, rest) = command_line.split_once(' ').context("noun and verb")?;
         let program = format!("gnt-{noun}");
         let mut argv = self.prefix.iter().map(String::as_str).chain([program.as_str()]);

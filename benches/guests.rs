@@ -21,31 +21,31 @@ use tokio::time::{Instant, timeout};
 use crate::child::command;
 use crate::daemon_rig::block_on;
 use crate::harness::{Budget, Figure, Options};
-use crate::voters_rig::Voters;
+use crate::voters_rig::VoterCluster;
 
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
 const N_GUESTS: usize = 200;
 
 /// Only reached if something has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster that stops its guests on drop, because they would outlive the daemons.
-pub(crate) struct Rig(pub(crate) Voters);
+pub(crate) struct GuestCluster(pub(crate) VoterCluster);
 
-impl Drop for Rig {
+impl Drop for GuestCluster {
     fn drop(&mut self) {
         let _best_effort = self.run("instance shutdown --force-multiple --timeout 0 --all");
     }
 }
 
-impl Rig {
+impl GuestCluster {
     pub(crate) fn run(&self, line: &str) -> anyhow::Result<String> {
         self.0.gantry(0, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// Adds an instance and returns the path of its disk, if it has one.
-    pub(crate) fn add(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
+    pub(crate) fn add_instance(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
         self.run(&format!(
             "instance add {disk} -o noop --no-install --no-start --no-nics --ignore-ipolicy -n {} \
              -B memory=16 -H kvm:kvm_flag=disabled {name}",
@@ -58,9 +58,9 @@ impl Rig {
 }
 
 /// A QEMU process started without Gantry. It is killed on drop.
-struct Bare(Child);
+struct PlainQemu(Child);
 
-impl Bare {
+impl PlainQemu {
     fn start(disk: &Path, extra_args: &[&str]) -> anyhow::Result<Self> {
         let mut qemu = command(Path::new(QEMU));
         qemu.args("-no-user-config -nodefaults -display none -accel tcg -m 16392K".split(' '))
@@ -70,14 +70,14 @@ impl Bare {
     }
 }
 
-impl Drop for Bare {
+impl Drop for PlainQemu {
     fn drop(&mut self) {
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
 /// Calls `start`, and returns the milliseconds until the guest has booted and `start`'s result.
-async fn boot<T>(
+async fn time_boot<T>(
     disk: &Path,
     start: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(f64, T)> {
@@ -88,7 +88,7 @@ async fn boot<T>(
     let started_at = Instant::now();
     let guest = start()?;
     while counter == [0; 2] {
-        ensure!(started_at.elapsed() < PATIENCE, "the guest did not boot");
+        ensure!(started_at.elapsed() < TIMEOUT, "the guest did not boot");
         tokio::time::sleep(Duration::from_millis(1)).await;
         file.read_exact_at(&mut counter, 512)?;
     }
@@ -99,25 +99,25 @@ pub(crate) struct Monitor(BufReader<UnixStream>);
 
 impl Monitor {
     pub(crate) async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
-        let mut monitor = Self(BufReader::new(timeout(PATIENCE, listener.accept()).await??.0));
-        monitor.until(|message| message.get("QMP").is_some()).await?;
-        monitor.tell("qmp_capabilities", json!({})).await?;
-        monitor.until(|message| message.get("return").is_some()).await?;
+        let mut monitor = Self(BufReader::new(timeout(TIMEOUT, listener.accept()).await??.0));
+        monitor.wait_for(|message| message.get("QMP").is_some()).await?;
+        monitor.send("qmp_capabilities", json!({})).await?;
+        monitor.wait_for(|message| message.get("return").is_some()).await?;
         Ok(monitor)
     }
 
-    pub(crate) async fn tell(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
+    pub(crate) async fn send(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
         let line = format!("{}\n", json!({ "execute": command, "arguments": arguments }));
         Ok(self.0.write_all(line.as_bytes()).await?)
     }
 
-    pub(crate) async fn until(
+    pub(crate) async fn wait_for(
         &mut self,
         is_wanted: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<Value> {
         loop {
             let mut line = String::new();
-            timeout(PATIENCE, self.0.read_line(&mut line)).await??;
+            timeout(TIMEOUT, self.0.read_line(&mut line)).await??;
             let message: Value = serde_json::from_str(&line).context("QEMU has ended")?;
             if is_wanted(&message) {
                 return Ok(message);
@@ -126,67 +126,78 @@ impl Monitor {
     }
 
     /// Waits for the QMP event `name` and returns its timestamp in milliseconds.
-    async fn event(&mut self, name: &str) -> anyhow::Result<f64> {
-        let message = self.until(|message| message["event"] == name).await?;
+    async fn wait_for_event(&mut self, name: &str) -> anyhow::Result<f64> {
+        let message = self.wait_for(|message| message["event"] == name).await?;
         let part = |unit: &str| message["timestamp"][unit].as_f64().context("no time in an event");
         Ok(part("seconds")? * 1e3 + part("microseconds")? / 1e3)
     }
 }
 
-async fn starts(cluster: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+async fn measure_start(
+    cluster: &GuestCluster,
+    disks: [&Path; 2],
+    n_passes: usize,
+) -> anyhow::Result<Figure> {
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     // The first start includes the daemon's probe of QEMU.
     for _ in 0..=n_passes {
-        ours.push(boot(disks[0], || cluster.run("instance startup web")).await?.0);
+        ours.push(time_boot(disks[0], || cluster.run("instance startup web")).await?.0);
         cluster.run("instance shutdown --timeout 0 web")?;
-        theirs.push(boot(disks[1], || Bare::start(disks[1], &[])).await?.0);
+        theirs.push(time_boot(disks[1], || PlainQemu::start(disks[1], &[])).await?.0);
     }
-    let figure = Figure::of_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
+    let figure = Figure::from_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
     Ok(figure.budget(Budget::RatioMax(1.25)))
 }
 
-async fn downtimes(cluster: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+async fn measure_downtime(
+    cluster: &GuestCluster,
+    disks: [&Path; 2],
+    n_passes: usize,
+) -> anyhow::Result<Figure> {
     let path = cluster.0.dir().join("monitor");
     let listener = UnixListener::bind(&path)?;
     let monitor = format!("unix:{}", path.display());
     cluster
         .0
         .gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
-    boot(disks[0], || cluster.run("instance startup web")).await?;
+    time_boot(disks[0], || cluster.run("instance startup web")).await?;
     let mut our_source = Monitor::accept(&listener).await?;
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     for number in 0..n_passes {
-        let mut migrate = command(&crate::daemon_rig::gantry()?);
+        let mut migrate = command(&crate::daemon_rig::gantry_binary()?);
         migrate.args(["instance", "migrate", "-f", "-n", cluster.0.name((number + 1) % 2), "web"]);
         let mut job =
-            migrate.arg("--state-dir").arg(cluster.0.state(0)).stdout(Stdio::null()).spawn()?;
+            migrate.arg("--state-dir").arg(cluster.0.state_dir(0)).stdout(Stdio::null()).spawn()?;
         let mut target = Monitor::accept(&listener).await?;
         ensure!(job.wait()?.success(), "the migration failed");
-        ours.push(target.event("RESUME").await? - our_source.event("STOP").await?);
+        ours.push(
+            target.wait_for_event("RESUME").await? - our_source.wait_for_event("STOP").await?,
+        );
         our_source = target;
 
-        let _source = boot(disks[1], || Bare::start(disks[1], &["-qmp", &monitor])).await?;
+        let _source =
+            time_boot(disks[1], || PlainQemu::start(disks[1], &["-qmp", &monitor])).await?;
         let mut source = Monitor::accept(&listener).await?;
         let uri = format!("unix:{}/incoming{number}", cluster.0.dir().display());
-        let _target = Bare::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
+        let _target = PlainQemu::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
         let mut target = Monitor::accept(&listener).await?;
         let limits = json!({ "downtime-limit": 30, "max-bandwidth": 32 << 20 });
-        source.tell("migrate-set-parameters", limits).await?;
-        source.tell("migrate", json!({ "uri": uri })).await?;
-        theirs.push(target.event("RESUME").await? - source.event("STOP").await?);
+        source.send("migrate-set-parameters", limits).await?;
+        source.send("migrate", json!({ "uri": uri })).await?;
+        theirs.push(target.wait_for_event("RESUME").await? - source.wait_for_event("STOP").await?);
     }
     cluster.run("instance shutdown --timeout 0 web")?;
-    let figure = Figure::of_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
+    let figure = Figure::from_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
     Ok(figure.budget(Budget::RatioMax(1.5)))
 }
 
 /// Measures the daemon's memory per guest. Guests stay paused: two cores cannot emulate that many.
-fn memory(cluster: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
+fn measure_memory(cluster: &GuestCluster, n_guests: usize) -> anyhow::Result<Figure> {
     let names: Vec<_> = (0..n_guests).map(|number| format!("idle{number}")).collect();
     for name in &names {
-        cluster.add(name, "-t diskless")?;
+        cluster.add_instance(name, "-t diskless")?;
     }
     let before = cluster.0.resident_kib(0)?;
     for name in &names {
@@ -194,7 +205,7 @@ fn memory(cluster: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
     }
     let kib_per_guest = cluster.0.resident_kib(0)?.saturating_sub(before) as f64 / n_guests as f64;
     let label = format!("daemon's memory for each of {n_guests} guests");
-    Ok(Figure::alone(label, "KiB", kib_per_guest).budget(Budget::Max(20.0)))
+    Ok(Figure::without_peer(label, "KiB", kib_per_guest).budget(Budget::Max(20.0)))
 }
 
 /// Writes an image the size of Debian's cloud image: 1 GiB of data on a 3 GiB disk.
@@ -211,13 +222,13 @@ fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
 
 /// Measures the time to create a guest from an image that its node already has. The command returns
 /// once the guest is running. The budget assumes a file system with reflinks, such as XFS.
-pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
+pub(crate) fn run_from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let cluster = Rig(Voters::start(1).await?);
+        let cluster = GuestCluster(VoterCluster::start(1).await?);
         let [image, copy] = ["cloud.raw", "copy.raw"].map(|name| cluster.0.dir().join(name));
         write_cloud_image(&image)?;
         std::fs::write(
-            cluster.0.state(0).join("image-paths"),
+            cluster.0.state_dir(0).join("image-paths"),
             cluster.0.dir().display().to_string(),
         )?;
         cluster.run(&format!("image add {}", image.display()))?;
@@ -238,30 +249,31 @@ pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
             std::fs::remove_file(&copy)?;
         }
         let figure =
-            Figure::of_passes("guest from an image", "ms", &ours, ("cp and sync", &theirs));
+            Figure::from_passes("guest from an image", "ms", &ours, ("cp and sync", &theirs));
         Ok(vec![figure.budget(Budget::Max(1000.0))])
     })
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !Path::new(QEMU).exists() {
-        return Ok(vec![Figure::alone(
+        return Ok(vec![Figure::without_peer(
             "skipped: the package qemu-system-x86 is missing",
             "-",
             0.0,
         )]);
     }
     block_on(async {
-        let cluster = Rig(Voters::start(3).await?);
-        let ours = cluster.add("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
+        let cluster = GuestCluster(VoterCluster::start(3).await?);
+        let ours =
+            cluster.add_instance("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
         let theirs = cluster.0.dir().join("bare.img");
         std::fs::copy(&ours, &theirs)?;
         let disks = [ours.as_path(), &theirs];
         let n_passes = options.passes(15);
         Ok(vec![
-            starts(&cluster, disks, n_passes).await?,
-            downtimes(&cluster, disks, n_passes).await?,
-            memory(&cluster, options.repeats(N_GUESTS))?,
+            measure_start(&cluster, disks, n_passes).await?,
+            measure_downtime(&cluster, disks, n_passes).await?,
+            measure_memory(&cluster, options.repeats(N_GUESTS))?,
         ])
     })
 }

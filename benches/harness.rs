@@ -30,7 +30,7 @@ impl Options {
 
 /// A named benchmark.
 #[derive(Debug)]
-pub struct Question {
+pub struct Benchmark {
     /// The name that selects the benchmark on the command line.
     pub name: &'static str,
     /// Runs the benchmark and returns its figures.
@@ -54,7 +54,7 @@ pub enum Budget {
 #[derive(Clone, Debug)]
 pub struct Figure {
     /// What was measured.
-    pub what: String,
+    pub label: String,
     /// The unit of both our value and the peer's.
     pub unit: &'static str,
     /// Gantry's value, usually the median over all passes.
@@ -69,12 +69,12 @@ pub struct Figure {
 
 impl Figure {
     /// Creates a figure that has no baseline.
-    pub(crate) fn alone(label: impl Into<String>, unit: &'static str, ours: f64) -> Self {
-        Self { what: label.into(), unit, ours, peer: None, ratio: None, budget: None }
+    pub(crate) fn without_peer(label: impl Into<String>, unit: &'static str, ours: f64) -> Self {
+        Self { label: label.into(), unit, ours, peer: None, ratio: None, budget: None }
     }
 
     /// Creates a figure from paired samples: element `n` of both lists was measured in pass `n`.
-    pub(crate) fn of_passes(
+    pub(crate) fn from_passes(
         label: impl Into<String>,
         unit: &'static str,
         ours: &[f64],
@@ -84,7 +84,7 @@ impl Figure {
         Self {
             peer: Some((peer.0, median(peer.1))),
             ratio: Some(median(&ratios)),
-            ..Self::alone(label, unit, median(ours))
+            ..Self::without_peer(label, unit, median(ours))
         }
     }
 
@@ -104,19 +104,19 @@ impl Figure {
     }
 
     fn cells(&self) -> [String; 6] {
-        let peer = self
-            .peer
-            .map_or("-".into(), |(name, value)| format!("{name}: {} {}", number(value), self.unit));
+        let peer = self.peer.map_or("-".into(), |(name, value)| {
+            format!("{name}: {} {}", format_number(value), self.unit)
+        });
         let budget = match self.budget {
             None => "-".into(),
             Some(Budget::RatioMax(max)) => format!("<= {max}x"),
             Some(Budget::RatioMin(min)) => format!(">= {min}x"),
-            Some(Budget::Max(max)) => format!("<= {} {}", number(max), self.unit),
-            Some(Budget::Min(min)) => format!(">= {} {}", number(min), self.unit),
+            Some(Budget::Max(max)) => format!("<= {} {}", format_number(max), self.unit),
+            Some(Budget::Min(min)) => format!(">= {} {}", format_number(min), self.unit),
         };
         [
-            self.what.clone(),
-            format!("{} {}", number(self.ours), self.unit),
+            self.label.clone(),
+            format!("{} {}", format_number(self.ours), self.unit),
             peer,
             self.ratio.map_or("-".into(), |ratio| format!("{ratio:.2}x")),
             budget,
@@ -128,9 +128,9 @@ impl Figure {
         ]
     }
 
-    fn json(&self) -> Value {
+    fn to_json(&self) -> Value {
         json!({
-            "what": self.what,
+            "what": self.label,
             "unit": self.unit,
             "ours": self.ours,
             "peer": self.peer.map(|(name, value)| json!({ "name": name, "value": value })),
@@ -140,7 +140,7 @@ impl Figure {
     }
 }
 
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
         middle if middle >= 10.0 => format!("{value:.1}"),
@@ -151,7 +151,7 @@ fn number(value: f64) -> String {
 /// All figures of a run, and the load average before and after it.
 #[derive(Debug)]
 pub struct Report {
-    answers: Vec<(&'static str, Vec<Figure>)>,
+    results: Vec<(&'static str, Vec<Figure>)>,
     load: Vec<String>,
 }
 
@@ -161,12 +161,12 @@ impl Report {
     /// # Errors
     /// Fails if `/proc/loadavg` cannot be read.
     pub fn begin() -> anyhow::Result<Self> {
-        Ok(Self { answers: Vec::new(), load: vec![load()?] })
+        Ok(Self { results: Vec::new(), load: vec![read_load_average()?] })
     }
 
     /// Adds the figures of one benchmark.
     pub fn add(&mut self, benchmark: &'static str, figures: Vec<Figure>) {
-        self.answers.push((benchmark, figures));
+        self.results.push((benchmark, figures));
     }
 
     /// Records the load average after the last benchmark.
@@ -174,13 +174,13 @@ impl Report {
     /// # Errors
     /// Fails if `/proc/loadavg` cannot be read.
     pub fn end(&mut self) -> anyhow::Result<()> {
-        self.load.push(load()?);
+        self.load.push(read_load_average()?);
         Ok(())
     }
 
     /// Formats the figures of one benchmark as a Markdown table.
     #[must_use]
-    pub fn table(benchmark: &str, figures: &[Figure]) -> String {
+    pub fn format_table(benchmark: &str, figures: &[Figure]) -> String {
         let header = [benchmark, "figure", "peer", "ratio", "budget", "met"].map(str::to_owned);
         let rows: Vec<[String; 6]> =
             std::iter::once(header).chain(figures.iter().map(Figure::cells)).collect();
@@ -201,23 +201,25 @@ impl Report {
 
     /// Formats the load average before and after the run.
     #[must_use]
-    pub fn machine(&self) -> String {
+    pub fn format_load(&self) -> String {
         format!("load before and after: {}", self.load.join("; "))
     }
 
     /// Returns the whole report as JSON.
     #[must_use]
-    pub fn json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let results: serde_json::Map<String, Value> = self
-            .answers
+            .results
             .iter()
-            .map(|(name, figures)| ((*name).to_owned(), figures.iter().map(Figure::json).collect()))
+            .map(|(name, figures)| {
+                ((*name).to_owned(), figures.iter().map(Figure::to_json).collect())
+            })
             .collect();
         json!({ "load": self.load, "questions": results })
     }
 }
 
-fn load() -> anyhow::Result<String> {
+fn read_load_average() -> anyhow::Result<String> {
     let text = read(Path::new("/proc/loadavg"))?;
     Ok(text.split_whitespace().take(3).collect::<Vec<_>>().join(" "))
 }
@@ -240,14 +242,14 @@ pub(crate) fn median(values: &[f64]) -> f64 {
 }
 
 /// Runs `work`, which performs `n` operations, and returns the nanoseconds per operation.
-pub(crate) async fn ns_each(n: usize, work: impl Future<Output = ()>) -> f64 {
+pub(crate) async fn time_per_op_ns(n: usize, work: impl Future<Output = ()>) -> f64 {
     let start = Instant::now();
     work.await;
     start.elapsed().as_nanos() as f64 / n as f64
 }
 
 /// Runs `work` and returns the elapsed microseconds and its result.
-pub(crate) fn us_of<T>(work: impl FnOnce() -> T) -> (f64, T) {
+pub(crate) fn time_us<T>(work: impl FnOnce() -> T) -> (f64, T) {
     let start = Instant::now();
     let result = work();
     (start.elapsed().as_nanos() as f64 / 1e3, result)
@@ -261,7 +263,7 @@ mod tests {
     fn a_ratio_is_the_median_of_ratios_within_passes() {
         // The second pass ran ten times slower on both sides, which must not affect the ratio.
         let figure =
-            Figure::of_passes("x", "ns", &[20.0, 200.0, 22.0], ("peer", &[10.0, 100.0, 11.0]));
+            Figure::from_passes("x", "ns", &[20.0, 200.0, 22.0], ("peer", &[10.0, 100.0, 11.0]));
         assert_eq!(figure.ratio, Some(2.0));
         assert_eq!(figure.clone().budget(Budget::RatioMax(2.0)).is_met(), Some(true));
         assert_eq!(figure.clone().budget(Budget::RatioMax(1.9)).is_met(), Some(false));

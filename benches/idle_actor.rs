@@ -9,13 +9,13 @@ use gantry_runtime::{Actor, Platform, Protocol, SpawnOptions, System, SystemConf
 use gantry_wire::{ActorPath, BootId, NodeId};
 use uuid::Uuid;
 
-use crate::child::{Served, resident_kib, tell_parent};
+use crate::child::{PeerProcess, print_to_parent, resident_kib};
 use crate::harness::{Budget, Figure, Options};
 
 const N_ACTORS: usize = 100_000;
 
 /// Actors spawned between two yields. Small, so that the queue of pending spawns is not measured.
-const AT_ONCE: usize = 100;
+const SPAWN_BATCH: usize = 100;
 
 const OURS: &str = "ours";
 const ACTIX: &str = "actix";
@@ -26,17 +26,21 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let mut bytes = [const { Vec::new() }; 3];
     for _ in 0..options.passes(3) {
         for (samples, kind) in bytes.iter_mut().zip([OURS, ACTIX, RAW]) {
-            let child = Served::start(&["idle", kind, &n.to_string()])?;
-            samples
-                .push(child.line.parse::<f64>().with_context(|| format!("told: {}", child.line))?);
+            let child = PeerProcess::start(&["idle", kind, &n.to_string()])?;
+            samples.push(
+                child
+                    .first_line
+                    .parse::<f64>()
+                    .with_context(|| format!("told: {}", child.first_line))?,
+            );
         }
     }
     let [ours, actix, raw] = bytes;
     let label = format!("idle actor, of {n}");
     Ok(vec![
-        Figure::of_passes(&label, "bytes", &ours, ("plain actix", &actix))
+        Figure::from_passes(&label, "bytes", &ours, ("plain actix", &actix))
             .budget(Budget::Max(1536.0)),
-        Figure::of_passes(&label, "bytes", &ours, ("raw tokio task and mpsc", &raw)),
+        Figure::from_passes(&label, "bytes", &ours, ("raw tokio task and mpsc", &raw)),
     ])
 }
 
@@ -60,10 +64,10 @@ pub(crate) fn serve(kind: &str, n: usize) -> anyhow::Result<()> {
     let kind = kind.to_owned();
     let kib = simulate(async move {
         match kind.as_str() {
-            OURS => ours(n).await,
+            OURS => measure_ours(n).await,
             ACTIX => {
                 let mut addrs = Vec::with_capacity(n);
-                grown(n, |_| {
+                measure_growth_kib(n, |_| {
                     addrs.push(actix::Actor::start(PlainIdle));
                     Ok(())
                 })
@@ -71,7 +75,7 @@ pub(crate) fn serve(kind: &str, n: usize) -> anyhow::Result<()> {
             }
             RAW => {
                 let mut senders = Vec::with_capacity(n);
-                grown(n, |_| {
+                measure_growth_kib(n, |_| {
                     let (sender, mut queue) = tokio::sync::mpsc::unbounded_channel::<()>();
                     tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
                     senders.push(sender);
@@ -82,14 +86,14 @@ pub(crate) fn serve(kind: &str, n: usize) -> anyhow::Result<()> {
             other => bail!("nobody is called {other:?}"),
         }
     })?;
-    tell_parent(&format!("{}", kib * 1024 / n as u64))
+    print_to_parent(&format!("{}", kib * 1024 / n as u64))
 }
 
-async fn ours(n: usize) -> anyhow::Result<u64> {
+async fn measure_ours(n: usize) -> anyhow::Result<u64> {
     let id = Uuid::from_u128(1);
     let config = SystemConfig { node: NodeId(id), boot: BootId(id) };
     let system = System::new(Platform::simulated(1), config);
-    let kib = grown(n, |number| {
+    let kib = measure_growth_kib(n, |number| {
         let path = ActorPath::new(&format!("/idle/{number}"))?;
         drop(system.spawn(path, SpawnOptions::default(), || Idle)?);
         Ok(())
@@ -103,14 +107,14 @@ async fn ours(n: usize) -> anyhow::Result<u64> {
 }
 
 /// Calls `spawn` `n` times and returns the growth of resident memory in KiB.
-async fn grown(
+async fn measure_growth_kib(
     n: usize,
     mut spawn: impl FnMut(usize) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     let before = resident_kib(std::process::id())?;
     for number in 0..n {
         spawn(number)?;
-        if number % AT_ONCE == 0 {
+        if number % SPAWN_BATCH == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

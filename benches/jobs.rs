@@ -3,38 +3,38 @@
 //! It uses a real daemon on a real disk. Each job is made durable when it is submitted, when it
 //! starts and when it ends. The job itself waits for one millisecond.
 
-use crate::daemon_rig::{Rig, block_on, no_op};
+use crate::daemon_rig::{DaemonFixture, block_on, no_op};
 use crate::fsync_floor::FsyncFloor;
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
-const ONE_BY_ONE: usize = 200;
+const N_SEQUENTIAL_JOBS: usize = 200;
 /// Jobs and appends alternate in groups of this size.
-const GROUP: usize = 10;
-const AT_ONCE: usize = 1_000;
+const GROUP_SIZE: usize = 10;
+const BATCH_SIZE: usize = 1_000;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let daemon = Rig::start().await?;
-        let mut figures = one_by_one(&daemon, options.repeats(ONE_BY_ONE)).await?;
-        figures.extend(at_once(&daemon, options).await?);
+        let daemon = DaemonFixture::start().await?;
+        let mut figures = measure_latency(&daemon, options.repeats(N_SEQUENTIAL_JOBS)).await?;
+        figures.extend(measure_throughput(&daemon, options).await?);
         Ok(figures)
     })
 }
 
-async fn one_by_one(daemon: &Rig, n: usize) -> anyhow::Result<Vec<Figure>> {
+async fn measure_latency(daemon: &DaemonFixture, n: usize) -> anyhow::Result<Vec<Figure>> {
     let mut floor = FsyncFloor::start(daemon.dir())?;
     daemon.one_job_ms(no_op()).await?;
     let mut jobs = Vec::new();
     let mut job_groups = Vec::new();
     let mut floor_groups = Vec::new();
     let mut all_appends = Vec::new();
-    for _ in 0..n.div_ceil(GROUP) {
-        let mut appends = Vec::with_capacity(GROUP);
-        for _ in 0..GROUP {
+    for _ in 0..n.div_ceil(GROUP_SIZE) {
+        let mut appends = Vec::with_capacity(GROUP_SIZE);
+        for _ in 0..GROUP_SIZE {
             appends.push(floor.append_ms()?);
         }
-        let mut latencies = Vec::with_capacity(GROUP);
-        for _ in 0..GROUP {
+        let mut latencies = Vec::with_capacity(GROUP_SIZE);
+        for _ in 0..GROUP_SIZE {
             latencies.push(daemon.one_job_ms(no_op()).await?);
         }
         floor_groups.push(median(&appends));
@@ -47,17 +47,25 @@ async fn one_by_one(daemon: &Rig, n: usize) -> anyhow::Result<Vec<Figure>> {
     Ok(vec![
         Figure {
             ours: median(&jobs),
-            ..Figure::of_passes(format!("{label}, p50 of {}", jobs.len()), "ms", &job_groups, floor)
+            ..Figure::from_passes(
+                format!("{label}, p50 of {}", jobs.len()),
+                "ms",
+                &job_groups,
+                floor,
+            )
         }
         .budget(Budget::Max(10.0)),
-        Figure::alone(format!("{label}, p99"), "ms", percentile(&jobs, 99)),
+        Figure::without_peer(format!("{label}, p99"), "ms", percentile(&jobs, 99)),
         // Each job waits for several appends, so the disk's tail latency explains the jobs'.
-        Figure::alone("append and fdatasync, p99", "ms", percentile(&all_appends, 99)),
+        Figure::without_peer("append and fdatasync, p99", "ms", percentile(&all_appends, 99)),
     ])
 }
 
-async fn at_once(daemon: &Rig, options: &Options) -> anyhow::Result<Vec<Figure>> {
-    let n = options.repeats(AT_ONCE);
+async fn measure_throughput(
+    daemon: &DaemonFixture,
+    options: &Options,
+) -> anyhow::Result<Vec<Figure>> {
+    let n = options.repeats(BATCH_SIZE);
     let mut rates = Vec::new();
     let mut cpu = Vec::new();
     for _ in 0..options.passes(5) {
@@ -67,8 +75,8 @@ async fn at_once(daemon: &Rig, options: &Options) -> anyhow::Result<Vec<Figure>>
         cpu.push((daemon.daemon_cpu_us()? - before) / n as f64);
     }
     Ok(vec![
-        Figure::alone(format!("no-op jobs, {n} in a batch"), "jobs/s", median(&rates))
+        Figure::without_peer(format!("no-op jobs, {n} in a batch"), "jobs/s", median(&rates))
             .budget(Budget::Min(1_000.0)),
-        Figure::alone("CPU of the daemon for each of them", "us", median(&cpu)),
+        Figure::without_peer("CPU of the daemon for each of them", "us", median(&cpu)),
     ])
 }

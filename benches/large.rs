@@ -6,14 +6,14 @@
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::BackendOverrides;
 
-use crate::daemon_rig::{Rig, block_on, instance_name, no_op, start, stop};
+use crate::daemon_rig::{DaemonFixture, block_on, instance_name, no_op, shutdown_op, startup_op};
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;
 /// Instances added per request. All of them at once would overflow the job queue.
 const BATCH: usize = 1_000;
 /// Rounds of configuration changes per pass.
-const GROUP: usize = 5;
+const ROUNDS_PER_PASS: usize = 5;
 const CPU_MS_MAX: f64 = 200.0;
 const DEFAULT_CHANGE_MS_MAX: f64 = 20.0;
 /// The allowed slowdown. As in `config_write`, it matches the noise between two identical runs.
@@ -21,8 +21,8 @@ const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let empty = Rig::start().await?;
-        let large = Rig::start().await?;
+        let empty = DaemonFixture::start().await?;
+        let large = DaemonFixture::start().await?;
         // The write benchmark needs one instance to change.
         empty.add_instances(0, 1).await?;
         let n = options.repeats(INSTANCES);
@@ -34,17 +34,17 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         }
         let rate = |which: &str, batch_rate: Option<&f64>| {
             let rate = batch_rate.copied().unwrap_or_default();
-            Figure::alone(format!("instance add, {which} {BATCH} of {n}"), "jobs/s", rate)
+            Figure::without_peer(format!("instance add, {which} {BATCH} of {n}"), "jobs/s", rate)
         };
         let mut figures = vec![
             rate("first", batch_rates.first()),
             rate("last", batch_rates.last()),
-            Figure::alone(format!("daemon RssAnon at {n}"), "MiB", large.resident_mib()?),
+            Figure::without_peer(format!("daemon RssAnon at {n}"), "MiB", large.resident_mib()?),
         ];
-        figures.extend(writes(&empty, &large, options, n).await?);
-        figures.push(default_change(&large, options, n).await?);
-        figures.extend(looks(&empty, &large, options, n)?);
-        figures.push(Figure::alone(
+        figures.extend(measure_writes(&empty, &large, options, n).await?);
+        figures.push(measure_default_change(&large, options, n).await?);
+        figures.extend(measure_reads(&empty, &large, options, n)?);
+        figures.push(Figure::without_peer(
             format!("daemon RssAnon at {n}, after the lists"),
             "MiB",
             large.resident_mib()?,
@@ -53,9 +53,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-async fn writes(
-    empty: &Rig,
-    large: &Rig,
+async fn measure_writes(
+    empty: &DaemonFixture,
+    large: &DaemonFixture,
     options: &Options,
     n: usize,
 ) -> anyhow::Result<Vec<Figure>> {
@@ -67,9 +67,9 @@ async fn writes(
         for ((daemon, medians), samples) in daemons {
             let mut changes = Vec::new();
             let mut no_ops = Vec::new();
-            for _ in 0..GROUP {
-                changes.push(daemon.one_job_ms(stop(0)?).await?);
-                changes.push(daemon.one_job_ms(start(0)?).await?);
+            for _ in 0..ROUNDS_PER_PASS {
+                changes.push(daemon.one_job_ms(shutdown_op(0)?).await?);
+                changes.push(daemon.one_job_ms(startup_op(0)?).await?);
                 no_ops.push(daemon.one_job_ms(no_op()).await?);
             }
             medians[0].push(median(&changes));
@@ -80,31 +80,41 @@ async fn writes(
     let [empty_medians, large_medians] = &medians;
     let figure = |index: usize, label: String| {
         let peer = ("with 1 instance", empty_medians[index].as_slice());
-        Figure::of_passes(label, "ms", &large_medians[index], peer)
+        Figure::from_passes(label, "ms", &large_medians[index], peer)
             .budget(Budget::RatioMax(GROWTH_MAX))
     };
     let [empty_p99, large_p99] = change_samples.map(|changes| percentile(&changes, 99));
     Ok(vec![
         figure(0, format!("configuration change at {n}, p50")),
-        Figure::alone(format!("configuration change at {n}, p99"), "ms", large_p99),
-        Figure::alone("configuration change at 1, p99", "ms", empty_p99),
+        Figure::without_peer(format!("configuration change at {n}, p99"), "ms", large_p99),
+        Figure::without_peer("configuration change at 1, p99", "ms", empty_p99),
         figure(1, format!("no-op job at {n}, p50")),
     ])
 }
 
 /// Measures changing a cluster default, which rechecks every instance against the instance policy.
-async fn default_change(large: &Rig, options: &Options, n: usize) -> anyhow::Result<Figure> {
+async fn measure_default_change(
+    large: &DaemonFixture,
+    options: &Options,
+    n: usize,
+) -> anyhow::Result<Figure> {
     let mut times = Vec::new();
     for vcpus in [2, 1].into_iter().cycle().take(options.passes(20)) {
         let beparams = Some(BackendOverrides { vcpus: Some(vcpus), ..Default::default() });
         let op = ClusterSetParams { beparams, ..ClusterSetParams::default() };
         times.push(large.one_job_ms(op.into()).await?);
     }
-    let figure = Figure::alone(format!("change of a default at {n}, p50"), "ms", median(&times));
+    let figure =
+        Figure::without_peer(format!("change of a default at {n}, p50"), "ms", median(&times));
     Ok(figure.budget(Budget::Max(DEFAULT_CHANGE_MS_MAX)))
 }
 
-fn looks(empty: &Rig, large: &Rig, options: &Options, n: usize) -> anyhow::Result<Vec<Figure>> {
+fn measure_reads(
+    empty: &DaemonFixture,
+    large: &DaemonFixture,
+    options: &Options,
+    n: usize,
+) -> anyhow::Result<Vec<Figure>> {
     let instance = instance_name(n / 2)?.to_string();
     let commands = [
         vec!["instance", "list"],
@@ -121,18 +131,18 @@ fn looks(empty: &Rig, large: &Rig, options: &Options, n: usize) -> anyhow::Resul
         for _ in 0..options.passes(7) {
             // The small cluster has no such instance.
             let empty_args = if args.contains(&instance.as_str()) { &args[..2] } else { args };
-            theirs.push(empty.cost_of(empty_args)?.cpu_ms);
-            let cost = large.cost_of(args)?;
+            theirs.push(empty.measure_command(empty_args)?.cpu_ms);
+            let cost = large.measure_command(args)?;
             ours.push(cost.cpu_ms);
             wall.push(cost.wall_ms);
         }
         let label = format!("{} at {n}", args.join(" "));
         let peer = ("with 1 instance", theirs.as_slice());
         figures.push(
-            Figure::of_passes(format!("{label}, CPU"), "ms", &ours, peer)
+            Figure::from_passes(format!("{label}, CPU"), "ms", &ours, peer)
                 .budget(Budget::Max(CPU_MS_MAX)),
         );
-        figures.push(Figure::alone(format!("{label}, wall"), "ms", median(&wall)));
+        figures.push(Figure::without_peer(format!("{label}, wall"), "ms", median(&wall)));
     }
     Ok(figures)
 }

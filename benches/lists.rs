@@ -1,6 +1,6 @@
 //! Measures the cost of read-only commands and the memory of the daemon that answers them.
 
-use crate::daemon_rig::{Cost, Rig, block_on, instance_name};
+use crate::daemon_rig::{Cost, DaemonFixture, block_on, instance_name};
 use crate::harness::{Budget, Figure, Options, median};
 
 const INSTANCES: usize = 1_000;
@@ -8,29 +8,33 @@ const CPU_MS_MAX: f64 = 20.0;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let daemon = Rig::start().await?;
-        let mut figures = vec![resident(&daemon, "idle")?];
-        figures.extend(looks(&daemon, options, 0)?);
+        let daemon = DaemonFixture::start().await?;
+        let mut figures = vec![measure_memory(&daemon, "idle")?];
+        figures.extend(measure_reads(&daemon, options, 0)?);
         let n = options.repeats(INSTANCES);
         let ms = daemon.add_instances(0, n).await?;
-        figures.push(Figure::alone(
+        figures.push(Figure::without_peer(
             format!("instance add, {n} in a batch"),
             "jobs/s",
             n as f64 * 1e3 / ms,
         ));
-        figures.push(resident(&daemon, &format!("with {n} instances"))?);
-        figures.extend(looks(&daemon, options, n)?);
-        figures.push(resident(&daemon, &format!("with {n} instances, after the lists"))?);
+        figures.push(measure_memory(&daemon, &format!("with {n} instances"))?);
+        figures.extend(measure_reads(&daemon, options, n)?);
+        figures.push(measure_memory(&daemon, &format!("with {n} instances, after the lists"))?);
         Ok(figures)
     })
 }
 
-fn resident(daemon: &Rig, when: &str) -> anyhow::Result<Figure> {
+fn measure_memory(daemon: &DaemonFixture, when: &str) -> anyhow::Result<Figure> {
     let mib = daemon.resident_mib()?;
-    Ok(Figure::alone(format!("daemon RssAnon, {when}"), "MiB", mib))
+    Ok(Figure::without_peer(format!("daemon RssAnon, {when}"), "MiB", mib))
 }
 
-fn looks(daemon: &Rig, options: &Options, n_instances: usize) -> anyhow::Result<Vec<Figure>> {
+fn measure_reads(
+    daemon: &DaemonFixture,
+    options: &Options,
+    n_instances: usize,
+) -> anyhow::Result<Vec<Figure>> {
     let instance = instance_name(n_instances / 2)?.to_string();
     let mut commands = vec![vec!["instance", "list"], vec!["job", "list"], vec!["node", "list"]];
     if n_instances > 0 {
@@ -39,9 +43,9 @@ fn looks(daemon: &Rig, options: &Options, n_instances: usize) -> anyhow::Result<
     let mut floors: Vec<Cost> = Vec::new();
     let mut costs = vec![Vec::<Cost>::new(); commands.len()];
     for _ in 0..options.passes(15) {
-        floors.push(daemon.cost_of(&["--version"])?);
+        floors.push(daemon.measure_command(&["--version"])?);
         for (args, costs) in commands.iter().zip(&mut costs) {
-            costs.push(daemon.cost_of(args)?);
+            costs.push(daemon.measure_command(args)?);
         }
     }
     let cpu = |costs: &[Cost]| costs.iter().map(|cost| cost.cpu_ms).collect::<Vec<_>>();
@@ -50,11 +54,11 @@ fn looks(daemon: &Rig, options: &Options, n_instances: usize) -> anyhow::Result<
     for (args, costs) in commands.iter().zip(&costs) {
         let label = format!("{} {} at {n_instances}", args[0], args[1]);
         figures.push(
-            Figure::of_passes(format!("{label}, CPU"), "ms", &cpu(costs), ("--version", &floor))
+            Figure::from_passes(format!("{label}, CPU"), "ms", &cpu(costs), ("--version", &floor))
                 .budget(Budget::Max(CPU_MS_MAX)),
         );
         let wall: Vec<f64> = costs.iter().map(|cost| cost.wall_ms).collect();
-        figures.push(Figure::alone(format!("{label}, wall"), "ms", median(&wall)));
+        figures.push(Figure::without_peer(format!("{label}, wall"), "ms", median(&wall)));
     }
     Ok(figures)
 }

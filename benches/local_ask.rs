@@ -1,7 +1,7 @@
 //! Measures the cost of an `ask` to an actor on the same thread.
 
-use crate::harness::{Budget, Figure, Options, ns_each};
-use crate::local_rig::{Add, PATIENCE, PlainAdd, Receivers, on_one_thread};
+use crate::harness::{Budget, Figure, Options, time_per_op_ns};
+use crate::local_rig::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
 
 /// Short enough that a pass is rarely interrupted.
 const ASKS: usize = 5_000;
@@ -12,7 +12,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let [ours, actix, raw] = on_one_thread(move |receivers| async move {
         let mut samples = [const { Vec::new() }; 3];
         for _ in 0..n_passes {
-            for (series, ns) in samples.iter_mut().zip(pass(&receivers, n).await) {
+            for (series, ns) in samples.iter_mut().zip(run_pass(&receivers, n).await) {
                 series.push(ns);
             }
         }
@@ -20,24 +20,24 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })?;
     let label = "ask one by one, same thread";
     Ok(vec![
-        Figure::of_passes(label, "ns", &ours, ("plain actix", &actix))
+        Figure::from_passes(label, "ns", &ours, ("plain actix", &actix))
             .budget(Budget::RatioMax(1.3)),
-        Figure::of_passes(label, "ns", &ours, ("raw tokio mpsc+oneshot", &raw)),
+        Figure::from_passes(label, "ns", &ours, ("raw tokio mpsc+oneshot", &raw)),
     ])
 }
 
-async fn pass(receivers: &Receivers, n: usize) -> [f64; 3] {
-    let ours = ns_each(n, async {
+async fn run_pass(receivers: &Receivers, n: usize) -> [f64; 3] {
+    let ours = time_per_op_ns(n, async {
         for _ in 0..n {
-            receivers.ours.ask(Add(1), PATIENCE).await.expect("the actor is running");
+            receivers.ours.ask(Add(1), ASK_TIMEOUT).await.expect("the actor is running");
         }
     });
-    let actix = ns_each(n, async {
+    let actix = time_per_op_ns(n, async {
         for _ in 0..n {
             receivers.actix.send(PlainAdd(1)).await.expect("the actor is running");
         }
     });
-    let raw = ns_each(n, async {
+    let raw = time_per_op_ns(n, async {
         for _ in 0..n {
             let (reply, sum) = tokio::sync::oneshot::channel();
             receivers.raw.send((1, Some(reply))).expect("the task is running");

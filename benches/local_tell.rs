@@ -1,7 +1,7 @@
 //! Measures the cost of a `tell` to an actor on the same thread.
 
-use crate::harness::{Budget, Figure, Options, ns_each};
-use crate::local_rig::{Add, PATIENCE, PlainAdd, Receivers, on_one_thread};
+use crate::harness::{Budget, Figure, Options, time_per_op_ns};
+use crate::local_rig::{ASK_TIMEOUT, Add, PlainAdd, Receivers, on_one_thread};
 
 /// Short enough that a pass is rarely interrupted.
 const TELLS: usize = 20_000;
@@ -12,34 +12,34 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let [ours, actix, raw] = on_one_thread(move |receivers| async move {
         let mut samples = [const { Vec::new() }; 3];
         for _ in 0..n_passes {
-            for (series, ns) in samples.iter_mut().zip(pass(&receivers, n).await) {
+            for (series, ns) in samples.iter_mut().zip(run_pass(&receivers, n).await) {
                 series.push(ns);
             }
         }
         samples
     })?;
     Ok(vec![
-        Figure::of_passes("tell, same thread", "ns", &ours, ("plain actix", &actix))
+        Figure::from_passes("tell, same thread", "ns", &ours, ("plain actix", &actix))
             .budget(Budget::RatioMax(1.3)),
-        Figure::of_passes("tell, same thread", "ns", &ours, ("raw tokio mpsc", &raw)),
+        Figure::from_passes("tell, same thread", "ns", &ours, ("raw tokio mpsc", &raw)),
     ])
 }
 
 /// Each measurement ends with an `ask`, which ensures that all messages have been handled.
-async fn pass(receivers: &Receivers, n: usize) -> [f64; 3] {
-    let ours = ns_each(n, async {
+async fn run_pass(receivers: &Receivers, n: usize) -> [f64; 3] {
+    let ours = time_per_op_ns(n, async {
         for _ in 0..n {
             receivers.ours.tell(Add(1)).expect("the queue is unbounded");
         }
-        receivers.ours.ask(Add(0), PATIENCE).await.expect("the actor is running");
+        receivers.ours.ask(Add(0), ASK_TIMEOUT).await.expect("the actor is running");
     });
-    let actix = ns_each(n, async {
+    let actix = time_per_op_ns(n, async {
         for _ in 0..n {
             receivers.actix.do_send(PlainAdd(1));
         }
         receivers.actix.send(PlainAdd(0)).await.expect("the actor is running");
     });
-    let raw = ns_each(n, async {
+    let raw = time_per_op_ns(n, async {
         for _ in 0..n {
             receivers.raw.send((1, None)).expect("the task is running");
         }

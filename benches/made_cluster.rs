@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use fastrand::Rng;
 
 /// The node types: memory in MiB, disk space in MiB and number of CPUs.
-const NODES: [(u64, u64, u64); 3] =
+const NODE_TYPES: [(u64, u64, u64); 3] =
     [(65_536, 2_000_000, 16), (131_072, 4_000_000, 32), (131_072, 2_000_000, 24)];
 
 struct Node {
@@ -15,10 +15,10 @@ struct Node {
 }
 
 /// Generates one node group with unevenly placed instances: the first nodes are the fullest.
-pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> String {
+pub(crate) fn generate_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> String {
     let mut rng = Rng::with_seed(seed);
     let node = |index: usize| {
-        let kind = NODES[index % NODES.len()];
+        let kind = NODE_TYPES[index % NODE_TYPES.len()];
         Node { kind, free_memory_mib: kind.0 - 1024, free_disk_mib: kind.1 }
     };
     let mut nodes: Vec<Node> = (0..n_nodes).map(node).collect();

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use gantry_benches::{Options, QUESTIONS, Question, Report, serve};
+use gantry_benches::{BENCHMARKS, Benchmark, Options, Report, serve};
 
 /// The first argument with which the harness runs itself as a child process.
 const SERVE: &str = "serve";
 
-struct Wanted {
-    questions: Vec<&'static Question>,
+struct Invocation {
+    benchmarks: Vec<&'static Benchmark>,
     options: Options,
     json: bool,
 }
@@ -32,8 +32,9 @@ fn fail(error: &anyhow::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn parse(args: &[String]) -> anyhow::Result<Wanted> {
-    let mut invocation = Wanted { questions: Vec::new(), options: Options::default(), json: false };
+fn parse(args: &[String]) -> anyhow::Result<Invocation> {
+    let mut invocation =
+        Invocation { benchmarks: Vec::new(), options: Options::default(), json: false };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -49,31 +50,31 @@ fn parse(args: &[String]) -> anyhow::Result<Wanted> {
             }
             name => {
                 let known =
-                    || QUESTIONS.iter().map(|known| known.name).collect::<Vec<_>>().join(", ");
-                let benchmark = QUESTIONS.iter().find(|benchmark| benchmark.name == name);
+                    || BENCHMARKS.iter().map(|known| known.name).collect::<Vec<_>>().join(", ");
+                let benchmark = BENCHMARKS.iter().find(|benchmark| benchmark.name == name);
                 let unknown = || format!("no question {name:?}; there are: {}", known());
-                invocation.questions.push(benchmark.with_context(unknown)?);
+                invocation.benchmarks.push(benchmark.with_context(unknown)?);
             }
         }
     }
-    if invocation.questions.is_empty() {
-        invocation.questions = QUESTIONS.iter().collect();
+    if invocation.benchmarks.is_empty() {
+        invocation.benchmarks = BENCHMARKS.iter().collect();
     }
     Ok(invocation)
 }
 
 /// Runs every selected benchmark, even after one fails. Returns the first error.
 #[expect(clippy::print_stdout, reason = "the report goes to stdout")]
-fn measure(invocation: &Wanted) -> anyhow::Result<()> {
+fn measure(invocation: &Invocation) -> anyhow::Result<()> {
     let mut outcome = Ok(());
     let mut report = Report::begin()?;
-    for benchmark in &invocation.questions {
+    for benchmark in &invocation.benchmarks {
         let result = (benchmark.run)(&invocation.options)
             .with_context(|| format!("question {}", benchmark.name));
         match result {
             Ok(figures) => {
                 if !invocation.json {
-                    print!("{}", Report::table(benchmark.name, &figures));
+                    print!("{}", Report::format_table(benchmark.name, &figures));
                 }
                 report.add(benchmark.name, figures);
             }
@@ -85,9 +86,9 @@ fn measure(invocation: &Wanted) -> anyhow::Result<()> {
     }
     report.end()?;
     if invocation.json {
-        println!("{}", report.json())
+        println!("{}", report.to_json())
     } else {
-        println!("{}", report.machine())
+        println!("{}", report.format_load())
     }
     outcome.context("not every question was answered")
 }

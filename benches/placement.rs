@@ -11,9 +11,9 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::child::{children_cpu_us, command};
-use crate::daemon_rig::gantry;
+use crate::daemon_rig::gantry_binary;
 use crate::harness::{Budget, Figure, Options};
-use crate::made_cluster::made_cluster;
+use crate::made_cluster::generate_cluster;
 
 const HBAL: &str = "/usr/bin/hbal";
 const HSPACE: &str = "/usr/bin/hspace";
@@ -56,24 +56,25 @@ fn run_program(program: &Path, args: &[&str]) -> anyhow::Result<Run> {
 }
 
 /// A directory for cluster files, and the `gantry` binary that reads them.
-struct Bench {
+struct Fixture {
     dir: TempDir,
     binary: std::path::PathBuf,
 }
 
-impl Bench {
-    fn cluster(&self, n_nodes: usize, n_instances: usize) -> anyhow::Result<String> {
+impl Fixture {
+    fn write_cluster(&self, n_nodes: usize, n_instances: usize) -> anyhow::Result<String> {
         let path = self.dir.path().join(format!("{n_nodes}-{n_instances}.data"));
-        std::fs::write(&path, made_cluster(n_nodes, n_instances, 1)).context("write a cluster")?;
+        std::fs::write(&path, generate_cluster(n_nodes, n_instances, 1))
+            .context("write a cluster")?;
         path.to_str().map(str::to_owned).context("a path in UTF-8")
     }
 
-    fn ours(&self, tool: &str, args: &[&str]) -> anyhow::Result<Run> {
+    fn run_ours(&self, tool: &str, args: &[&str]) -> anyhow::Result<Run> {
         run_program(&self.binary, &[&["placement", tool], args].concat())
     }
 
     /// Compares both of our balancing algorithms with hbal.
-    fn balance(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
+    fn measure_balancing(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut theirs = Vec::new();
         let mut same = Vec::new();
         let mut cheapest = Vec::new();
@@ -81,12 +82,13 @@ impl Bench {
         let mut copied = [Vec::new(), Vec::new()];
         let mut n_different = 0.0;
         for &(n_nodes, n_instances) in &SMALL[..options.repeats(SMALL.len())] {
-            let file = self.cluster(n_nodes, n_instances)?;
+            let file = self.write_cluster(n_nodes, n_instances)?;
             let peer = run_program(Path::new(HBAL), &["-t", &file, "-C"])?;
-            let ours = self.ours("hbal", &["-t", &file, "-C", "--algorithm=hbal", PEER_RULES])?;
+            let ours =
+                self.run_ours("hbal", &["-t", &file, "-C", "--algorithm=hbal", PEER_RULES])?;
             n_different += f64::from(u8::from(peer.output != ours.output));
             let documents = ["--algorithm=cheapest", "--algorithm=hbal"].map(|algorithm| {
-                self.ours("hbal", &["-t", &file, "--json", algorithm, PEER_RULES])
+                self.run_ours("hbal", &["-t", &file, "--json", algorithm, PEER_RULES])
             });
             for (index, run) in documents.into_iter().enumerate() {
                 let run = run?;
@@ -102,11 +104,11 @@ impl Bench {
             same.push(ours.cpu_s * 1e3);
         }
         let compare = |label: &str, unit, ours: &[f64], peer: &[f64], max| {
-            Figure::of_passes(label, unit, ours, ("hbal", peer)).budget(Budget::RatioMax(max))
+            Figure::from_passes(label, unit, ours, ("hbal", peer)).budget(Budget::RatioMax(max))
         };
         let last = theirs.len() - 1;
         Ok(vec![
-            Figure::alone("clusters whose moves are not those of hbal", "", n_different)
+            Figure::without_peer("clusters whose moves are not those of hbal", "", n_different)
                 .budget(Budget::Max(0.0)),
             compare("the same moves, CPU", "ms", &same, &theirs, 0.1),
             compare("the same, largest", "ms", &same[last..], &theirs[last..], 0.02),
@@ -118,39 +120,40 @@ impl Bench {
     }
 
     /// Compares allocating one instance with hail, and filling a cluster with hspace.
-    fn allocate(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
+    fn measure_allocation(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let (n_nodes, n_instances) = if options.quick { (10, 50) } else { (100, 1000) };
-        let file = self.cluster(n_nodes, n_instances)?;
+        let file = self.write_cluster(n_nodes, n_instances)?;
         let request = self.dir.path().join("request.json");
         std::fs::write(&request, request_document().to_string()).context("write a request")?;
         let request = request.to_str().context("a path in UTF-8")?;
         let args = ["--no-capacity-checks", "-t", &file, request];
         let mut costs = [Vec::new(), Vec::new()];
         for _ in 0..options.passes(3) {
-            costs[0].push(self.ours("hail", &args)?.cpu_s * 1e3);
+            costs[0].push(self.run_ours("hail", &args)?.cpu_s * 1e3);
             costs[1].push(run_program(Path::new(HAIL), &args)?.cpu_s * 1e3);
         }
-        let hail = Figure::of_passes("hail, CPU", "ms", &costs[0], ("hail", &costs[1]));
+        let hail = Figure::from_passes("hail, CPU", "ms", &costs[0], ("hail", &costs[1]));
         let args = [EMPTY, "--machine-readable", "--disk-template", "drbd"];
-        let ours = self.ours("hspace", &args)?;
+        let ours = self.run_ours("hspace", &args)?;
         let peer = run_program(Path::new(HSPACE), &args)?;
         let ours = [ours.cpu_s * 1e3];
         let peer = [peer.cpu_s * 1e3];
-        let hspace = Figure::of_passes("hspace, CPU", "ms", &ours, ("hspace", &peer));
+        let hspace = Figure::from_passes("hspace, CPU", "ms", &ours, ("hspace", &peer));
         Ok(vec![hail.budget(Budget::RatioMax(0.1)), hspace.budget(Budget::RatioMax(0.02))])
     }
 
     /// Compares reboot groups with hroller. Fewer groups are better.
-    fn reboot(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
+    fn measure_reboot_groups(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut costs = [Vec::new(), Vec::new()];
         let mut groups = [Vec::new(), Vec::new()];
         let sizes = if options.quick { &SMALL[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
         for &(n_nodes, n_instances) in sizes {
-            let file = self.cluster(n_nodes, n_instances)?;
+            let file = self.write_cluster(n_nodes, n_instances)?;
             for mode in [None, Some("--offline-maintenance")] {
                 let args = ["-t", &file, "--force", "--no-headers"];
                 let args: Vec<&str> = args.into_iter().chain(mode).collect();
-                let runs = [self.ours("hroller", &args)?, run_program(Path::new(HROLLER), &args)?];
+                let runs =
+                    [self.run_ours("hroller", &args)?, run_program(Path::new(HROLLER), &args)?];
                 for (index, run) in runs.iter().enumerate() {
                     costs[index].push(run.cpu_s * 1e3);
                     groups[index].push(run.output.lines().count() as f64);
@@ -158,7 +161,7 @@ impl Bench {
             }
         }
         let compare = |label: &str, unit, [ours, peer]: &[Vec<f64>; 2], max| {
-            Figure::of_passes(label, unit, ours, ("hroller", peer)).budget(Budget::RatioMax(max))
+            Figure::from_passes(label, unit, ours, ("hroller", peer)).budget(Budget::RatioMax(max))
         };
         Ok(vec![
             compare("hroller, groups of nodes", "", &groups, 1.0),
@@ -167,22 +170,22 @@ impl Bench {
     }
 
     /// Measures clusters that are too large for the peer.
-    fn large(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
+    fn measure_large_clusters(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let figure = |&(n_nodes, n_instances, max_s): &(usize, usize, f64)| {
-            let file = self.cluster(n_nodes, n_instances)?;
-            let run = self.ours("hbal", &["-t", &file, "-q"])?;
+            let file = self.write_cluster(n_nodes, n_instances)?;
+            let run = self.run_ours("hbal", &["-t", &file, "-q"])?;
             let label = format!("our moves, {n_nodes} nodes, {n_instances} instances");
-            Ok(Figure::alone(label, "s", run.wall_s).budget(Budget::Max(max_s)))
+            Ok(Figure::without_peer(label, "s", run.wall_s).budget(Budget::Max(max_s)))
         };
         let mut figures: Vec<Figure> = LARGE[..options.repeats(LARGE.len())]
             .iter()
             .map(figure)
             .collect::<anyhow::Result<_>>()?;
         let (n_nodes, n_instances) = if options.quick { (20, 150) } else { (1000, 20_000) };
-        let file = self.cluster(n_nodes, n_instances)?;
-        let run = self.ours("hroller", &["-t", &file, "--force"])?;
+        let file = self.write_cluster(n_nodes, n_instances)?;
+        let run = self.run_ours("hroller", &["-t", &file, "--force"])?;
         let label = format!("hroller, {n_nodes} nodes, {n_instances} instances");
-        figures.push(Figure::alone(label, "s", run.wall_s).budget(Budget::Max(1.0)));
+        figures.push(Figure::without_peer(label, "s", run.wall_s).budget(Budget::Max(1.0)));
         Ok(figures)
     }
 }
@@ -217,12 +220,17 @@ fn request_document() -> Value {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let dir = tempfile::tempdir().context("a directory for clusters")?;
-    let fixture = Bench { dir, binary: gantry()? };
+    let fixture = Fixture { dir, binary: gantry_binary()? };
     let mut figures = if Path::new(HBAL).exists() {
-        [fixture.balance(options)?, fixture.allocate(options)?, fixture.reboot(options)?].concat()
+        [
+            fixture.measure_balancing(options)?,
+            fixture.measure_allocation(options)?,
+            fixture.measure_reboot_groups(options)?,
+        ]
+        .concat()
     } else {
-        vec![Figure::alone("skipped: the package ganeti-htools is not installed", "-", 0.0)]
+        vec![Figure::without_peer("skipped: the package ganeti-htools is not installed", "-", 0.0)]
     };
-    figures.extend(fixture.large(options)?);
+    figures.extend(fixture.measure_large_clusters(options)?);
     Ok(figures)
 }

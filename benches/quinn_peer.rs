@@ -21,11 +21,11 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::child::{Served, cpu_us, tell_parent, wait_for_parent};
-use crate::remote_ask::{Flow, Record};
+use crate::child::{PeerProcess, cpu_us, print_to_parent, wait_for_parent};
+use crate::remote_ask::{MessageCost, Record};
 
 const ALPN: &[u8] = b"bench/1";
-const AUTHORITY_FILE: &str = "authority.pem";
+const CA_FILE: &str = "authority.pem";
 const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(0xbe_4c));
 const LENGTH_BYTES: usize = 4;
 /// The chunk size that Gantry's QUIC link uses.
@@ -39,9 +39,9 @@ fn runtime() -> anyhow::Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-type Certified = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+type ChainAndKey = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn certificate(ca: &CertificateAuthority) -> anyhow::Result<Certified> {
+fn issue_certificate(ca: &CertificateAuthority) -> anyhow::Result<ChainAndKey> {
     let issued = ca.issue_new(Role::Node, Uuid::new_v4(), now_unix_s()?)?;
     let key = PrivateKeyDer::from_pem_slice(issued.to_pem().as_bytes()).context("its key")?;
     Ok((issued.chain().to_vec(), key))
@@ -54,13 +54,13 @@ fn now_unix_s() -> anyhow::Result<u64> {
 }
 
 pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(dir.join(AUTHORITY_FILE)).context("the authority")?;
+    let text = std::fs::read_to_string(dir.join(CA_FILE)).context("the authority")?;
     let ca = CertificateAuthority::from_pem(CLUSTER, &text)?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(ca.certificate().clone())?;
     let verifier =
         rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-    let (chain, key) = certificate(&ca)?;
+    let (chain, key) = issue_certificate(&ca)?;
     let mut tls = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier.build()?)
@@ -75,16 +75,16 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
             let connection = endpoint.accept().await.context("endpoint closed")?.await?;
             let (send, recv) = connection.accept_bi().await?;
             // Spawned, because a root future would poll the event queue on every wake-up.
-            tokio::spawn(answer(send, recv)).await?
+            tokio::spawn(serve_stream(send, recv)).await?
         })
     });
-    tell_parent(&addr_rx.recv().context("the endpoint did not start")?.to_string())?;
+    print_to_parent(&addr_rx.recv().context("the endpoint did not start")?.to_string())?;
     wait_for_parent();
     Ok(())
 }
 
 /// Decodes every record and encodes its reply. Replies to one chunk are sent in one write.
-async fn answer(mut send: SendStream, mut recv: RecvStream) -> anyhow::Result<()> {
+async fn serve_stream(mut send: SendStream, mut recv: RecvStream) -> anyhow::Result<()> {
     let mut input = Vec::new();
     let mut output = Vec::new();
     while let Some(chunk) = recv.read_chunk(CHUNK_BYTES, true).await? {
@@ -92,7 +92,7 @@ async fn answer(mut send: SendStream, mut recv: RecvStream) -> anyhow::Result<()
         let used = for_each_frame(&input, |body| {
             let record: Record = gantry_wire::decode(body)?;
             if record.wants_answer() {
-                put_frame(&mut output, &record.next())?;
+                put_frame(&mut output, &record.into_reply())?;
             }
             Ok(())
         })?;
@@ -131,15 +131,16 @@ pub(crate) struct QuinnPeer {
     runtime: Runtime,
     streams: Option<(SendStream, RecvStream)>,
     _endpoint: Endpoint,
-    far: Served,
+    server: PeerProcess,
 }
 
 impl QuinnPeer {
     pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
         let ca = CertificateAuthority::create(CLUSTER, now_unix_s()?)?;
-        std::fs::write(dir.join(AUTHORITY_FILE), ca.to_pem())?;
-        let server = Served::start(&["quinn", dir.to_str().context("a path that is no text")?])?;
-        let (chain, key) = certificate(&ca)?;
+        std::fs::write(dir.join(CA_FILE), ca.to_pem())?;
+        let server =
+            PeerProcess::start(&["quinn", dir.to_str().context("a path that is no text")?])?;
+        let (chain, key) = issue_certificate(&ca)?;
         let mut tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
@@ -148,14 +149,14 @@ impl QuinnPeer {
         tls.alpn_protocols = vec![ALPN.to_vec()];
         let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         let runtime = runtime()?;
-        let addr = server.line.parse()?;
+        let addr = server.first_line.parse()?;
         let (endpoint, streams) = runtime.block_on(async {
             let endpoint = Endpoint::client(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
             let connection = endpoint.connect_with(config, addr, "any.bench")?.await?;
             let streams = connection.open_bi().await?;
             anyhow::Ok((endpoint, streams))
         })?;
-        Ok(Self { runtime, streams: Some(streams), _endpoint: endpoint, far: server })
+        Ok(Self { runtime, streams: Some(streams), _endpoint: endpoint, server })
     }
 
     fn run<T: Send + 'static, F>(
@@ -181,7 +182,7 @@ impl QuinnPeer {
             for number in 0..n as u64 {
                 let start = Instant::now();
                 output.clear();
-                put_frame(&mut output, &Record::numbered(number))?;
+                put_frame(&mut output, &Record::new(number))?;
                 send.write_all(&output).await?;
                 receive(&mut recv, &mut input, 1).await?;
                 samples.push(start.elapsed().as_nanos() as f64 / 1e3);
@@ -191,31 +192,31 @@ impl QuinnPeer {
     }
 
     /// Sends `n` requests, with at most `in_flight` outstanding.
-    pub(crate) fn pipelined(&mut self, n: usize, in_flight: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |send, recv| pipelined(send, recv, n, in_flight))
+    pub(crate) fn pipelined(&mut self, n: usize, in_flight: usize) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |send, recv| pipelined(send, recv, n, in_flight))
     }
 
     /// Sends `n` messages. Only the last one gets a reply.
-    pub(crate) fn one_way(&mut self, n: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |send, recv| one_way(send, recv, n))
+    pub(crate) fn one_way(&mut self, n: usize) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |send, recv| one_way(send, recv, n))
     }
 
-    fn flow<F>(
+    fn measure_cost<F>(
         &mut self,
         n: usize,
         work: impl FnOnce(SendStream, RecvStream) -> F,
-    ) -> anyhow::Result<Flow>
+    ) -> anyhow::Result<MessageCost>
     where
         F: Future<Output = anyhow::Result<((), SendStream, RecvStream)>> + Send + 'static,
     {
         let client_cpu_us = cpu_us(std::process::id())?;
-        let server_cpu_us = self.far.cpu_us()?;
+        let server_cpu_us = self.server.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
         let client_cpu_us = cpu_us(std::process::id())? - client_cpu_us;
-        let server_cpu_us = self.far.cpu_us()? - server_cpu_us;
-        Ok(Flow::of(n, wall_us, client_cpu_us, server_cpu_us))
+        let server_cpu_us = self.server.cpu_us()? - server_cpu_us;
+        Ok(MessageCost::from_totals(n, wall_us, client_cpu_us, server_cpu_us))
     }
 }
 
@@ -263,14 +264,14 @@ async fn pipelined(
     let mut n_sent = 0;
     while n_sent < n {
         window.acquire().await?.forget();
-        put_frame(&mut output, &Record::numbered(n_sent as u64))?;
+        put_frame(&mut output, &Record::new(n_sent as u64))?;
         n_sent += 1;
         // Batch as many records as the window allows.
         while n_sent < n
             && let Ok(permit) = window.try_acquire()
         {
             permit.forget();
-            put_frame(&mut output, &Record::numbered(n_sent as u64))?;
+            put_frame(&mut output, &Record::new(n_sent as u64))?;
             n_sent += 1;
         }
         send.write_all(&output).await?;
@@ -287,7 +288,7 @@ async fn one_way(
     let mut output = Vec::new();
     for number in 1..=n as u64 {
         let wants_answer = number == n as u64;
-        put_frame(&mut output, &Record::numbered(number).wanting_answer(wants_answer))?;
+        put_frame(&mut output, &Record::new(number).with_wants_answer(wants_answer))?;
         if output.len() >= CHUNK_BYTES || wants_answer {
             send.write_all(&output).await?;
             output.clear();

@@ -17,7 +17,7 @@ use gantry_wire::{Access, ActorPath, Message};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::child::{Served, cpu_us, tell_parent, wait_for_parent};
+use crate::child::{PeerProcess, cpu_us, print_to_parent, wait_for_parent};
 use crate::harness::{Budget, Figure, Options, median};
 use crate::quinn_peer::QuinnPeer;
 use crate::udp_peer::UdpPeer;
@@ -28,11 +28,11 @@ const IN_FLIGHT: usize = 256;
 const ONE_WAY: usize = 20_000;
 /// Messages sent per reply. This is below the mailbox capacity, so that no message is rejected.
 const BURST: usize = 2_000;
-const PATIENCE: Duration = Duration::from_secs(20);
+const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The node numbers of the client and the server.
-const NEAR: u64 = 1;
-const FAR: u64 = 2;
+const CLIENT_NODE: u64 = 1;
+const SERVER_NODE: u64 = 2;
 
 /// A message of about 100 bytes, with the field types that real messages use.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,12 +60,12 @@ mod as_bytes {
 }
 
 impl Record {
-    pub(crate) fn numbered(number: u64) -> Self {
+    pub(crate) fn new(number: u64) -> Self {
         let name = "instance1.example.org".to_owned();
         Self { number, wants_answer: true, name, payload: vec![7; 24] }
     }
 
-    pub(crate) fn wanting_answer(self, wants_answer: bool) -> Self {
+    pub(crate) fn with_wants_answer(self, wants_answer: bool) -> Self {
         Self { wants_answer, ..self }
     }
 
@@ -74,7 +74,7 @@ impl Record {
     }
 
     /// Builds the reply to this record.
-    pub(crate) fn next(self) -> Self {
+    pub(crate) fn into_reply(self) -> Self {
         Self { number: self.number + 1, ..self }
     }
 }
@@ -87,16 +87,25 @@ impl Message for Record {
 
 /// The average cost per message of a stream of messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Flow {
+pub(crate) struct MessageCost {
     wall_us: f64,
-    near_cpu_us: f64,
-    far_cpu_us: f64,
+    client_cpu_us: f64,
+    server_cpu_us: f64,
 }
 
-impl Flow {
-    pub(crate) fn of(n: usize, wall_us: f64, client_cpu_us: f64, server_cpu_us: f64) -> Self {
+impl MessageCost {
+    pub(crate) fn from_totals(
+        n: usize,
+        wall_us: f64,
+        client_cpu_us: f64,
+        server_cpu_us: f64,
+    ) -> Self {
         let n = n as f64;
-        Self { wall_us: wall_us / n, near_cpu_us: client_cpu_us / n, far_cpu_us: server_cpu_us / n }
+        Self {
+            wall_us: wall_us / n,
+            client_cpu_us: client_cpu_us / n,
+            server_cpu_us: server_cpu_us / n,
+        }
     }
 }
 
@@ -111,7 +120,7 @@ impl Actor for Echo {
 
 impl Handler<Record> for Echo {
     fn handle(&mut self, message: Record, reply: Reply<Record>, _ctx: &mut Context<Self>) {
-        reply.send(message.next());
+        reply.send(message.into_reply());
     }
 }
 
@@ -119,34 +128,35 @@ fn echo_path() -> anyhow::Result<ActorPath> {
     ActorPath::new("/echo").context("a path")
 }
 
-fn control() -> SpawnOptions {
+fn on_control_thread() -> SpawnOptions {
     SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() }
 }
 
 pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
-    let node = QuickNode::start(dir, FAR)?;
-    node.system.spawn(echo_path()?, control(), || Echo)?;
-    tell_parent(&node.addr.to_string())?;
+    let node = QuickNode::start(dir, SERVER_NODE)?;
+    node.system.spawn(echo_path()?, on_control_thread(), || Echo)?;
+    print_to_parent(&node.addr.to_string())?;
     wait_for_parent();
     Ok(())
 }
 
 /// The client actor and the server process that it talks to.
-struct Asker {
+struct EchoClient {
     actor: LocalRef<Echo>,
-    there: ActorRef<Record>,
+    echo: ActorRef<Record>,
     _node: QuickNode,
-    far: Served,
+    server: PeerProcess,
 }
 
-impl Asker {
+impl EchoClient {
     fn start(dir: &Path) -> anyhow::Result<Self> {
-        let node = QuickNode::start(dir, NEAR)?;
-        let server = Served::start(&["actor", dir.to_str().context("a path that is no text")?])?;
-        node.know(FAR, server.line.parse()?);
-        let actor = node.system.spawn(ActorPath::new("/asker")?, control(), || Echo)?;
-        let echo = node.system.remote::<Record>(QuickNode::node_id(FAR), echo_path()?);
-        Ok(Self { actor, there: echo, _node: node, far: server })
+        let node = QuickNode::start(dir, CLIENT_NODE)?;
+        let server =
+            PeerProcess::start(&["actor", dir.to_str().context("a path that is no text")?])?;
+        node.know(SERVER_NODE, server.first_line.parse()?);
+        let actor = node.system.spawn(ActorPath::new("/asker")?, on_control_thread(), || Echo)?;
+        let echo = node.system.remote::<Record>(QuickNode::node_id(SERVER_NODE), echo_path()?);
+        Ok(Self { actor, echo, _node: node, server })
     }
 
     /// Runs `work` as a future of the client actor.
@@ -158,7 +168,7 @@ impl Asker {
         F: Future<Output = anyhow::Result<T>> + 'static,
     {
         let (result_tx, result_rx) = mpsc::channel();
-        let echo = self.there.clone();
+        let echo = self.echo.clone();
         self.actor.act(move |_, ctx| {
             ctx.spawn_then(work(echo), move |_, result, _| {
                 // Cannot fail, because the receiver waits below.
@@ -173,33 +183,33 @@ impl Asker {
             let mut samples = Vec::with_capacity(n);
             for number in 0..n as u64 {
                 let start = Instant::now();
-                echo.ask(Record::numbered(number), PATIENCE).await?;
+                echo.ask(Record::new(number), ASK_TIMEOUT).await?;
                 samples.push(start.elapsed().as_nanos() as f64 / 1e3);
             }
             Ok(samples)
         })
     }
 
-    fn flow<F>(
+    fn measure_cost<F>(
         &self,
         n: usize,
         work: impl FnOnce(ActorRef<Record>) -> F + Send + 'static,
-    ) -> anyhow::Result<Flow>
+    ) -> anyhow::Result<MessageCost>
     where
         F: Future<Output = anyhow::Result<()>> + 'static,
     {
         let client_cpu_us = cpu_us(std::process::id())?;
-        let server_cpu_us = self.far.cpu_us()?;
+        let server_cpu_us = self.server.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
         let client_cpu_us = cpu_us(std::process::id())? - client_cpu_us;
-        let server_cpu_us = self.far.cpu_us()? - server_cpu_us;
-        Ok(Flow::of(n, wall_us, client_cpu_us, server_cpu_us))
+        let server_cpu_us = self.server.cpu_us()? - server_cpu_us;
+        Ok(MessageCost::from_totals(n, wall_us, client_cpu_us, server_cpu_us))
     }
 
-    fn pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |echo| async move {
+    fn pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |echo| async move {
             // Replies arrive in request order, so it is enough to wait for the oldest. The quinn
             // baseline does not spawn a task per request either.
             let mut window = VecDeque::with_capacity(in_flight);
@@ -210,7 +220,7 @@ impl Asker {
                     let oldest: Ask<Record> = oldest;
                     oldest.await.context("an answer was lost")?;
                 }
-                window.push_back(echo.ask(Record::numbered(number), PATIENCE));
+                window.push_back(echo.ask(Record::new(number), ASK_TIMEOUT));
             }
             for ask in window {
                 ask.await.context("an answer was lost")?;
@@ -219,15 +229,15 @@ impl Asker {
         })
     }
 
-    fn one_way(&self, n: usize) -> anyhow::Result<Flow> {
-        self.flow(n, move |echo| async move {
+    fn one_way(&self, n: usize) -> anyhow::Result<MessageCost> {
+        self.measure_cost(n, move |echo| async move {
             let mut n_sent = 0;
             while n_sent < n {
                 let burst = BURST.min(n - n_sent);
                 for number in 1..burst as u64 {
-                    echo.tell(Record::numbered(number))?;
+                    echo.tell(Record::new(number))?;
                 }
-                echo.ask(Record::numbered(0), PATIENCE).await?;
+                echo.ask(Record::new(0), ASK_TIMEOUT).await?;
                 n_sent += burst;
             }
             Ok(())
@@ -236,17 +246,17 @@ impl Asker {
 }
 
 #[derive(Default)]
-struct Flows {
+struct CostSamples {
     wall_us: Vec<f64>,
-    near_cpu_us: Vec<f64>,
-    far_cpu_us: Vec<f64>,
+    client_cpu_us: Vec<f64>,
+    server_cpu_us: Vec<f64>,
 }
 
-impl Flows {
-    fn push(&mut self, flow: Flow) {
+impl CostSamples {
+    fn push(&mut self, flow: MessageCost) {
         self.wall_us.push(flow.wall_us);
-        self.near_cpu_us.push(flow.near_cpu_us);
-        self.far_cpu_us.push(flow.far_cpu_us);
+        self.client_cpu_us.push(flow.client_cpu_us);
+        self.server_cpu_us.push(flow.server_cpu_us);
     }
 }
 
@@ -257,10 +267,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let udp = UdpPeer::start()?;
     let mut quinn = QuinnPeer::start(quinn_dir.path())?;
     // The node creates this directory itself, with permissions that protect its keys.
-    let ours = Asker::start(&ours_dir.path().join("nodes"))?;
+    let ours = EchoClient::start(&ours_dir.path().join("nodes"))?;
     let mut p50s = [const { Vec::new() }; 3];
     let [mut our_asks, mut quinn_asks, mut our_tells, mut quinn_tells] =
-        std::array::from_fn(|_| Flows::default());
+        std::array::from_fn(|_| CostSamples::default());
     // The first pass opens connections and warms caches; it does not count.
     for pass in 0..=n_passes {
         let n = options.repeats(ROUND_TRIPS);
@@ -281,18 +291,23 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     }
     let [udp, quinn, ours] = p50s;
     let mut figures = vec![
-        Figure::of_passes("ask one by one, p50", "us", &ours, ("raw UDP echo", &udp))
+        Figure::from_passes("ask one by one, p50", "us", &ours, ("raw UDP echo", &udp))
             .budget(Budget::RatioMax(4.5)),
-        Figure::of_passes("ask one by one, p50", "us", &ours, ("plain quinn, mTLS", &quinn)),
+        Figure::from_passes("ask one by one, p50", "us", &ours, ("plain quinn, mTLS", &quinn)),
     ];
-    figures.extend(flow_figures("256 asks in flight", &our_asks, &quinn_asks, Some(1.5)));
-    figures.extend(flow_figures("one-way messages", &our_tells, &quinn_tells, None));
+    figures.extend(cost_figures("256 asks in flight", &our_asks, &quinn_asks, Some(1.5)));
+    figures.extend(cost_figures("one-way messages", &our_tells, &quinn_tells, None));
     Ok(figures)
 }
 
-fn flow_figures(label: &str, ours: &Flows, quinn: &Flows, cpu_us_max: Option<f64>) -> [Figure; 3] {
+fn cost_figures(
+    label: &str,
+    ours: &CostSamples,
+    quinn: &CostSamples,
+    cpu_us_max: Option<f64>,
+) -> [Figure; 3] {
     let figure = |part: &str, ours: &[f64], quinn: &[f64]| {
-        Figure::of_passes(format!("{label}, {part}"), "us", ours, ("plain quinn, mTLS", quinn))
+        Figure::from_passes(format!("{label}, {part}"), "us", ours, ("plain quinn, mTLS", quinn))
     };
     let cpu = |figure: Figure| match cpu_us_max {
         Some(max) => figure.budget(Budget::Max(max)),
@@ -300,7 +315,7 @@ fn flow_figures(label: &str, ours: &Flows, quinn: &Flows, cpu_us_max: Option<f64
     };
     [
         figure("wall each", &ours.wall_us, &quinn.wall_us),
-        cpu(figure("CPU each, near side", &ours.near_cpu_us, &quinn.near_cpu_us)),
-        cpu(figure("CPU each, far side", &ours.far_cpu_us, &quinn.far_cpu_us)),
+        cpu(figure("CPU each, near side", &ours.client_cpu_us, &quinn.client_cpu_us)),
+        cpu(figure("CPU each, far side", &ours.server_cpu_us, &quinn.server_cpu_us)),
     ]
 }

@@ -28,7 +28,7 @@ use gantry_store::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::daemon_rig::{block_on, place};
+use crate::daemon_rig::{bench_dir, block_on};
 use crate::harness::{Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;
@@ -37,30 +37,30 @@ const BATCH: usize = 200;
 /// Changes that are measured.
 const CHANGES: usize = 6_000;
 /// Entries between two snapshots.
-const EVERY: u64 = 500;
+const SNAPSHOT_INTERVAL: u64 = 500;
 /// Long enough for any disk.
-const DEADLINE: Duration = Duration::from_secs(60);
-const THIS: NodeUuid = NodeUuid(Uuid::from_u128(1));
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LOCAL_NODE: NodeUuid = NodeUuid(Uuid::from_u128(1));
 const GROUP: GroupUuid = GroupUuid(Uuid::from_u128(2));
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let n = options.repeats(INSTANCES);
         let n_changes = options.repeats(CHANGES);
-        let (with_snapshots, dir) = changes(n, n_changes, EVERY).await?;
+        let (with_snapshots, dir) = time_changes(n, n_changes, SNAPSHOT_INTERVAL).await?;
         let snapshot = std::fs::metadata(dir.path().join("state.snapshot"));
         let mib = snapshot.context("no snapshot was made")?.len() as f64 / f64::from(1 << 20);
-        let (without_snapshots, _) = changes(n, n_changes, u64::MAX).await?;
+        let (without_snapshots, _) = time_changes(n, n_changes, u64::MAX).await?;
         let figure = |label: &str, statistic: fn(&[f64]) -> f64| Figure {
             peer: Some(("without snapshots", statistic(&without_snapshots))),
-            ..Figure::alone(
+            ..Figure::without_peer(
                 format!("a change while snapshots are made, {label}"),
                 "ms",
                 statistic(&with_snapshots),
             )
         };
         Ok(vec![
-            Figure::alone(format!("snapshot of {n} instances"), "MiB", mib),
+            Figure::without_peer(format!("snapshot of {n} instances"), "MiB", mib),
             figure("p50", median),
             figure("p99", |samples| percentile(samples, 99)),
             figure("at most", |samples| percentile(samples, 100)),
@@ -69,34 +69,35 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// Returns the latency of each change in milliseconds, and the store's directory.
-async fn changes(
+async fn time_changes(
     n: usize,
     n_changes: usize,
     snapshot_every: u64,
 ) -> anyhow::Result<(Vec<f64>, tempfile::TempDir)> {
-    let dir = place()?;
+    let dir = bench_dir()?;
     let (store, term) = open(dir.path(), snapshot_every).await?;
     for from in (0..n).step_by(BATCH) {
-        let deltas = (from..(from + BATCH).min(n)).map(added).collect::<anyhow::Result<_>>()?;
-        change(&store, term, deltas).await?;
+        let deltas =
+            (from..(from + BATCH).min(n)).map(add_instance_delta).collect::<anyhow::Result<_>>()?;
+        commit(&store, term, deltas).await?;
     }
     let mut times = Vec::with_capacity(n_changes);
     for number in 0..n_changes {
         let instance = InstanceUuid(Uuid::from_u128(n as u128));
         let delta = match number % 2 {
-            0 => added(n)?,
+            0 => add_instance_delta(n)?,
             _ => ConfigDelta::InstanceRemove { instance },
         };
         let started_at = Instant::now();
-        change(&store, term, vec![delta]).await?;
+        commit(&store, term, vec![delta]).await?;
         times.push(started_at.elapsed().as_secs_f64() * 1e3);
     }
     store.shutdown().await?;
     Ok((times, dir))
 }
 
-async fn change(store: &Store, term: ReignId, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
-    match store.propose(Command::Config { reign: term, deltas }, DEADLINE).await?.applied {
+async fn commit(store: &Store, term: ReignId, deltas: Vec<ConfigDelta>) -> anyhow::Result<()> {
+    match store.propose(Command::Config { reign: term, deltas }, TIMEOUT).await?.applied {
         Applied::Refused(fault) => bail!("the change was refused: {fault:?}"),
         _ => Ok(()),
     }
@@ -120,7 +121,7 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
     let clock = move || Timestamp(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
     let store = Store::open(StoreConfig {
         dir: dir.to_owned(),
-        node: THIS,
+        node: LOCAL_NODE,
         in_use: false,
         known: gantry_model::ids::Revision(0),
         clock: Arc::new(clock),
@@ -128,7 +129,7 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
         disk: DiskKind::Real,
         home: Home::OwnThread,
         timing: RaftTiming::default(),
-        compaction: Compaction { snapshot_every, keep: EVERY },
+        compaction: Compaction { snapshot_every, keep: SNAPSHOT_INTERVAL },
         levels: STATE_LEVELS,
         seed: 1,
     })
@@ -143,15 +144,15 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
             ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), name, now)
         },
         group: NodeGroup::new(GROUP, GroupName::new("default")?, now),
-        node: Node { master_candidate: true, ..Node::new(THIS, host, address, GROUP, now) },
+        node: Node { master_candidate: true, ..Node::new(LOCAL_NODE, host, address, GROUP, now) },
         level: STATE_LEVEL,
     };
     store.bootstrap(entry).await?;
-    let term = store.take_over(DEADLINE).await?;
+    let term = store.take_over(TIMEOUT).await?;
     Ok((store, term))
 }
 
-fn added(number: usize) -> anyhow::Result<ConfigDelta> {
+fn add_instance_delta(number: usize) -> anyhow::Result<ConfigDelta> {
     let number = number as u128;
     let now = Timestamp::default();
     let uuid = InstanceUuid(Uuid::from_u128(number));
@@ -170,7 +171,7 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
     Ok(ConfigDelta::InstanceAdd(Box::new(Instance {
         uuid,
         name: InstanceName::new(&format!("web{number}.example"))?,
-        primary: THIS,
+        primary: LOCAL_NODE,
         secondary: None,
         hvparams: HvOverrides::none(HypervisorKind::Fake),
         beparams: BackendOverrides::default(),

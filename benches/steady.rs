@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::daemon_rig::block_on;
 use crate::harness::{Budget, Figure, Options, percentile};
-use crate::submitters::{Submitters, gap_ms};
-use crate::voters_rig::Voters;
+use crate::submitters::{Submitters, longest_gap_ms};
+use crate::voters_rig::VoterCluster;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 16;
@@ -31,61 +31,61 @@ const BLOCKS_MAX: u64 = 256;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let cluster = Voters::start(VOTERS).await?;
+        let cluster = VoterCluster::start(VOTERS).await?;
         let first_client = cluster.client_at(0).await?;
-        let entry_node = cluster.another(cluster.master(&first_client).await?);
+        let entry_node = cluster.next_member(cluster.master(&first_client).await?);
         let client = cluster.client_at(entry_node).await?;
         let before = client.cluster().await?.reign;
-        let hog = Hog::start(cluster.dir().join("hog"))?;
+        let hog = DiskHog::start(cluster.dir().join("hog"))?;
         let started_at = Instant::now();
         let submitters = Submitters::start(&client, SUBMITTERS);
         let seconds = u64::try_from(options.repeats(SECONDS))?;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let acks = submitters.end().await?;
+        let acks = submitters.stop().await?;
         let elapsed_s = started_at.elapsed().as_secs_f64();
-        let mib = hog.end()?;
+        let mib = hog.stop()?;
         let after = client.cluster().await?.reign;
         let latencies: Vec<f64> =
-            acks.iter().map(|ack| (ack.at - ack.begun).as_secs_f64() * 1e3).collect();
+            acks.iter().map(|ack| (ack.acked_at - ack.submitted_at).as_secs_f64() * 1e3).collect();
         // A master term is identified by the index of its first log entry.
         let changed = f64::from(u8::from(before != after));
-        let figure = |label: &str, unit, value| Figure::alone(label, unit, value);
+        let figure = |label: &str, unit, value| Figure::without_peer(label, unit, value);
         Ok(vec![
-            Figure::alone(format!("another reign within {seconds} s"), "", changed)
+            Figure::without_peer(format!("another reign within {seconds} s"), "", changed)
                 .budget(Budget::Max(0.0)),
             figure("jobs acknowledged", "jobs/s", acks.len() as f64 / elapsed_s),
             figure("submit to acknowledged, p50", "ms", percentile(&latencies, 50)),
             figure("submit to acknowledged, p99", "ms", percentile(&latencies, 99)),
-            figure("longest time without an answer", "ms", gap_ms(&acks, started_at)),
+            figure("longest time without an answer", "ms", longest_gap_ms(&acks, started_at)),
             figure("written and flushed beside it", "MiB/s", mib as f64 / elapsed_s),
         ])
     })
 }
 
 /// A background thread that saturates the disk with writes.
-struct Hog {
-    ends: Arc<AtomicBool>,
+struct DiskHog {
+    stop_flag: Arc<AtomicBool>,
     thread: JoinHandle<std::io::Result<u64>>,
 }
 
-impl Hog {
+impl DiskHog {
     fn start(path: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
         let stop = Arc::new(AtomicBool::new(false));
         let thread_stop = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || write(file, &thread_stop));
-        Ok(Self { ends: stop, thread })
+        let thread = std::thread::spawn(move || write_until_stopped(file, &thread_stop));
+        Ok(Self { stop_flag: stop, thread })
     }
 
     /// Stops the thread and returns the number of MiB written.
-    fn end(self) -> anyhow::Result<u64> {
-        self.ends.store(true, Ordering::Relaxed);
+    fn stop(self) -> anyhow::Result<u64> {
+        self.stop_flag.store(true, Ordering::Relaxed);
         let written = self.thread.join().map_err(|_| anyhow!("the thread that writes panicked"))?;
         written.context("write beside the logs")
     }
 }
 
-fn write(mut file: File, stop: &AtomicBool) -> std::io::Result<u64> {
+fn write_until_stopped(mut file: File, stop: &AtomicBool) -> std::io::Result<u64> {
     let block = vec![7_u8; BLOCK_BYTES];
     let mut n_blocks = 0;
     while !stop.load(Ordering::Relaxed) {

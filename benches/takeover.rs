@@ -17,40 +17,40 @@ use tokio::time::Instant;
 
 use crate::daemon_rig::block_on;
 use crate::harness::{Budget, Figure, Options, median, percentile};
-use crate::submitters::{Submitters, gap_ms};
-use crate::voters_rig::Voters;
+use crate::submitters::{Submitters, longest_gap_ms};
+use crate::voters_rig::VoterCluster;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 4;
 /// How long the load runs before and after the takeover.
-const LOAD: Duration = Duration::from_millis(700);
+const LOAD_DURATION: Duration = Duration::from_millis(700);
 /// A one-millisecond job that has not finished after this time counts as lost.
-const END_WAIT: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Jobs per query. A larger reply would not fit into a frame.
-const JOBS_ASKED: usize = 500;
+const JOBS_PER_QUERY: usize = 500;
 
 /// What happens to the master.
 #[derive(Clone, Copy)]
-enum Trouble {
-    Killed,
-    Paused,
-    HandsOver,
+enum Disruption {
+    Kill,
+    Pause,
+    Handover,
 }
 
-impl Trouble {
-    const ALL: [Self; 3] = [Self::Killed, Self::Paused, Self::HandsOver];
+impl Disruption {
+    const ALL: [Self; 3] = [Self::Kill, Self::Pause, Self::Handover];
 
     fn name(self) -> &'static str {
         match self {
-            Self::Killed => "kill -9 of the master",
-            Self::Paused => "SIGSTOP of the master",
-            Self::HandsOver => "master-failover",
+            Self::Kill => "kill -9 of the master",
+            Self::Pause => "SIGSTOP of the master",
+            Self::Handover => "master-failover",
         }
     }
 }
 
-struct Pass {
+struct PassResult {
     gap_ms: f64,
     n_jobs: usize,
     lost: usize,
@@ -59,73 +59,86 @@ struct Pass {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let mut cluster = Voters::start(VOTERS).await?;
+        let mut cluster = VoterCluster::start(VOTERS).await?;
         let mut figures = Vec::new();
-        for disruption in Trouble::ALL {
+        for disruption in Disruption::ALL {
             let mut passes = Vec::new();
             for _ in 0..options.passes(20) {
-                let pass = pass(&mut cluster, disruption).await;
+                let pass = run_pass(&mut cluster, disruption).await;
                 passes.push(pass.with_context(|| disruption.name())?);
             }
-            figures.extend(shown(disruption, &passes));
+            figures.extend(summarize(disruption, &passes));
         }
         Ok(figures)
     })
 }
 
-fn shown(disruption: Trouble, passes: &[Pass]) -> Vec<Figure> {
+fn summarize(disruption: Disruption, passes: &[PassResult]) -> Vec<Figure> {
     let label = disruption.name();
     let gaps: Vec<f64> = passes.iter().map(|pass| pass.gap_ms).collect();
-    let sum = |count: fn(&Pass) -> usize| passes.iter().map(count).sum::<usize>() as f64;
+    let sum = |count: fn(&PassResult) -> usize| passes.iter().map(count).sum::<usize>() as f64;
     let zero = Budget::Max(0.0);
     vec![
-        Figure::alone(
+        Figure::without_peer(
             format!("{label}, no answer for, p50 of {}", gaps.len()),
             "ms",
             median(&gaps),
         )
         .budget(Budget::Max(2_000.0)),
-        Figure::alone(format!("{label}, at most"), "ms", percentile(&gaps, 100)),
-        Figure::alone(format!("{label}, jobs acknowledged"), "jobs", sum(|pass| pass.n_jobs)),
-        Figure::alone(format!("{label}, lost"), "jobs", sum(|pass| pass.lost)).budget(zero),
-        Figure::alone(format!("{label}, repeated"), "jobs", sum(|pass| pass.repeated)).budget(zero),
+        Figure::without_peer(format!("{label}, at most"), "ms", percentile(&gaps, 100)),
+        Figure::without_peer(
+            format!("{label}, jobs acknowledged"),
+            "jobs",
+            sum(|pass| pass.n_jobs),
+        ),
+        Figure::without_peer(format!("{label}, lost"), "jobs", sum(|pass| pass.lost)).budget(zero),
+        Figure::without_peer(format!("{label}, repeated"), "jobs", sum(|pass| pass.repeated))
+            .budget(zero),
     ]
 }
 
-async fn pass(cluster: &mut Voters, disruption: Trouble) -> anyhow::Result<Pass> {
+async fn run_pass(
+    cluster: &mut VoterCluster,
+    disruption: Disruption,
+) -> anyhow::Result<PassResult> {
     let first_client = cluster.client_at(0).await?;
-    cluster.until_all_vote(&first_client).await?;
+    cluster.wait_for_voters(&first_client).await?;
     let old_master = cluster.master(&first_client).await?;
-    let entry_node = cluster.another(old_master);
-    let successor = cluster.another(cluster.another(old_master));
+    let entry_node = cluster.next_member(old_master);
+    let successor = cluster.next_member(cluster.next_member(old_master));
     let client = cluster.client_at(entry_node).await?;
     let before = all_jobs(&client).await?;
     let submitters = Submitters::start(&client, SUBMITTERS);
-    tokio::time::sleep(LOAD).await;
+    tokio::time::sleep(LOAD_DURATION).await;
     let disrupted_at = Instant::now();
     match disruption {
-        Trouble::Killed => cluster.kill(old_master)?,
-        Trouble::Paused => cluster.signal(old_master, Signal::SIGSTOP)?,
-        Trouble::HandsOver => {
+        Disruption::Kill => cluster.kill(old_master)?,
+        Disruption::Pause => cluster.signal(old_master, Signal::SIGSTOP)?,
+        Disruption::Handover => {
             let successor = client.node_uuid(cluster.name(successor)).await?;
             client.fail_master_over(successor).await?;
         }
     }
     while cluster.master(&client).await? == old_master {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    tokio::time::sleep(LOAD).await;
-    let acks = submitters.end().await?;
+    tokio::time::sleep(LOAD_DURATION).await;
+    let acks = submitters.stop().await?;
     match disruption {
-        Trouble::Killed => cluster.restart(old_master).await?,
-        Trouble::Paused => cluster.signal(old_master, Signal::SIGCONT)?,
-        Trouble::HandsOver => {}
+        Disruption::Kill => cluster.restart(old_master).await?,
+        Disruption::Pause => cluster.signal(old_master, Signal::SIGCONT)?,
+        Disruption::Handover => {}
     }
     let jobs: BTreeSet<JobId> = acks.iter().map(|ack| ack.job).collect();
-    let lost = not_successful(&client, &jobs).await?;
+    let lost = count_unsuccessful(&client, &jobs).await?;
     let known: BTreeSet<JobId> = before.union(&jobs).copied().collect();
     let repeated = all_jobs(&client).await?.difference(&known).count();
-    Ok(Pass { gap_ms: gap_ms(&acks, disrupted_at), n_jobs: jobs.len(), lost, repeated })
+    Ok(PassResult {
+        gap_ms: longest_gap_ms(&acks, disrupted_at),
+        n_jobs: jobs.len(),
+        lost,
+        repeated,
+    })
 }
 
 async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
@@ -138,18 +151,18 @@ async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
 }
 
 /// Waits for `jobs` to succeed and returns how many have not succeeded by the timeout.
-async fn not_successful(client: &Client, jobs: &BTreeSet<JobId>) -> anyhow::Result<usize> {
-    let deadline = Instant::now() + END_WAIT;
+async fn count_unsuccessful(client: &Client, jobs: &BTreeSet<JobId>) -> anyhow::Result<usize> {
+    let deadline = Instant::now() + JOB_TIMEOUT;
     let ids: Vec<JobId> = jobs.iter().copied().collect();
     loop {
         let mut n_pending = 0;
-        for chunk in ids.chunks(JOBS_ASKED) {
+        for chunk in ids.chunks(JOBS_PER_QUERY) {
             let records = client.jobs(chunk.to_vec()).await?;
             n_pending += records.iter().filter(|job| job.status() != JobStatus::Success).count();
         }
         if n_pending == 0 || Instant::now() > deadline {
             return Ok(n_pending);
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -9,9 +9,9 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use tokio::time::Instant;
 
 /// How long one watch request waits for a change of a job.
-const WATCH_WAIT: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Jobs per query. A larger reply would not fit into a frame.
-const JOBS_ASKED: usize = 500;
+const JOBS_PER_QUERY: usize = 500;
 
 /// Runs one job and returns the milliseconds from submission to success.
 pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result<f64> {
@@ -19,7 +19,7 @@ pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result
     let ids = client.submit(vec![NewJob { ops: vec![op] }]).await?;
     let [Ok(id)] = ids.as_slice() else { bail!("the job was refused: {ids:?}") };
     let mut watch = client.watch(*id);
-    while let Some(change) = watch.next(WATCH_WAIT).await? {
+    while let Some(change) = watch.next(WATCH_TIMEOUT).await? {
         if change.status.is_final() {
             let ms = start.elapsed().as_secs_f64() * 1e3;
             if change.status != JobStatus::Success {
@@ -42,9 +42,9 @@ pub(crate) async fn many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow
     // The last job submitted usually finishes last. Repeat with any that are still running.
     while let Some(id) = ids.last() {
         let mut watch = client.watch(*id);
-        while watch.next(WATCH_WAIT).await?.is_some() {}
+        while watch.next(WATCH_TIMEOUT).await?.is_some() {}
         let mut pending = Vec::new();
-        for chunk in ids.chunks(JOBS_ASKED) {
+        for chunk in ids.chunks(JOBS_PER_QUERY) {
             for job in client.jobs(chunk.to_vec()).await? {
                 match job.status() {
                     JobStatus::Success => {}

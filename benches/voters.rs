@@ -10,7 +10,7 @@ use gantry_model::opcodes::{ClusterSetParams, OpCode};
 use crate::daemon_rig::{block_on, no_op};
 use crate::harness::{Figure, Options, median};
 use crate::timed_jobs::{many_jobs_ms, one_job_ms};
-use crate::voters_rig::Voters;
+use crate::voters_rig::VoterCluster;
 
 /// The number of voters, and where jobs run.
 const CLUSTERS: [(usize, JobPlacement); 4] = [
@@ -20,27 +20,27 @@ const CLUSTERS: [(usize, JobPlacement); 4] = [
     (5, JobPlacement::Master),
 ];
 /// Sequential jobs per pass.
-const GROUP: usize = 20;
-const AT_ONCE: usize = 1_000;
+const N_SEQUENTIAL_JOBS: usize = 20;
+const BATCH_SIZE: usize = 1_000;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let mut clusters = Vec::new();
         for (n, placement) in CLUSTERS {
-            let cluster = Voters::start(n).await?;
+            let cluster = VoterCluster::start(n).await?;
             let client = cluster.client_at(0).await?;
             let job_placement = Some(placement);
             let op = ClusterSetParams { job_placement, ..ClusterSetParams::default() };
             one_job_ms(&client, OpCode::from(op).into()).await?;
             clusters.push((cluster, client));
         }
-        let n_jobs = options.repeats(AT_ONCE);
+        let n_jobs = options.repeats(BATCH_SIZE);
         let mut latencies = vec![Vec::new(); CLUSTERS.len()];
         let mut rates = vec![Vec::new(); CLUSTERS.len()];
         for _ in 0..options.passes(7) {
             for (index, (_, client)) in clusters.iter().enumerate() {
-                let mut samples = Vec::with_capacity(GROUP);
-                for _ in 0..GROUP {
+                let mut samples = Vec::with_capacity(N_SEQUENTIAL_JOBS);
+                for _ in 0..N_SEQUENTIAL_JOBS {
                     samples.push(one_job_ms(client, no_op()).await?);
                 }
                 latencies[index].push(median(&samples));
@@ -53,13 +53,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             let spread = if placement == JobPlacement::Spread { ", spread" } else { "" };
             let latency_label = format!("no-op job with {n} voters{spread}, p50");
             let rate_label = format!("no-op jobs with {n} voters{spread}, {n_jobs} in a batch");
-            figures.push(Figure::of_passes(
+            figures.push(Figure::from_passes(
                 latency_label,
                 "ms",
                 &latencies[index],
                 ("with 1", &latencies[0]),
             ));
-            figures.push(Figure::of_passes(
+            figures.push(Figure::from_passes(
                 rate_label,
                 "jobs/s",
                 &rates[index],

@@ -14,12 +14,12 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::child::command;
-use crate::daemon_rig::{free_address, gantry, place};
+use crate::daemon_rig::{bench_dir, free_address, gantry_binary};
 use crate::harness::read;
 
 /// Time for a daemon to start, or for all members to become voters, even on a slow disk.
-const START_WAIT: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Member {
     name: String,
@@ -29,26 +29,26 @@ struct Member {
 }
 
 /// A running cluster, whose daemons are killed on drop. Members are numbered from 0.
-pub(crate) struct Voters {
+pub(crate) struct VoterCluster {
     members: Vec<Member>,
     binary: PathBuf,
     /// Declared last, so that the directory is removed after the daemons have exited.
     dir: TempDir,
 }
 
-impl Voters {
+impl VoterCluster {
     /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
-        let mut cluster = Self { members: Vec::new(), binary: gantry()?, dir: place()? };
+        let mut cluster = Self { members: Vec::new(), binary: gantry_binary()?, dir: bench_dir()? };
         for number in 0..n {
             let name = format!("node{number}.bench");
             let state = cluster.dir.path().join(&name);
             cluster.members.push(Member { name, state, address: free_address()?, daemon: None });
-            cluster.make(number)?;
+            cluster.init_member(number)?;
             cluster.restart(number).await?;
         }
         let client = cluster.client_at(0).await?;
-        cluster.until_all_vote(&client).await?;
+        cluster.wait_for_voters(&client).await?;
         Ok(cluster)
     }
 
@@ -64,7 +64,7 @@ impl Voters {
     }
 
     /// The state directory of a member.
-    pub(crate) fn state(&self, number: usize) -> &Path {
+    pub(crate) fn state_dir(&self, number: usize) -> &Path {
         &self.members[number].state
     }
 
@@ -85,7 +85,7 @@ impl Voters {
     }
 
     /// Creates a member's state: member 0 initializes the cluster, and the others join it.
-    fn make(&self, number: usize) -> anyhow::Result<()> {
+    fn init_member(&self, number: usize) -> anyhow::Result<()> {
         let Member { name, address, .. } = &self.members[number];
         if number == 0 {
             let args = ["cluster", "init", "--node-name", name, "--address", address];
@@ -122,12 +122,12 @@ impl Voters {
             .spawn()
             .context("start gantry daemon")?;
         member.daemon = Some(daemon);
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         while !endpoint.exists() {
             if Instant::now() > deadline {
                 bail!("the daemon did not start: {}", read(&log)?);
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.client_at(number).await.map(drop)
     }
@@ -151,18 +151,18 @@ impl Voters {
     }
 
     /// Returns the member after `number`, wrapping around.
-    pub(crate) fn another(&self, number: usize) -> usize {
+    pub(crate) fn next_member(&self, number: usize) -> usize {
         (number + 1) % self.members.len()
     }
 
     /// Waits until all members are voters.
-    pub(crate) async fn until_all_vote(&self, client: &Client) -> anyhow::Result<()> {
-        let deadline = Instant::now() + START_WAIT;
+    pub(crate) async fn wait_for_voters(&self, client: &Client) -> anyhow::Result<()> {
+        let deadline = Instant::now() + START_TIMEOUT;
         while client.cluster().await?.holders.voters.len() != self.members.len() {
             if Instant::now() > deadline {
                 bail!("not all members vote");
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Voters {
     }
 }
 
-impl Drop for Voters {
+impl Drop for VoterCluster {
     fn drop(&mut self) {
         for number in 0..self.members.len() {
             if self.members[number].daemon.is_some() && self.kill(number).is_err() {
