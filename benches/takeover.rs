@@ -116,7 +116,7 @@ async fn run_pass(
         Disruption::Pause => cluster.signal(old_master, Signal::SIGSTOP)?,
         Disruption::Handover => {
             let successor = client.node_uuid(cluster.name(successor)).await?;
-            client.fail_master_over(successor).await?;
+            client.fail_over_master(successor).await?;
         }
     }
     while cluster.master(&client).await? == old_master {

@@ -310,9 +310,9 @@ impl Trouble {
             }
         }
         tokio::task::spawn_local(async move {
-            drop(client.fail_master_over(new_master).await);
+            drop(client.fail_over_master(new_master).await);
             if let Some(next) = next {
-                drop(client.fail_master_over(next).await);
+                drop(client.fail_over_master(next).await);
             }
         });
     }

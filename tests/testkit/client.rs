@@ -96,7 +96,7 @@ impl SimClient {
             let request = next.fetch_add(1, Ordering::Relaxed);
             derived_uuid(seed, "request", number * 1_000_000 + request)
         });
-        let client = Client::over(Arc::new(transport)).with_request_ids(request_ids);
+        let client = Client::with_transport(Arc::new(transport)).with_request_ids(request_ids);
         Self { client, network: network.clone(), link, id, door: entry_node, acknowledged }
     }
 

@@ -143,7 +143,7 @@ impl<'a> Context<'a> {
         let endpoint = self.globals.endpoint.clone();
         let client = self.connect.connect(self.state_dir(), endpoint).await?;
         let notice = Arc::clone(&self.io.notice);
-        let client = client.telling(Arc::new(move |reason, left| {
+        let client = client.with_delay_callback(Arc::new(move |reason, left| {
             let left_s = left.as_secs();
             notice(&format!(
                 "No master is reachable: {reason}. Guests keep running. Waiting up to {left_s} s.\n\

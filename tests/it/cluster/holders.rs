@@ -203,11 +203,11 @@ fn jobs_continue_when_the_master_hands_over() {
         let mut cluster = three_and_one(59).await;
         let client = cluster.client_at(SECOND);
         let running = client.submit_one(ops::delay(30_000)).await;
-        client.fail_master_over(cluster.node(THIRD)).await.expect("it takes over");
+        client.fail_over_master(cluster.node(THIRD)).await.expect("it takes over");
         assert_eq!(cluster.leader(), Some(THIRD));
         client.wait(running).await.expect_success();
-        client.fail_master_over(cluster.node(THIRD)).await.expect("it is the master already");
-        client.fail_master_over(cluster.node(FIRST)).await.expect("and back");
+        client.fail_over_master(cluster.node(THIRD)).await.expect("it is the master already");
+        client.fail_over_master(cluster.node(FIRST)).await.expect("and back");
         assert_eq!(cluster.leader(), Some(FIRST));
         cluster.until_holders(3, 0).await;
         cluster.assert_all_well().await;
@@ -220,11 +220,11 @@ fn only_a_candidate_that_answers_becomes_the_master() {
     simulate(async {
         let mut cluster = three_and_one(60).await;
         let client = cluster.client_at(SECOND);
-        let refused = client.fail_master_over(cluster.node(FOURTH)).await.expect_err("refused");
+        let refused = client.fail_over_master(cluster.node(FOURTH)).await.expect_err("refused");
         let text = &refused.fault().expect("by the master").message;
         assert!(text.contains("master candidates is:\nnode2.example\nnode3.example"), "{text}");
         cluster.crash(THIRD);
-        let refused = client.fail_master_over(cluster.node(THIRD)).await.expect_err("refused");
+        let refused = client.fail_over_master(cluster.node(THIRD)).await.expect_err("refused");
         let text = &refused.fault().expect("by the master").message;
         let expected =
             "node node3.example has not taken over within 20 seconds: it does not answer";
@@ -243,7 +243,7 @@ fn the_learner_of_two_candidates_can_become_the_master() {
         let mut cluster = SimCluster::with_pool(61, 2, 10).await;
         cluster.until_holders(1, 1).await;
         let client = cluster.client();
-        client.fail_master_over(cluster.node(SECOND)).await.expect("it takes over");
+        client.fail_over_master(cluster.node(SECOND)).await.expect("it takes over");
         assert_eq!(cluster.leader(), Some(SECOND));
         cluster.until_holders(1, 1).await;
         assert_eq!(learners(&cluster), [cluster.node(FIRST)]);
@@ -271,7 +271,7 @@ fn a_founder_with_a_partial_log_does_not_become_the_leader() {
             cluster.client().submit_ops((0..150).map(|_| op())).await.expect("accepted");
             cluster.wait_until_idle().await;
             let client = cluster.client_at(SECOND);
-            client.fail_master_over(cluster.node(SECOND)).await.expect("it takes over");
+            client.fail_over_master(cluster.node(SECOND)).await.expect("it takes over");
             let drain = |drained| NodeSetParams {
                 drained: Some(drained),
                 auto_promote: true,
@@ -293,7 +293,7 @@ fn a_founder_with_a_partial_log_does_not_become_the_leader() {
             assert_eq!(cluster.leader(), Some(SECOND), "frozen after {after:?}");
             assert!(cluster.state().last_job >= last_job);
             client
-                .fail_master_over(cluster.node(FIRST))
+                .fail_over_master(cluster.node(FIRST))
                 .await
                 .expect("the node has the whole log now");
             cluster.assert_all_well().await;
@@ -321,7 +321,7 @@ fn jobs_submitted_during_a_handover_run_once() {
             let client = cluster.client_at(SECOND);
             for new_master in [THIRD, FIRST, SECOND] {
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                client.fail_master_over(cluster.node(new_master)).await.expect("it takes over");
+                client.fail_over_master(cluster.node(new_master)).await.expect("it takes over");
             }
             should_stop.set(true);
         };
@@ -386,7 +386,7 @@ fn a_master_that_has_handed_over_serves_no_stale_reads() {
         let client = cluster.client();
         let new_master = cluster.node(SECOND);
         let handover =
-            tokio::task::spawn_local(async move { client.fail_master_over(new_master).await });
+            tokio::task::spawn_local(async move { client.fail_over_master(new_master).await });
         let is_leader = |cluster: &SimCluster, machine| {
             let store = cluster.store_of(machine).expect("a Raft member");
             *store.leadership().borrow() == Leadership::Leader

@@ -24,7 +24,7 @@ use gantry_model::query::ListedRole;
 use gantry_model::units::Millis;
 
 /// How long closing the connection may take.
-const GRACE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tokio::main(flavor = "current_thread")]
 #[cfg_attr(test, expect(dead_code, reason = "a test calls run"))]
@@ -47,19 +47,19 @@ pub(crate) async fn run(config: ClientConfig) -> Result<Vec<String>, Box<dyn Err
     // retries with the same request id, so no job is created twice.
     let answers = client.submit(vec![job.clone(), job]).await?;
     let jobs = answers.into_iter().collect::<Result<Vec<JobId>, _>>()?;
-    let ended = try_join_all(jobs.iter().map(|job| end_of(&client, *job))).await?;
+    let ended = try_join_all(jobs.iter().map(|job| wait_for_job(&client, *job))).await?;
     let mut lines: Vec<String> =
         jobs.iter().zip(ended).map(|(job, status)| format!("job {job}: {status}")).collect();
     for node in client.list::<NodeView>(&[]).await? {
         let is_master = node.role == ListedRole::Master;
         lines.push(format!("node {:?}, master: {is_master}", node.name.as_str()));
     }
-    client.close(GRACE).await;
+    client.close(CLOSE_TIMEOUT).await;
     Ok(lines)
 }
 
 /// Waits for a job to end. The stream survives a master failover.
-async fn end_of(client: &Client, job: JobId) -> Result<JobStatus, Box<dyn Error>> {
+async fn wait_for_job(client: &Client, job: JobId) -> Result<JobStatus, Box<dyn Error>> {
     let changes = client.watch(job).into_stream();
     let last = changes.try_fold(None, |_, change| async move { Ok(Some(change.status)) }).await?;
     Ok(last.ok_or("a job without any state")?)

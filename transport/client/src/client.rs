@@ -25,38 +25,38 @@ use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
 use uuid::Uuid;
 
-use crate::endpoint::without_daemon;
+use crate::endpoint::explain_missing_daemon;
 use crate::patience::Attempts;
 use crate::{
     ATTEMPT_TIMEOUT, ClientConfig, ClientError, JobWatch, LocalTransport, QuicTransport,
-    READ_PATIENCE, SUBMIT_PATIENCE, Transport,
+    READ_TIMEOUT, SUBMIT_TIMEOUT, Transport,
 };
 
 /// Generates the UUID from which a client's request ids are derived.
 ///
 /// The cluster treats two requests with the same id as one, so the default generator uses the
 /// operating system's randomness. Simulations pass a seeded generator.
-pub type RequestIds = Arc<dyn Fn() -> Uuid + Send + Sync>;
+pub type RequestIdSource = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
 /// Numbers the requests of one client. Requests with the same base UUID share a trace.
-struct Requests {
-    bases: RequestIds,
+struct RequestCounter {
+    new_base: RequestIdSource,
     /// The current base UUID, and the last number that was used with it.
     state: Mutex<Option<(Uuid, u16)>>,
 }
 
-impl Requests {
-    fn new(bases: RequestIds) -> Arc<Self> {
-        Arc::new(Self { bases, state: Mutex::new(None) })
+impl RequestCounter {
+    fn new(new_base: RequestIdSource) -> Arc<Self> {
+        Arc::new(Self { new_base, state: Mutex::new(None) })
     }
 
     fn advance(&self, by: u16) -> RequestId {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (base, last) = state.unwrap_or_else(|| ((self.bases)(), 0));
+        let (base, last) = state.unwrap_or_else(|| ((self.new_base)(), 0));
         // When the numbers run out, start a new base and with it a new trace.
         let (base, number) = match last.checked_add(by) {
             Some(number) => (base, number),
-            None => ((self.bases)(), by),
+            None => ((self.new_base)(), by),
         };
         *state = Some((base, number));
         RequestId::numbered(base, number)
@@ -78,15 +78,15 @@ impl Requests {
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
-    requests: Arc<Requests>,
-    on_delay: Option<OnDelay>,
+    requests: Arc<RequestCounter>,
+    on_delay: Option<DelayCallback>,
     /// If set, queries return the configuration as it was before this revision.
     pub(crate) at: Option<Revision>,
 }
 
 /// A callback that receives the reason why no master is reachable, and the request's remaining
 /// time.
-pub type OnDelay = Arc<dyn Fn(&str, Duration) + Send + Sync>;
+pub type DelayCallback = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -95,7 +95,7 @@ impl std::fmt::Debug for Client {
 }
 
 /// Converts the fault in a reply to [`ClientError::Fault`].
-pub(crate) fn flat<T>(reply: Result<T, Fault>) -> Result<T, ClientError> {
+pub(crate) fn flatten_reply<T>(reply: Result<T, Fault>) -> Result<T, ClientError> {
     reply.map_err(ClientError::Fault)
 }
 
@@ -107,7 +107,7 @@ impl Client {
     /// [`ClientError::Refused`] if the daemon rejects the certificate or is in another cluster.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let transport = QuicTransport::connect(config).await?;
-        Ok(Self::over(Arc::new(transport)))
+        Ok(Self::with_transport(Arc::new(transport)))
     }
 
     /// Connects to the daemon of a state directory. This tries the Unix socket, where the kernel
@@ -122,19 +122,19 @@ impl Client {
             return Self::connect(ClientConfig::discover(state_dir, endpoint).await?).await;
         }
         if let Some(local) = LocalTransport::connect(state_dir).await? {
-            return Ok(Self::over(Arc::new(local)));
+            return Ok(Self::with_transport(Arc::new(local)));
         }
         let connecting =
             async { Self::connect(ClientConfig::discover(state_dir, None).await?).await };
-        connecting.await.map_err(|error| without_daemon(error, state_dir))
+        connecting.await.map_err(|error| explain_missing_daemon(error, state_dir))
     }
 
     /// Creates a client that uses `transport`.
     #[must_use]
-    pub fn over(transport: Arc<dyn Transport>) -> Self {
+    pub fn with_transport(transport: Arc<dyn Transport>) -> Self {
         Self {
             transport,
-            requests: Requests::new(Arc::new(Uuid::new_v4)),
+            requests: RequestCounter::new(Arc::new(Uuid::new_v4)),
             on_delay: None,
             at: None,
         }
@@ -142,14 +142,14 @@ impl Client {
 
     /// Sets a callback that is called once for each request that has to wait for a master.
     #[must_use]
-    pub fn telling(self, on_delay: OnDelay) -> Self {
+    pub fn with_delay_callback(self, on_delay: DelayCallback) -> Self {
         Self { on_delay: Some(on_delay), ..self }
     }
 
     /// Replaces the generator of request ids.
     #[must_use]
-    pub fn with_request_ids(self, request_ids: RequestIds) -> Self {
-        Self { requests: Requests::new(request_ids), ..self }
+    pub fn with_request_ids(self, request_ids: RequestIdSource) -> Self {
+        Self { requests: RequestCounter::new(request_ids), ..self }
     }
 
     /// The trace id that marks this client's requests in the logs of all nodes.
@@ -180,10 +180,10 @@ impl Client {
         message: &M,
         timeout: Duration,
     ) -> Result<M::Reply, ClientError> {
-        self.ask_as(to, message, timeout, None).await
+        self.ask_with_id(to, message, timeout, None).await
     }
 
-    async fn ask_as<M: Message>(
+    async fn ask_with_id<M: Message>(
         &self,
         to: &ActorPath,
         message: &M,
@@ -207,7 +207,7 @@ impl Client {
 
     /// Retries a request until it succeeds, the deadline passes, or the error is permanent. Only
     /// for messages that are safe to repeat.
-    pub(crate) async fn ask_patiently<M: Message, T>(
+    pub(crate) async fn ask_with_retry<M: Message, T>(
         &self,
         to: &ActorPath,
         message: &M,
@@ -217,16 +217,17 @@ impl Client {
     ) -> Result<T, ClientError> {
         loop {
             let timeout = attempts.timeout();
-            let answer = self.ask_as(to, message, timeout, request).await.and_then(&flatten);
+            let answer = self.ask_with_id(to, message, timeout, request).await.and_then(&flatten);
             match answer {
                 Ok(value) => return Ok(value),
                 Err(error) => {
-                    if let (Some(reason), Some(on_delay)) = (error.no_master(), &self.on_delay)
-                        && let Some(remaining) = attempts.is_time_to_tell()
+                    if let (Some(reason), Some(on_delay)) =
+                        (error.no_master_reason(), &self.on_delay)
+                        && let Some(remaining) = attempts.take_due_notice()
                     {
                         on_delay(reason, remaining);
                     }
-                    attempts.pause_after(M::WIRE_NAME, error).await?;
+                    attempts.back_off(M::WIRE_NAME, error).await?;
                 }
             }
         }
@@ -237,15 +238,15 @@ impl Client {
     where
         M: Message<Reply = Result<T, Fault>>,
     {
-        let attempts = Attempts::new(READ_PATIENCE, ATTEMPT_TIMEOUT);
-        self.ask_patiently(to, message, None, attempts, flat).await
+        let attempts = Attempts::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
+        self.ask_with_retry(to, message, None, attempts, flatten_reply).await
     }
 
     /// Submits jobs, and returns the id or the fault of each. Retries use the same request id, so
     /// no job is created twice.
     ///
     /// # Errors
-    /// [`ClientError::GaveUp`] if there is no reply within [`SUBMIT_PATIENCE`]; the jobs may or may
+    /// [`ClientError::GaveUp`] if there is no reply within [`SUBMIT_TIMEOUT`]; the jobs may or may
     /// not exist. [`ClientError::Fault`] if the whole submission is rejected.
     pub async fn submit(
         &self,
@@ -263,9 +264,10 @@ impl Client {
         let n_jobs = jobs.len();
         let request = self.requests.next();
         let message = SubmitJobs { request, jobs, ignores_drain };
-        let attempts = Attempts::new(SUBMIT_PATIENCE, ATTEMPT_TIMEOUT);
-        let answers =
-            self.ask_patiently(&cluster_path(), &message, Some(request), attempts, flat).await?;
+        let attempts = Attempts::new(SUBMIT_TIMEOUT, ATTEMPT_TIMEOUT);
+        let answers = self
+            .ask_with_retry(&cluster_path(), &message, Some(request), attempts, flatten_reply)
+            .await?;
         if answers.len() != n_jobs {
             let reason = format!("{} answers for {n_jobs} jobs", answers.len());
             return Err(ClientError::Protocol { message: SubmitJobs::WIRE_NAME, reason });
@@ -279,10 +281,10 @@ impl Client {
     /// [`ClientError::Fault`] if the job would be rejected, and [`ClientError::GaveUp`] if there is
     /// no reply. The timeout is long, because an allocator may have to run.
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
-        let total_timeout = ALLOCATOR_TIME + READ_PATIENCE;
+        let total_timeout = ALLOCATOR_TIME + READ_TIMEOUT;
         let attempt_timeout = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(total_timeout, attempt_timeout);
-        self.ask_patiently(&cluster_path(), &PlanJob { job }, None, attempts, flat).await
+        self.ask_with_retry(&cluster_path(), &PlanJob { job }, None, attempts, flatten_reply).await
     }
 
     /// Watches a job, starting with its first log line.
@@ -337,10 +339,10 @@ impl Client {
     /// malformed.
     pub async fn table(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let message = &QueryTable { at: message.at.or(self.at), ..message.clone() };
-        let mut table = self.part(message).await?;
+        let mut table = self.table_page(message).await?;
         while let Some(from) = table.rest.take() {
             let next = QueryTable { from: Some(from), ..message.clone() };
-            let page = self.part(&next).await?;
+            let page = self.table_page(&next).await?;
             if page.fields != table.fields || page.rest == next.from {
                 let reason = "the parts of a table do not fit together".to_owned();
                 return Err(ClientError::Protocol { message: QueryTable::WIRE_NAME, reason });
@@ -356,7 +358,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::table`].
-    pub async fn part(&self, message: &QueryTable) -> Result<Table, ClientError> {
+    pub async fn table_page(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let table: Table = self.read(&cluster_path(), message).await?;
         match table.rows.iter().find(|row| row.len() != table.fields.len()) {
             None => Ok(table),
@@ -428,9 +430,9 @@ impl Client {
     /// [`ClientError::Fault`] if the job is unknown, or if `kill` is set and the job is already
     /// making changes. [`ClientError::GaveUp`] if there is no reply.
     pub async fn cancel_job(&self, job: JobId, kill: bool) -> Result<Canceled, ClientError> {
-        let attempts = Attempts::new(CANCEL_WAIT + READ_PATIENCE, CANCEL_WAIT + ATTEMPT_TIMEOUT);
+        let attempts = Attempts::new(CANCEL_WAIT + READ_TIMEOUT, CANCEL_WAIT + ATTEMPT_TIMEOUT);
         let message = CancelJob { job, kill };
-        self.ask_patiently(&cluster_path(), &message, None, attempts, flat).await
+        self.ask_with_retry(&cluster_path(), &message, None, attempts, flatten_reply).await
     }
 
     /// Changes the priority of the job's opcodes that have not started to make changes.
@@ -452,11 +454,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the node is not a candidate or does not take over in time, and
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn fail_master_over(&self, to: NodeUuid) -> Result<(), ClientError> {
-        let total_timeout = FAILOVER_WAIT + READ_PATIENCE;
+    pub async fn fail_over_master(&self, to: NodeUuid) -> Result<(), ClientError> {
+        let total_timeout = FAILOVER_WAIT + READ_TIMEOUT;
         let attempt_timeout = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(total_timeout, attempt_timeout);
-        self.ask_patiently(&cluster_path(), &MasterFailover { to }, None, attempts, flat).await
+        self.ask_with_retry(&cluster_path(), &MasterFailover { to }, None, attempts, flatten_reply)
+            .await
     }
 
     /// Archives jobs, and returns one result per job. The request is not retried, because a second
@@ -465,7 +468,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn archive(&self, jobs: Vec<JobId>) -> Result<Vec<Result<(), Fault>>, ClientError> {
-        self.ask(&cluster_path(), &ArchiveJobs { jobs }, READ_PATIENCE).await.and_then(flat)
+        self.ask(&cluster_path(), &ArchiveJobs { jobs }, READ_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Archives jobs that ended at least `age` ago, or all that have ended.
@@ -473,7 +476,9 @@ impl Client {
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn auto_archive(&self, age: Option<Millis>) -> Result<AutoArchived, ClientError> {
-        self.ask(&cluster_path(), &AutoArchiveJobs { age }, READ_PATIENCE).await.and_then(flat)
+        self.ask(&cluster_path(), &AutoArchiveJobs { age }, READ_TIMEOUT)
+            .await
+            .and_then(flatten_reply)
     }
 
     /// Pauses the watcher for `pause`, or resumes it if `None`. Returns when the pause ends.
@@ -485,7 +490,9 @@ impl Client {
         &self,
         pause: Option<Millis>,
     ) -> Result<Option<Timestamp>, ClientError> {
-        self.ask(&cluster_path(), &PauseWatcher { pause }, READ_PATIENCE).await.and_then(flat)
+        self.ask(&cluster_path(), &PauseWatcher { pause }, READ_TIMEOUT)
+            .await
+            .and_then(flatten_reply)
     }
 
     /// Drains or undrains the queue, or changes a job filter.
@@ -493,7 +500,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the change is rejected, [`ClientError::Ask`] if there is no reply.
     pub async fn change_queue(&self, change: &ChangeQueue) -> Result<(), ClientError> {
-        self.ask(&cluster_path(), change, READ_PATIENCE).await.and_then(flat)
+        self.ask(&cluster_path(), change, READ_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Returns the lock table.
@@ -501,8 +508,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
     pub async fn locks(&self) -> Result<Vec<LockRow>, ClientError> {
-        let attempts = Attempts::new(READ_PATIENCE, ATTEMPT_TIMEOUT);
-        self.ask_patiently(&locks_path(), &QueryLocks {}, None, attempts, Ok).await
+        let attempts = Attempts::new(READ_TIMEOUT, ATTEMPT_TIMEOUT);
+        self.ask_with_retry(&locks_path(), &QueryLocks {}, None, attempts, Ok).await
     }
 
     /// Lists the running actors of a node, or of the master if `node` is `None`.
@@ -520,7 +527,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if there is no such actor, and [`ClientError::GaveUp`] if there is no
     /// reply.
-    pub async fn flight(
+    pub async fn flight_records(
         &self,
         node: NodeUuid,
         path: Option<String>,
@@ -543,7 +550,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the name is taken, [`ClientError::Ask`] if there is no reply.
     pub async fn issue_token(&self, request: &TokenIssue) -> Result<TokenIssued, ClientError> {
-        self.ask(&cluster_path(), request, READ_PATIENCE).await.and_then(flat)
+        self.ask(&cluster_path(), request, READ_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Exports the whole cluster state, in the format of the export file.
@@ -556,7 +563,8 @@ impl Client {
         let mut revision = None;
         loop {
             let request = ExportState { revision, offset: document.len() as u64 };
-            let piece = self.ask(&cluster_path(), &request, READ_PATIENCE).await.and_then(flat)?;
+            let piece =
+                self.ask(&cluster_path(), &request, READ_TIMEOUT).await.and_then(flatten_reply)?;
             let StatePiece { revision: piece_revision, size_bytes, data } = piece;
             document.extend(&data);
             if document.len() as u64 >= size_bytes || data.is_empty() {
@@ -604,8 +612,8 @@ impl Client {
     ) -> Result<ConsoleChunk, ClientError> {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let message = ReadConsole { offset, wait: Millis(wait_ms) };
-        let attempts = Attempts::new(wait + READ_PATIENCE, wait + ATTEMPT_TIMEOUT);
-        self.ask_patiently(&instance_path(instance), &message, None, attempts, flat).await
+        let attempts = Attempts::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
+        self.ask_with_retry(&instance_path(instance), &message, None, attempts, flatten_reply).await
     }
 
     /// Writes to a guest's console. The request is not retried, because input is not idempotent.
@@ -619,6 +627,6 @@ impl Client {
         bytes: Vec<u8>,
     ) -> Result<(), ClientError> {
         let message = WriteConsole { bytes };
-        self.ask(&instance_path(instance), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
+        self.ask(&instance_path(instance), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
 }

@@ -49,10 +49,10 @@ impl ClientConfig {
     /// [`ClientError::NotACluster`] if there are no credentials, [`ClientError::NoEndpoint`] if the
     /// daemon has never run, and [`ClientError::BadAddress`] if the address is invalid.
     pub async fn discover(state_dir: &Path, endpoint: Option<&str>) -> Result<Self, ClientError> {
-        let (credentials, trust) = credentials_in(state_dir)?;
+        let (credentials, trust) = read_credentials(state_dir)?;
         let addrs = match endpoint {
             Some(text) => resolve(text).await?,
-            None => resolve(&endpoint_in(state_dir)?).await?,
+            None => resolve(&read_endpoint(state_dir)?).await?,
         };
         let state_dir = Some(state_dir.to_owned());
         let connect_timeout = CONNECT_TIMEOUT;
@@ -62,8 +62,8 @@ impl ClientConfig {
 
 /// Rewrites a connection error as "the daemon is not running" if `state_dir` belongs to a node.
 /// Most nodes have no client credentials, but are still in a cluster while their daemon is down.
-pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientError {
-    let is_node = endpoint_in(state_dir).is_ok() || state_dir.join("node.json").exists();
+pub(crate) fn explain_missing_daemon(error: ClientError, state_dir: &Path) -> ClientError {
+    let is_node = read_endpoint(state_dir).is_ok() || state_dir.join("node.json").exists();
     match error {
         ClientError::NotACluster { .. }
         | ClientError::NoEndpoint { .. }
@@ -71,14 +71,14 @@ pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientErro
             if is_node =>
         {
             let address =
-                endpoint_in(state_dir).unwrap_or_else(|_| state_dir.display().to_string());
+                read_endpoint(state_dir).unwrap_or_else(|_| state_dir.display().to_string());
             ClientError::NoDaemon { address, reason: "the daemon is not running".to_owned() }
         }
         _ => error,
     }
 }
 
-pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), ClientError> {
+pub(crate) fn read_credentials(state_dir: &Path) -> Result<(Credentials, Trust), ClientError> {
     let not_a_cluster = || ClientError::NotACluster {
         state_dir: state_dir.to_owned(),
         missing: ADMIN_FILE.to_owned(),
@@ -86,7 +86,7 @@ pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), C
     // Check first, because opening an identity directory would create it.
     let mut has_credentials = false;
     for file in [ADMIN_FILE, CONSOLE_FILE, READER_FILE] {
-        has_credentials |= is_there(&state_dir.join(file))?;
+        has_credentials |= file_exists(&state_dir.join(file))?;
     }
     if !has_credentials {
         return Err(not_a_cluster());
@@ -112,7 +112,7 @@ pub(crate) fn credentials_in(state_dir: &Path) -> Result<(Credentials, Trust), C
     Ok((credentials, trust))
 }
 
-fn is_there(path: &Path) -> Result<bool, ClientError> {
+fn file_exists(path: &Path) -> Result<bool, ClientError> {
     match std::fs::metadata(path) {
         Ok(_) => Ok(true),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -122,7 +122,7 @@ fn is_there(path: &Path) -> Result<bool, ClientError> {
     }
 }
 
-fn endpoint_in(state_dir: &Path) -> Result<String, ClientError> {
+fn read_endpoint(state_dir: &Path) -> Result<String, ClientError> {
     let path = state_dir.join(ENDPOINT_FILE);
     let text = std::fs::read_to_string(&path).map_err(|source| match source.kind() {
         ErrorKind::NotFound => ClientError::NoEndpoint {

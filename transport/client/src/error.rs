@@ -138,7 +138,7 @@ impl ClientError {
 
     /// Why no master was reachable, if that caused the error.
     #[must_use]
-    pub fn no_master(&self) -> Option<&str> {
+    pub fn no_master_reason(&self) -> Option<&str> {
         match self {
             Self::Ask { path, source: AskError::NotDelivered(cause), .. } => match cause {
                 NotDelivered::Unreachable { reason, .. } if path.starts_with("/cluster") => {
@@ -146,7 +146,7 @@ impl ClientError {
                 }
                 _ => None,
             },
-            Self::GaveUp { last, .. } => last.no_master(),
+            Self::GaveUp { last, .. } => last.no_master_reason(),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
 use gantry_model::rpc::calls::instance_path;
 
-use crate::client::{Client, flat};
+use crate::client::{Client, flatten_reply};
 use crate::{ATTEMPT_TIMEOUT, ClientError};
 
 impl Client {
@@ -15,7 +15,9 @@ impl Client {
     /// # Errors
     /// [`ClientError::Fault`] if the guest is not running, or its hypervisor has no displays.
     pub async fn open_display(&self, instance: InstanceUuid) -> Result<OpenedDisplay, ClientError> {
-        self.ask(&instance_path(instance), &OpenDisplay {}, ATTEMPT_TIMEOUT).await.and_then(flat)
+        self.ask(&instance_path(instance), &OpenDisplay {}, ATTEMPT_TIMEOUT)
+            .await
+            .and_then(flatten_reply)
     }
 
     /// The IP addresses that the agent in a guest reports, without loopback and link-local ones.
@@ -27,6 +29,6 @@ impl Client {
         instance: InstanceUuid,
     ) -> Result<Vec<IpAddr>, ClientError> {
         let message = QueryGuestAddresses {};
-        self.ask(&instance_path(instance), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
+        self.ask(&instance_path(instance), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
 }

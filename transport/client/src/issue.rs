@@ -12,7 +12,7 @@ use gantry_model::messages::{
 use gantry_wire::{Message as _, Role};
 use uuid::Uuid;
 
-use crate::{Client, ClientError, READ_PATIENCE, distrust};
+use crate::{Client, ClientError, READ_TIMEOUT, distrust};
 
 /// A certificate that was issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Client {
             holder: holder.to_owned(),
             csr: key.request().map_err(credentials_error)?,
         };
-        let answer = self.ask(&cluster_path(), &message, READ_PATIENCE).await?;
+        let answer = self.ask(&cluster_path(), &message, READ_TIMEOUT).await?;
         let issued = answer.map_err(ClientError::Fault)?;
         let credentials = key.certified(issued.certificate.chain).map_err(credentials_error)?;
         let name = credentials.name();
@@ -71,7 +71,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn certificates(&self) -> Result<Vec<CertificateRow>, ClientError> {
-        let answer = self.ask(&cluster_path(), &QueryCertificates {}, READ_PATIENCE).await?;
+        let answer = self.ask(&cluster_path(), &QueryCertificates {}, READ_TIMEOUT).await?;
         answer.map_err(ClientError::Fault)
     }
 
@@ -82,7 +82,7 @@ impl Client {
     /// may not revoke certificates or there is no reply.
     pub async fn revoke_certificate(&self, id: Uuid) -> Result<(), ClientError> {
         let message = CertificateRevoke { id: HolderUuid(id) };
-        let answer = self.ask(&cluster_path(), &message, READ_PATIENCE).await?;
+        let answer = self.ask(&cluster_path(), &message, READ_TIMEOUT).await?;
         answer.map_err(ClientError::Fault)
     }
 }

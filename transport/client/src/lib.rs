@@ -37,15 +37,15 @@ mod view;
 pub mod views;
 mod watch;
 
-pub use client::{Client, OnDelay, RequestIds};
+pub use client::{Client, DelayCallback, RequestIdSource};
 pub use endpoint::{ADMIN_FILE, ClientConfig, ENDPOINT_FILE};
 pub use error::ClientError;
 pub use in_process::InProcess;
 pub use issue::IssuedCertificate;
 pub use local::{LocalTransport, SERVING_FILE, SOCKET_FILE};
 pub use patience::{
-    ATTEMPT_TIMEOUT, BACKOFF_FIRST, BACKOFF_MAX, CONNECT_TIMEOUT, READ_PATIENCE, SUBMIT_PATIENCE,
-    WATCH_PATIENCE,
+    ATTEMPT_TIMEOUT, BACKOFF_FIRST, BACKOFF_MAX, CONNECT_TIMEOUT, READ_TIMEOUT, SUBMIT_TIMEOUT,
+    WATCH_TIMEOUT,
 };
 pub use quic::QuicTransport;
 pub use transport::Transport;

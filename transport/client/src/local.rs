@@ -25,8 +25,8 @@ pub const SERVING_FILE: &str = "serving";
 
 /// How long a starting daemon may take to open its socket. A shorter time would fail commands on a
 /// busy node whose role changes; a longer one delays the error if the daemon cannot start.
-const START_WAIT: Duration = Duration::from_secs(20);
-const START_POLL: Duration = Duration::from_millis(50);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection to the local daemon. Like the network transport, it reconnects after the daemon has
 /// restarted.
@@ -48,33 +48,33 @@ impl LocalTransport {
     /// [`ClientError::NoDaemon`] if the daemon does not reply in time.
     pub async fn connect(state_dir: &Path) -> Result<Option<Self>, ClientError> {
         let path = state_dir.join(SOCKET_FILE);
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             match dial(&path).await {
-                Ok(client) => return Ok(Some(Self::over(client))),
+                Ok(client) => return Ok(Some(Self::new(client))),
                 Err(LocalDialError::Absent { .. }) if !is_serving(state_dir) => return Ok(None),
                 Err(LocalDialError::Absent { .. }) if Instant::now() < deadline => {
-                    tokio::time::sleep(START_POLL).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Err(error) => return Err(refused(error)),
+                Err(error) => return Err(to_client_error(error)),
             }
         }
     }
 
     /// Waits until the daemon of a state directory has exited; `false` if it still runs after 20 s.
-    pub async fn until_gone(state_dir: &Path) -> bool {
+    pub async fn wait_for_exit(state_dir: &Path) -> bool {
         let Ok(file) = File::open(state_dir.join(SERVING_FILE)) else { return true };
         let gone = async {
             while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-                tokio::time::sleep(START_POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(START_WAIT, gone).await.is_ok()
+        tokio::time::timeout(START_TIMEOUT, gone).await.is_ok()
     }
 
     /// Creates a transport from an established connection.
     #[must_use]
-    pub fn over(client: LocalClient) -> Self {
+    pub fn new(client: LocalClient) -> Self {
         let path = client.path().to_owned();
         Self { shared: Arc::new(Shared { path, client: Mutex::new(Some(client)) }) }
     }
@@ -89,7 +89,7 @@ async fn dial(path: &Path) -> Result<LocalClient, LocalDialError> {
     LocalClient::connect(path, BootId(Uuid::new_v4()), CONNECT_TIMEOUT).await
 }
 
-fn refused(error: LocalDialError) -> ClientError {
+fn to_client_error(error: LocalDialError) -> ClientError {
     match error {
         LocalDialError::Refused { path, reason } => ClientError::NotPermitted { path, reason },
         LocalDialError::Socket { path, source }
@@ -155,7 +155,7 @@ mod tests {
         let daemon = File::create(dir.path().join(SERVING_FILE)).expect("made");
         daemon.lock_shared().expect("locked");
         let mut connecting = std::pin::pin!(LocalTransport::connect(dir.path()));
-        assert!(tokio::time::timeout(START_WAIT / 2, &mut connecting).await.is_err());
+        assert!(tokio::time::timeout(START_TIMEOUT / 2, &mut connecting).await.is_err());
         drop(daemon);
         assert!(matches!(connecting.await, Ok(None)));
     }

@@ -8,19 +8,19 @@ use gantry_model::messages::{
 };
 use gantry_model::rpc::calls::node_path;
 
-use crate::client::{Client, flat};
+use crate::client::{Client, flatten_reply};
 use crate::error::ClientError;
 
 /// The timeout of each request. A whole configuration may have to be sent, checked and committed.
-const ANSWER: Duration = Duration::from_secs(60);
+const MERGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
     /// Returns everything that another cluster would take over from this one, including secrets.
     ///
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
-    pub async fn holdings(&self) -> Result<Box<Holdings>, ClientError> {
-        self.ask(&cluster_path(), &QueryHoldings {}, ANSWER).await.and_then(flat)
+    pub async fn inventory(&self) -> Result<Box<Holdings>, ClientError> {
+        self.ask(&cluster_path(), &QueryHoldings {}, MERGE_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Hands this cluster over to another one, which ends this cluster. It is safe to repeat.
@@ -29,7 +29,7 @@ impl Client {
     /// [`ClientError::Fault`] if a job is unfinished or a guest may be running, and
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn hand_over(&self, request: &HandOver) -> Result<(), ClientError> {
-        self.ask(&cluster_path(), request, ANSWER).await.and_then(flat)
+        self.ask(&cluster_path(), request, MERGE_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Adds the objects of another cluster to this one, unless the report has conflicts.
@@ -38,7 +38,7 @@ impl Client {
     /// [`ClientError::Fault`] if the objects were not handed over to this cluster, and
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn merge(&self, request: &Merge) -> Result<MergeReport, ClientError> {
-        self.ask(&cluster_path(), request, ANSWER).await.and_then(flat)
+        self.ask(&cluster_path(), request, MERGE_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Tells a node to join the cluster that issued `token`. Query that cluster to see whether the
@@ -47,6 +47,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::Ask`] if there is no reply.
     pub async fn move_node(&self, node: NodeUuid, token: String) -> Result<(), ClientError> {
-        self.ask(&node_path(node), &MoveToCluster { token }, ANSWER).await.and_then(flat)
+        self.ask(&node_path(node), &MoveToCluster { token }, MERGE_TIMEOUT)
+            .await
+            .and_then(flatten_reply)
     }
 }

@@ -9,17 +9,17 @@ use gantry_model::messages::{
 use gantry_model::rpc::calls::node_path;
 
 use crate::ClientError;
-use crate::client::{Client, flat};
+use crate::client::{Client, flatten_reply};
 
 /// A node replies from memory. A longer timeout would let a hung node delay a page about all nodes.
-const NODE_TIME: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
     /// Returns a value that changes whenever a table may have changed. It is very cheap to poll.
     ///
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no reply.
-    pub async fn stamp(&self) -> Result<Stamp, ClientError> {
+    pub async fn change_stamp(&self) -> Result<Stamp, ClientError> {
         self.read(&cluster_path(), &QueryStamp {}).await
     }
 
@@ -28,7 +28,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Ask`] if the node does not reply within two seconds.
     pub async fn usage(&self, node: NodeUuid) -> Result<NodeUsage, ClientError> {
-        self.ask(&node_path(node), &QueryUsage {}, NODE_TIME).await.and_then(flat)
+        self.ask(&node_path(node), &QueryUsage {}, NODE_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Returns the past resource usage of a node or one of its guests, oldest first.
@@ -40,6 +40,6 @@ impl Client {
         node: NodeUuid,
         query: &QueryUsageHistory,
     ) -> Result<Vec<UsagePoint>, ClientError> {
-        self.ask(&node_path(node), query, NODE_TIME).await.and_then(flat)
+        self.ask(&node_path(node), query, NODE_TIMEOUT).await.and_then(flatten_reply)
     }
 }

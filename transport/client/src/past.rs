@@ -29,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::history`].
-    pub async fn news(&self, after: Option<EventCursor>) -> Result<News, ClientError> {
+    pub async fn events(&self, after: Option<EventCursor>) -> Result<News, ClientError> {
         self.read(&cluster_path(), &QueryNews { after }).await
     }
 }

@@ -12,13 +12,13 @@ use gantry_model::messages::{
 };
 use gantry_model::units::Millis;
 
-use crate::client::{Client, flat};
+use crate::client::{Client, flatten_reply};
 use crate::patience::Attempts;
-use crate::{ATTEMPT_TIMEOUT, ClientError, READ_PATIENCE};
+use crate::{ATTEMPT_TIMEOUT, ClientError, READ_TIMEOUT};
 
 /// How long a node may take to start a guest, or to stop it after the guest's shutdown timeout. The
 /// node gives up after two minutes, so a shorter timeout would lose its reply.
-const ACT_TIMEOUT: Duration = Duration::from_secs(150);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(150);
 
 impl Client {
     /// Lists the guests that the local node runs or knows. With `look_for_master`, it also checks
@@ -29,7 +29,7 @@ impl Client {
     /// there is no reply.
     pub async fn local_guests(&self, look_for_master: bool) -> Result<LocalGuests, ClientError> {
         let message = QueryLocalGuests { look_for_master };
-        self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
+        self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Stops a local guest without the master, and returns notes for the operator. `force` allows
@@ -45,8 +45,8 @@ impl Client {
         force: bool,
     ) -> Result<Vec<String>, ClientError> {
         let message = StopLocally { instance, timeout, force };
-        let request_timeout = ACT_TIMEOUT + Duration::from(timeout);
-        self.ask(&local_path(), &message, request_timeout).await.and_then(flat)
+        let request_timeout = ACTION_TIMEOUT + Duration::from(timeout);
+        self.ask(&local_path(), &message, request_timeout).await.and_then(flatten_reply)
     }
 
     /// Starts a local guest without the master, with the settings of its last start here, and
@@ -61,7 +61,7 @@ impl Client {
         force: bool,
     ) -> Result<Vec<String>, ClientError> {
         let message = StartLocally { instance, force };
-        self.ask(&local_path(), &message, ACT_TIMEOUT).await.and_then(flat)
+        self.ask(&local_path(), &message, ACTION_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Like [`Client::read_console`], for a local guest.
@@ -77,8 +77,8 @@ impl Client {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let read = ReadConsole { offset, wait: Millis(wait_ms) };
         let message = ReadLocalConsole { instance, read };
-        let attempts = Attempts::new(wait + READ_PATIENCE, wait + ATTEMPT_TIMEOUT);
-        self.ask_patiently(&local_path(), &message, None, attempts, flat).await
+        let attempts = Attempts::new(wait + READ_TIMEOUT, wait + ATTEMPT_TIMEOUT);
+        self.ask_with_retry(&local_path(), &message, None, attempts, flatten_reply).await
     }
 
     /// Like [`Client::write_console`], for a local guest.
@@ -91,6 +91,6 @@ impl Client {
         bytes: Vec<u8>,
     ) -> Result<(), ClientError> {
         let message = WriteLocalConsole { instance, write: WriteConsole { bytes } };
-        self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
+        self.ask(&local_path(), &message, ATTEMPT_TIMEOUT).await.and_then(flatten_reply)
     }
 }

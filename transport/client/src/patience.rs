@@ -18,19 +18,19 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a query is retried. It must cover several leader changes; a longer time keeps users
 /// waiting for a cluster that has no quorum.
-pub const READ_PATIENCE: Duration = Duration::from_secs(30);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a submission is retried with the same request id. This is twice [`READ_PATIENCE`],
+/// How long a submission is retried with the same request id. This is twice [`READ_TIMEOUT`],
 /// because giving up leaves the outcome unknown, which is worse for users than waiting.
-pub const SUBMIT_PATIENCE: Duration = Duration::from_secs(60);
+pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a job watch is retried without a reply. It covers a restart of the daemon, during which
 /// the job continues; a longer time would hide from a script that its cluster is gone.
-pub const WATCH_PATIENCE: Duration = Duration::from_secs(120);
+pub const WATCH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a request waits for a master before the user is notified. An ordinary master failover
 /// takes up to two seconds and should not cause a notice.
-const TOLD_AFTER: Duration = Duration::from_millis(2500);
+const NOTIFY_DELAY: Duration = Duration::from_millis(2500);
 
 /// The first delay between attempts, which doubles up to [`BACKOFF_MAX`]. A shorter one wastes CPU
 /// during a leader change; a longer one delays the reply after it.
@@ -40,12 +40,12 @@ pub const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 /// shorter one, hundreds of waiting commands retry too often.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-const _: () = assert!(ATTEMPT_TIMEOUT.as_secs() < READ_PATIENCE.as_secs());
-const _: () = assert!(READ_PATIENCE.as_secs() < SUBMIT_PATIENCE.as_secs());
+const _: () = assert!(ATTEMPT_TIMEOUT.as_secs() < READ_TIMEOUT.as_secs());
+const _: () = assert!(READ_TIMEOUT.as_secs() < SUBMIT_TIMEOUT.as_secs());
 
 /// Whether a retry may succeed. This only applies to messages that are safe to repeat: queries, and
 /// messages with a request id.
-pub(crate) fn is_passing(error: &ClientError) -> bool {
+pub(crate) fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Ask { source, .. } => match source {
             AskError::NotDelivered(reason) => match reason {
@@ -60,7 +60,7 @@ pub(crate) fn is_passing(error: &ClientError) -> bool {
             },
             AskError::NotStarted(_) | AskError::Unknown(_) => true,
         },
-        ClientError::Fault(fault) => is_passing_code(fault.code),
+        ClientError::Fault(fault) => is_transient_code(fault.code),
         ClientError::NotACluster { .. }
         | ClientError::NoEndpoint { .. }
         | ClientError::NotPermitted { .. }
@@ -78,7 +78,7 @@ pub(crate) fn is_passing(error: &ClientError) -> bool {
 
 /// Whether the fault arose on the way to the receiver. A rejection by the receiver is final, even
 /// if it is marked retryable: the user decides whether to try a full queue again.
-fn is_passing_code(code: FaultCode) -> bool {
+fn is_transient_code(code: FaultCode) -> bool {
     match code {
         FaultCode::NotMaster
         | FaultCode::NotDelivered
@@ -110,31 +110,32 @@ fn is_passing_code(code: FaultCode) -> bool {
 
 /// The deadline and the exponential backoff of one request.
 pub(crate) struct Attempts {
-    until: tokio::time::Instant,
+    deadline: tokio::time::Instant,
     total: Duration,
-    each: Duration,
-    pause: Duration,
-    is_told: bool,
+    attempt_timeout: Duration,
+    backoff: Duration,
+    is_notified: bool,
 }
 
 impl Attempts {
     /// Allows `attempt_timeout` for each attempt, and `total` for all of them.
     pub(crate) fn new(total: Duration, attempt_timeout: Duration) -> Self {
         let deadline = tokio::time::Instant::now() + total;
-        Self { until: deadline, total, each: attempt_timeout, pause: BACKOFF_FIRST, is_told: false }
+        Self { deadline, total, attempt_timeout, backoff: BACKOFF_FIRST, is_notified: false }
     }
 
     /// The timeout of the next attempt.
     pub(crate) fn timeout(&self) -> Duration {
-        self.each.min(self.until.saturating_duration_since(tokio::time::Instant::now()))
+        self.attempt_timeout
+            .min(self.deadline.saturating_duration_since(tokio::time::Instant::now()))
     }
 
     /// Returns the remaining time if the user should now be notified of the delay. This happens at
     /// most once.
-    pub(crate) fn is_time_to_tell(&mut self) -> Option<Duration> {
-        let remaining = self.until.saturating_duration_since(tokio::time::Instant::now());
-        let is_due = !self.is_told && self.total.saturating_sub(remaining) >= TOLD_AFTER;
-        self.is_told |= is_due;
+    pub(crate) fn take_due_notice(&mut self) -> Option<Duration> {
+        let remaining = self.deadline.saturating_duration_since(tokio::time::Instant::now());
+        let is_due = !self.is_notified && self.total.saturating_sub(remaining) >= NOTIFY_DELAY;
+        self.is_notified |= is_due;
         is_due.then_some(remaining)
     }
 
@@ -143,22 +144,22 @@ impl Attempts {
     /// # Errors
     /// [`ClientError::GaveUp`] if there is no time for another attempt, and `error` itself if it is
     /// permanent.
-    pub(crate) async fn pause_after(
+    pub(crate) async fn back_off(
         &mut self,
         message: &'static str,
         error: ClientError,
     ) -> Result<(), ClientError> {
-        if !is_passing(&error) {
+        if !is_transient(&error) {
             return Err(error);
         }
-        let next = tokio::time::Instant::now() + self.pause;
-        if next >= self.until {
+        let next = tokio::time::Instant::now() + self.backoff;
+        if next >= self.deadline {
             let last = Box::new(error);
             return Err(ClientError::GaveUp { message, waited: self.total, last });
         }
         tracing::debug!(message, error = %error, "attempt failed, trying again");
         tokio::time::sleep_until(next).await;
-        self.pause = (self.pause * 2).min(BACKOFF_MAX);
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         Ok(())
     }
 }

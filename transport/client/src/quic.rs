@@ -24,20 +24,20 @@ use gantry_wire::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::endpoint::credentials_in;
+use crate::endpoint::read_credentials;
 use crate::{ClientConfig, ClientError, Transport, distrust};
 
 /// The timeout for fetching the revocation list. A shorter one fails on a slow link; a longer one
 /// delays requests that work without a master, such as those for a guest's console.
-const DISTRUST_TIME_MAX: Duration = Duration::from_secs(2);
+const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the revocation list is cached. Most commands end sooner. A longer time lets a
 /// long-running program send more requests to a node that has since been removed.
-const DISTRUST_AGE_MAX: Duration = Duration::from_secs(60);
+const REVOCATIONS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Why the revocation list could not be fetched.
 #[derive(Debug, thiserror::Error)]
-enum DistrustQueryError {
+enum RevocationQueryError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     #[error(transparent)]
@@ -61,15 +61,15 @@ struct Shared {
     addrs: Vec<SocketAddr>,
     node: Mutex<Peer>,
     connect_timeout: Duration,
-    distrust: tokio::sync::Mutex<Heard>,
+    revocation_cache: tokio::sync::Mutex<RevocationCache>,
 }
 
 /// The cached revocation list, which says which certificates no longer prove a master candidate.
-struct Heard {
+struct RevocationCache {
     /// The list from the last candidate that was accepted.
-    distrust: Distrust,
+    revocations: Distrust,
     /// The node that was last asked for the list, and when.
-    asked: Option<(NodeId, Instant)>,
+    last_query: Option<(NodeId, Instant)>,
 }
 
 impl QuicTransport {
@@ -85,7 +85,7 @@ impl QuicTransport {
                 .map_err(|source| ClientError::Credentials { state_dir: dir.clone(), source })?,
             None => Distrust::default(),
         };
-        let link = start(credentials.clone(), trust)?;
+        let link = start_link(credentials.clone(), trust)?;
         let node = dial(&link, &addrs, connect_timeout).await?;
         let shared = Shared {
             link: Mutex::new(Arc::new(link)),
@@ -94,13 +94,16 @@ impl QuicTransport {
             addrs,
             node: Mutex::new(node),
             connect_timeout,
-            distrust: tokio::sync::Mutex::new(Heard { distrust: revocations, asked: None }),
+            revocation_cache: tokio::sync::Mutex::new(RevocationCache {
+                revocations,
+                last_query: None,
+            }),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
 }
 
-fn start(credentials: Credentials, trust: Trust) -> Result<QuicLink, ClientError> {
+fn start_link(credentials: Credentials, trust: Trust) -> Result<QuicLink, ClientError> {
     let identity = LinkIdentity::Certified { credentials, trust };
     QuicLink::client(identity, BootId(Uuid::new_v4()), Arc::new(RefuseInbound))
         .map_err(|error| ClientError::Setup(Box::new(error)))
@@ -111,7 +114,7 @@ async fn dial(
     addrs: &[SocketAddr],
     timeout: Duration,
 ) -> Result<Peer, ClientError> {
-    let no_daemon = |reason| ClientError::NoDaemon { address: join(addrs), reason };
+    let no_daemon = |reason| ClientError::NoDaemon { address: format_addrs(addrs), reason };
     match tokio::time::timeout(timeout, link.connect(addrs.to_vec())).await {
         Ok(Ok(peer)) => Ok(peer),
         Ok(Err(DialError::Hello { addr, reason })) => {
@@ -123,14 +126,14 @@ async fn dial(
                  with `gantry cluster issue-certificate` on a master candidate ({})",
                 ErrorChain(&error)
             );
-            Err(ClientError::Refused { address: join(addrs), reason })
+            Err(ClientError::Refused { address: format_addrs(addrs), reason })
         }
         Ok(Err(error)) => Err(no_daemon(ErrorChain(&error).to_string())),
         Err(_) => Err(no_daemon(format!("no hello within {} ms", timeout.as_millis()))),
     }
 }
 
-fn join(addrs: &[SocketAddr]) -> String {
+fn format_addrs(addrs: &[SocketAddr]) -> String {
     let texts: Vec<String> = addrs.iter().map(ToString::to_string).collect();
     texts.join(", ")
 }
@@ -151,7 +154,7 @@ impl Shared {
         self.link.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn revoked(&self, envelope: &Envelope) -> NotDelivered {
+    fn revoked_error(&self, envelope: &Envelope) -> NotDelivered {
         let role = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).name().role;
         let role = format!("{role} with a revoked certificate");
         let message = envelope.message.to_string();
@@ -159,7 +162,7 @@ impl Shared {
     }
 
     /// Dials all addresses again, so that the caller's next attempt goes to a reachable node.
-    async fn turn_away_from(&self, lost: NodeId) {
+    async fn switch_node(&self, lost: NodeId) {
         match dial(&self.link(), &self.addrs, self.connect_timeout).await {
             Ok(found) => {
                 tracing::debug!(from = %lost, to = %found.node, "asking another node");
@@ -172,18 +175,19 @@ impl Shared {
     /// Checks that `node` is a master candidate, according to its certificate, the cached
     /// revocation list and the master's current list.
     async fn check_candidate(&self, node: &Peer, message: &str) -> Result<(), NotDelivered> {
-        let mut cache = self.distrust.lock().await;
+        let mut cache = self.revocation_cache.lock().await;
         let issued = Revision(node.certificate.revision);
         let permits = |revocations: &Distrust| revocations.permits(node.node.into(), issued);
-        let mut is_candidate = node.role == Role::Candidate && permits(&cache.distrust);
-        let is_recent =
-            |(asked, at): (NodeId, Instant)| asked == node.node && at.elapsed() < DISTRUST_AGE_MAX;
-        if is_candidate && !cache.asked.is_some_and(is_recent) {
-            cache.asked = Some((node.node, Instant::now()));
-            match self.ask_distrust(node.node).await {
+        let mut is_candidate = node.role == Role::Candidate && permits(&cache.revocations);
+        let is_recent = |(asked, at): (NodeId, Instant)| {
+            asked == node.node && at.elapsed() < REVOCATIONS_AGE_MAX
+        };
+        if is_candidate && !cache.last_query.is_some_and(is_recent) {
+            cache.last_query = Some((node.node, Instant::now()));
+            match self.fetch_revocations(node.node).await {
                 Ok(latest) => {
                     is_candidate = permits(&latest);
-                    self.keep(&mut cache.distrust, latest);
+                    self.store_revocations(&mut cache.revocations, latest);
                 }
                 Err(reason) => {
                     tracing::debug!(%reason, "could not refresh the list of revoked certificates");
@@ -200,17 +204,17 @@ impl Shared {
         Err(NotDelivered::Forbidden { role, message: message.to_owned() })
     }
 
-    async fn ask_distrust(&self, node: NodeId) -> Result<Distrust, DistrustQueryError> {
+    async fn fetch_revocations(&self, node: NodeId) -> Result<Distrust, RevocationQueryError> {
         let body = QueryDistrust {}.to_wire()?;
-        let deadline_ms = u32::try_from(DISTRUST_TIME_MAX.as_millis()).unwrap_or(u32::MAX);
+        let deadline_ms = u32::try_from(REVOCATIONS_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
         let name = QueryDistrust::WIRE_NAME.into();
         let envelope = Envelope::new(cluster_path(), name, body, deadline_ms);
         let answer = self.link().ask(node, envelope).await?;
         let answer = QueryDistrust::reply_from_wire(&answer)?;
-        answer.map_err(DistrustQueryError::Refused)
+        answer.map_err(RevocationQueryError::Refused)
     }
 
-    fn keep(&self, cached: &mut Distrust, latest: Distrust) {
+    fn store_revocations(&self, cached: &mut Distrust, latest: Distrust) {
         if *cached == latest {
             return;
         }
@@ -223,9 +227,9 @@ impl Shared {
     }
 
     /// After a lost connection, reconnects with renewed credentials if the state directory has any.
-    async fn look_for_other_credentials(&self) {
+    async fn reload_credentials(&self) {
         let Some(state_dir) = &self.state_dir else { return };
-        let (credentials, trust) = match credentials_in(state_dir) {
+        let (credentials, trust) = match read_credentials(state_dir) {
             Ok(found) => found,
             Err(error) => return tracing::debug!(%error, "could not reload the credentials"),
         };
@@ -233,7 +237,7 @@ impl Shared {
         if credentials.chain() == used.chain() {
             return;
         }
-        let dialed = match start(credentials.clone(), trust) {
+        let dialed = match start_link(credentials.clone(), trust) {
             Ok(link) => {
                 dial(&link, &self.addrs, self.connect_timeout).await.map(|node| (link, node))
             }
@@ -261,10 +265,10 @@ impl Transport for QuicTransport {
         let shared = self.shared.clone();
         async move {
             if shared.link().peers().is_empty() {
-                shared.look_for_other_credentials().await;
+                shared.reload_credentials().await;
             }
             if shared.link().is_refused_as_revoked() {
-                return Err(shared.revoked(&envelope).into());
+                return Err(shared.revoked_error(&envelope).into());
             }
             let peer = shared.node();
             if !access.is_for_any_node() {
@@ -276,7 +280,7 @@ impl Transport for QuicTransport {
             if matches!(answer, Err(AskError::NotDelivered(NotDelivered::Unreachable { .. })))
                 && shared.addrs.len() > 1
             {
-                shared.turn_away_from(node).await;
+                shared.switch_node(node).await;
             }
             answer
         }
@@ -284,7 +288,7 @@ impl Transport for QuicTransport {
     }
 
     fn describe(&self) -> String {
-        join(&self.shared.addrs)
+        format_addrs(&self.shared.addrs)
     }
 
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()> {

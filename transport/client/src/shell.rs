@@ -7,12 +7,12 @@ use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, Ru
 use gantry_model::rpc::calls::{Ran, node_path};
 use uuid::Uuid;
 
-use crate::client::{Client, flat};
+use crate::client::{Client, flatten_reply};
 use crate::error::ClientError;
 
 /// How long a node may take to reply once its work is done, or to store a piece of a file. A
 /// shorter timeout fails on a busy disk; a longer one is slow to detect a hung node.
-const ANSWER: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Runs a command line on a node, with `/bin/sh`.
@@ -21,8 +21,8 @@ impl Client {
     /// [`ClientError::Fault`] if the command is killed after its timeout, and [`ClientError::Ask`]
     /// if there is no reply. The command may have run in both cases.
     pub async fn run_shell(&self, node: NodeUuid, request: &RunShell) -> Result<Ran, ClientError> {
-        let timeout = Duration::from(request.timeout) + ANSWER;
-        self.ask(&node_path(node), request, timeout).await.and_then(flat)
+        let timeout = Duration::from(request.timeout) + REPLY_TIMEOUT;
+        self.ask(&node_path(node), request, timeout).await.and_then(flatten_reply)
     }
 
     /// Starts a command line on a node unless this run has already started, and returns its
@@ -36,7 +36,7 @@ impl Client {
         node: NodeUuid,
         request: &RunOnce,
     ) -> Result<RunProgress, ClientError> {
-        self.ask(&node_path(node), request, ANSWER).await.and_then(flat)
+        self.ask(&node_path(node), request, REPLY_TIMEOUT).await.and_then(flatten_reply)
     }
 
     /// Creates or replaces a file on a node atomically.
@@ -61,7 +61,7 @@ impl Client {
                 bytes: content[start..end].to_vec(),
                 mode: (end == content.len()).then_some(mode),
             };
-            self.ask(&node_path(node), &piece, ANSWER).await.and_then(flat)?;
+            self.ask(&node_path(node), &piece, REPLY_TIMEOUT).await.and_then(flatten_reply)?;
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ pub trait View: DeserializeOwned {
         let mut views = Vec::with_capacity(table.rows.len());
         for cells in &table.rows {
             let row = Row { columns: columns.iter(), cells };
-            views.push(Self::deserialize(SeqAccessDeserializer::new(row)).map_err(unexpected)?);
+            views.push(Self::deserialize(SeqAccessDeserializer::new(row)).map_err(protocol_error)?);
         }
         Ok(views)
     }
@@ -91,7 +91,7 @@ impl Client {
     /// As [`Client::list`].
     pub async fn get<V: View>(&self, name: &str) -> Result<V, ClientError> {
         let mut views = self.list::<V>(&[name.to_owned()]).await?;
-        views.pop().ok_or_else(|| unexpected(format!("no row for {name}")))
+        views.pop().ok_or_else(|| protocol_error(format!("no row for {name}")))
     }
 
     /// Lists a single field, which needs no view. Cells are read as in a [`View`].
@@ -108,13 +108,13 @@ impl Client {
         let column = Column::find(&table, field, &[])?;
         let mut values = Vec::with_capacity(table.rows.len());
         for cells in &table.rows {
-            values.push(column.read(cells, PhantomData::<T>).map_err(unexpected)?);
+            values.push(column.read(cells, PhantomData::<T>).map_err(protocol_error)?);
         }
         Ok(values)
     }
 }
 
-fn unexpected(reason: impl ToString) -> ClientError {
+fn protocol_error(reason: impl ToString) -> ClientError {
     ClientError::Protocol { message: QueryTable::WIRE_NAME, reason: reason.to_string() }
 }
 
@@ -128,11 +128,11 @@ impl<'a> Column<'a> {
     fn find(table: &Table, field: &'a str, optional: &[&str]) -> Result<Self, ClientError> {
         let is_unknown = table.unknown_fields.iter().any(|unknown| unknown == field);
         if is_unknown && !optional.contains(&field) {
-            return Err(unexpected(format!("field {field:?} is unknown")));
+            return Err(protocol_error(format!("field {field:?} is unknown")));
         }
         match table.fields.iter().position(|definition| definition.name == field) {
             Some(index) => Ok(Self { field, index }),
-            None => Err(unexpected(format!("field {field:?} is missing"))),
+            None => Err(protocol_error(format!("field {field:?} is missing"))),
         }
     }
 

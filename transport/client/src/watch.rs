@@ -9,7 +9,7 @@ use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
 use crate::patience::Attempts;
-use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_PATIENCE};
+use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_TIMEOUT};
 
 /// A watch on one job. Every log line is returned exactly once, because each request names the last
 /// line that was received.
@@ -17,14 +17,14 @@ use crate::{ATTEMPT_TIMEOUT, Client, ClientError, WATCH_PATIENCE};
 pub struct JobWatch {
     client: Client,
     job: JobId,
-    known: Option<JobStatus>,
+    last_status: Option<JobStatus>,
     log_after: u64,
     ended: bool,
 }
 
 impl JobWatch {
     pub(crate) fn new(client: Client, job: JobId) -> Self {
-        Self { client, job, known: None, log_after: 0, ended: false }
+        Self { client, job, last_status: None, log_after: 0, ended: false }
     }
 
     /// The id of the watched job.
@@ -38,7 +38,7 @@ impl JobWatch {
     ///
     /// # Errors
     /// [`ClientError::Fault`] if the job is unknown, and [`ClientError::GaveUp`] if there is no
-    /// reply for [`WATCH_PATIENCE`]. The watch remains usable afterwards.
+    /// reply for [`WATCH_TIMEOUT`]. The watch remains usable afterwards.
     pub async fn next(&mut self, wait: Duration) -> Result<Option<JobChange>, ClientError> {
         if self.ended {
             return Ok(None);
@@ -47,19 +47,19 @@ impl JobWatch {
         let wait_ms = u64::try_from(wait.as_millis()).expect("at most WAIT_MAX");
         let message = WaitJob {
             job: self.job,
-            known: self.known,
+            known: self.last_status,
             log_after: self.log_after,
             wait: Millis(wait_ms),
         };
         // The receiver may hold the request for `wait`, so add that to the attempt's timeout.
-        let attempts = Attempts::new(WATCH_PATIENCE, wait + ATTEMPT_TIMEOUT);
+        let attempts = Attempts::new(WATCH_TIMEOUT, wait + ATTEMPT_TIMEOUT);
         let change = self
             .client
-            .ask_patiently(&cluster_path(), &message, None, attempts, |reply| {
+            .ask_with_retry(&cluster_path(), &message, None, attempts, |reply| {
                 reply.map_err(ClientError::Fault)
             })
             .await?;
-        Ok(Some(self.learn(change)))
+        Ok(Some(self.apply_change(change)))
     }
 
     /// The changes as a stream that ends with the job, or with the first error.
@@ -74,12 +74,12 @@ impl JobWatch {
         })
     }
 
-    fn learn(&mut self, mut change: JobChange) -> JobChange {
+    fn apply_change(&mut self, mut change: JobChange) -> JobChange {
         change.log.retain(|line| line.serial > self.log_after);
         if let Some(last) = change.log.iter().map(|line| line.serial).max() {
             self.log_after = last;
         }
-        self.known = Some(change.status);
+        self.last_status = Some(change.status);
         self.ended = change.status.is_final();
         change
     }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use gantry_client::views::JobView;
 use gantry_client::{
-    ATTEMPT_TIMEOUT, BACKOFF_FIRST, Client, ClientConfig, ClientError, InProcess, SUBMIT_PATIENCE,
-    WATCH_PATIENCE,
+    ATTEMPT_TIMEOUT, BACKOFF_FIRST, Client, ClientConfig, ClientError, InProcess, SUBMIT_TIMEOUT,
+    WATCH_TIMEOUT,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
@@ -26,7 +26,7 @@ type Answer = Result<Bytes, AskError>;
 #[derive(Clone, Default)]
 struct Script {
     answers: Arc<Mutex<VecDeque<Answer>>>,
-    asked: Arc<Mutex<Vec<Envelope>>>,
+    requests: Arc<Mutex<Vec<Envelope>>>,
 }
 
 impl Script {
@@ -37,7 +37,7 @@ impl Script {
     fn client(&self) -> Client {
         let script = self.clone();
         let transport = InProcess::new("script", move |envelope| {
-            script.asked.lock().expect("not poisoned").push(envelope);
+            script.requests.lock().expect("not poisoned").push(envelope);
             let answer = script.answers.lock().expect("not poisoned").pop_front();
             async move {
                 match answer {
@@ -47,20 +47,20 @@ impl Script {
             }
             .boxed()
         });
-        Client::over(Arc::new(transport))
+        Client::with_transport(Arc::new(transport))
     }
 
-    fn asked<M: Message>(&self) -> Vec<M> {
-        let asked = self.asked.lock().expect("not poisoned");
+    fn requests<M: Message>(&self) -> Vec<M> {
+        let asked = self.requests.lock().expect("not poisoned");
         asked.iter().map(|envelope| decode(&envelope.body).expect("decodes")).collect()
     }
 
-    fn left(&self) -> usize {
+    fn n_remaining(&self) -> usize {
         self.answers.lock().expect("not poisoned").len()
     }
 }
 
-fn done<M: Message>(reply: &M::Reply) -> Answer {
+fn encoded_reply<M: Message>(reply: &M::Reply) -> Answer {
     Ok(encode(reply).expect("encodes").into())
 }
 
@@ -96,36 +96,36 @@ async fn a_submission_is_retried_with_the_same_request_id() {
     let script = Script::new(vec![
         unreachable(),
         Err(AskError::Unknown("connection lost".into())),
-        done::<SubmitJobs>(&Err(not_master)),
-        done::<SubmitJobs>(&Ok(vec![Ok(JobId(7))])),
+        encoded_reply::<SubmitJobs>(&Err(not_master)),
+        encoded_reply::<SubmitJobs>(&Ok(vec![Ok(JobId(7))])),
     ]);
     let ids = script.client().submit(one_job()).await.expect("submitted");
     assert_eq!(ids, [Ok(JobId(7))]);
-    let requests = script.asked::<SubmitJobs>();
+    let requests = script.requests::<SubmitJobs>();
     assert_eq!(requests.len(), 4);
     assert!(requests.iter().all(|message| message.request == requests[0].request));
-    let envelopes = script.asked.lock().expect("not poisoned");
+    let envelopes = script.requests.lock().expect("not poisoned");
     assert!(envelopes.iter().all(|envelope| envelope.request == Some(requests[0].request)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_submissions_have_two_request_ids() {
-    let ok = || done::<SubmitJobs>(&Ok(vec![Ok(JobId(1))]));
+    let ok = || encoded_reply::<SubmitJobs>(&Ok(vec![Ok(JobId(1))]));
     let script = Script::new(vec![ok(), ok()]);
     let client = script.client();
     client.submit(one_job()).await.expect("submitted");
     client.submit(one_job()).await.expect("submitted");
-    let requests = script.asked::<SubmitJobs>();
+    let requests = script.requests::<SubmitJobs>();
     assert_ne!(requests[0].request, requests[1].request);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fault_from_the_receiver_is_not_retried() {
     let full = Fault::new(FaultCode::QueueFull, "the queue is full");
-    let script = Script::new(vec![done::<SubmitJobs>(&Err(full.clone())), unreachable()]);
+    let script = Script::new(vec![encoded_reply::<SubmitJobs>(&Err(full.clone())), unreachable()]);
     let error = script.client().submit(one_job()).await.expect_err("refused");
     assert_eq!(error.fault(), Some(&full));
-    assert_eq!(script.left(), 1, "the second answer was not asked for");
+    assert_eq!(script.n_remaining(), 1, "the second answer was not asked for");
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,7 +135,7 @@ async fn a_forbidden_message_is_not_retried() {
     let script = Script::new(vec![Err(forbidden.clone().into()), unreachable()]);
     let error = script.client().submit(one_job()).await.expect_err("forbidden");
     assert_eq!(error.ask_error(), Some(&AskError::NotDelivered(forbidden)));
-    assert_eq!(script.left(), 1);
+    assert_eq!(script.n_remaining(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,13 +145,13 @@ async fn a_submission_gives_up_at_its_deadline_and_keeps_the_last_error() {
     let error = script.client().submit(one_job()).await.expect_err("no answer");
     assert!(matches!(error, ClientError::GaveUp { .. }), "{error}");
     assert!(matches!(error.ask_error(), Some(AskError::Unknown(_))), "{error}");
-    assert!(begun.elapsed() <= SUBMIT_PATIENCE);
-    assert!(begun.elapsed() + ATTEMPT_TIMEOUT >= SUBMIT_PATIENCE);
+    assert!(begun.elapsed() <= SUBMIT_TIMEOUT);
+    assert!(begun.elapsed() + ATTEMPT_TIMEOUT >= SUBMIT_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reply_for_the_wrong_number_of_jobs_is_a_protocol_error() {
-    let script = Script::new(vec![done::<SubmitJobs>(&Ok(Vec::new()))]);
+    let script = Script::new(vec![encoded_reply::<SubmitJobs>(&Ok(Vec::new()))]);
     let error = script.client().submit(one_job()).await.expect_err("protocol");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 }
@@ -159,12 +159,12 @@ async fn a_reply_for_the_wrong_number_of_jobs_is_a_protocol_error() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
     let script = Script::new(vec![
-        done::<WaitJob>(&Ok(change(JobStatus::Running, &[1, 2]))),
+        encoded_reply::<WaitJob>(&Ok(change(JobStatus::Running, &[1, 2]))),
         unreachable(),
         Err(AskError::Unknown("connection lost".into())),
         // The new leader resends a line that the client already has.
-        done::<WaitJob>(&Ok(change(JobStatus::Running, &[2, 3]))),
-        done::<WaitJob>(&Ok(change(JobStatus::Success, &[4]))),
+        encoded_reply::<WaitJob>(&Ok(change(JobStatus::Running, &[2, 3]))),
+        encoded_reply::<WaitJob>(&Ok(change(JobStatus::Success, &[4]))),
     ]);
     let changes: Vec<_> = script.client().watch(JobId(3)).into_stream().collect().await;
     let changes: Vec<JobChange> =
@@ -174,7 +174,7 @@ async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
     assert_eq!(serials, [1, 2, 3, 4]);
     assert_eq!(changes.last().map(|change| change.status), Some(JobStatus::Success));
     let known: Vec<_> = script
-        .asked::<WaitJob>()
+        .requests::<WaitJob>()
         .into_iter()
         .map(|request| (request.known, request.log_after))
         .collect();
@@ -185,7 +185,7 @@ async fn a_watch_survives_lost_connections_and_returns_each_line_once() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_of_an_unknown_job_ends_with_the_fault() {
     let unknown = Fault::new(FaultCode::UnknownEntity, "job 9 does not exist");
-    let script = Script::new(vec![done::<WaitJob>(&Err(unknown.clone()))]);
+    let script = Script::new(vec![encoded_reply::<WaitJob>(&Err(unknown.clone()))]);
     let changes: Vec<_> = script.client().watch(JobId(9)).into_stream().collect().await;
     assert_eq!(changes.len(), 1);
     let error = changes.into_iter().next().and_then(Result::err).expect("refused");
@@ -198,13 +198,13 @@ async fn a_watch_gives_up_after_its_timeout() {
     let begun = tokio::time::Instant::now();
     let error = script.client().watch(JobId(1)).next(Duration::ZERO).await.expect_err("silence");
     assert!(matches!(error, ClientError::GaveUp { .. }), "{error}");
-    assert!(begun.elapsed() + BACKOFF_FIRST >= WATCH_PATIENCE);
+    assert!(begun.elapsed() + BACKOFF_FIRST >= WATCH_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_table_with_ragged_rows_is_refused() {
     let table = Table { rows: vec![vec![Cell::NoData]], ..Table::default() };
-    let script = Script::new(vec![done::<QueryTable>(&Ok(table))]);
+    let script = Script::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
     let error = script.client().query(Resource::Node, &["name"], &[]).await.expect_err("ragged");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 }
@@ -219,13 +219,13 @@ async fn a_view_asks_only_for_its_own_fields() {
     ];
     let table =
         Table { fields: fields.map(FieldDef::unknown).into(), rows: vec![row], ..Table::default() };
-    let script = Script::new(vec![done::<QueryTable>(&Ok(table))]);
+    let script = Script::new(vec![encoded_reply::<QueryTable>(&Ok(table))]);
     let filter = Filter::IsTrue { field: "archived".to_owned() };
 
     let jobs: Vec<JobView> = script.client().list_matching(filter.clone()).await.expect("fits");
 
     assert_eq!((jobs[0].id, jobs[0].status), (JobId(7), JobStatus::Running));
-    let request = script.asked::<QueryTable>().remove(0);
+    let request = script.requests::<QueryTable>().remove(0);
     assert_eq!(request.resource, Resource::Job);
     assert_eq!(request.fields, fields);
     assert_eq!(request.filter, Some(filter));
@@ -235,12 +235,12 @@ async fn a_view_asks_only_for_its_own_fields() {
 async fn typed_characters_are_never_sent_twice() {
     let script = Script::new(vec![
         Err(AskError::Unknown("connection lost".into())),
-        done::<gantry_model::messages::WriteConsole>(&Ok(())),
+        encoded_reply::<gantry_model::messages::WriteConsole>(&Ok(())),
     ]);
     let instance = gantry_model::ids::InstanceUuid(uuid::Uuid::nil());
     let error = script.client().write_console(instance, b"x".to_vec()).await.expect_err("lost");
     assert!(matches!(error.ask_error(), Some(AskError::Unknown(_))), "{error}");
-    assert_eq!(script.left(), 1);
+    assert_eq!(script.n_remaining(), 1);
 }
 
 #[tokio::test]
@@ -273,11 +273,11 @@ async fn reading_a_console_survives_a_lost_connection() {
     };
     let script = Script::new(vec![
         Err(AskError::Unknown("connection lost".into())),
-        done::<gantry_model::messages::ReadConsole>(&Ok(chunk.clone())),
+        encoded_reply::<gantry_model::messages::ReadConsole>(&Ok(chunk.clone())),
     ]);
     let instance = gantry_model::ids::InstanceUuid(uuid::Uuid::nil());
     let read = script.client().read_console(instance, 5, Duration::from_secs(20)).await;
     assert_eq!(read.expect("answered"), chunk);
-    let requests = script.asked::<gantry_model::messages::ReadConsole>();
+    let requests = script.requests::<gantry_model::messages::ReadConsole>();
     assert_eq!(requests.iter().map(|read| read.offset).collect::<Vec<_>>(), [5, 5]);
 }

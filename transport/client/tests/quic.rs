@@ -22,20 +22,20 @@ use uuid::Uuid;
 /// A fake daemon that records the requests. It serves its revocation list, and rejects every other
 /// request with a fault that names the sender's role.
 #[derive(Default)]
-struct TellRole {
-    distrust: Distrust,
-    asked: Mutex<Vec<String>>,
+struct FakeDaemon {
+    revocations: Distrust,
+    received: Mutex<Vec<String>>,
 }
 
-impl Inbound for TellRole {
+impl Inbound for FakeDaemon {
     fn tell(&self, _from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
         Err(NotDelivered::NoSuchActor(envelope.to.to_string()))
     }
 
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer) {
-        self.asked.lock().expect("not poisoned").push(envelope.message.to_string());
+        self.received.lock().expect("not poisoned").push(envelope.message.to_string());
         if &*envelope.message == QueryDistrust::WIRE_NAME {
-            let reply: <QueryDistrust as Message>::Reply = Ok(self.distrust.clone());
+            let reply: <QueryDistrust as Message>::Reply = Ok(self.revocations.clone());
             return answer.send(Ok(encode(&reply).expect("encodes").into()));
         }
         type Reply = <QueryCluster as gantry_wire::Message>::Reply;
@@ -68,7 +68,7 @@ fn serve(cluster: &Identities, bind: SocketAddr) -> QuicLink {
     serve_as(cluster.issue(Role::Candidate, 1), bind, Arc::default())
 }
 
-fn serve_as(credentials: Credentials, bind: SocketAddr, inbound: Arc<TellRole>) -> QuicLink {
+fn serve_as(credentials: Credentials, bind: SocketAddr, inbound: Arc<FakeDaemon>) -> QuicLink {
     QuicLink::start(QuicConfig {
         bind,
         identity: LinkIdentity::certified(credentials),
@@ -168,7 +168,7 @@ async fn change_through(
     dir: &tempfile::TempDir,
     revocations: Distrust,
 ) -> (String, Vec<String>) {
-    let inbound = Arc::new(TellRole { distrust: revocations, asked: Mutex::default() });
+    let inbound = Arc::new(FakeDaemon { revocations, received: Mutex::default() });
     let server = serve_as(credentials, loopback(), inbound.clone());
     let address = server.local_addr().to_string();
     let config = ClientConfig::discover(&state_path(dir), Some(&address)).await.expect("found");
@@ -178,11 +178,11 @@ async fn change_through(
     let change_error = client.archive(vec![JobId(1)]).await.expect_err("refused");
     client.close(Duration::from_secs(1)).await;
     server.close(Duration::from_secs(1)).await;
-    let received = std::mem::take(&mut *inbound.asked.lock().expect("not poisoned"));
+    let received = std::mem::take(&mut *inbound.received.lock().expect("not poisoned"));
     (ErrorChain(&change_error).to_string(), received)
 }
 
-const LOOK: &str = QueryCluster::WIRE_NAME;
+const QUERY: &str = QueryCluster::WIRE_NAME;
 const CHANGE: &str = ArchiveJobs::WIRE_NAME;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -195,7 +195,7 @@ async fn an_ordinary_node_receives_queries_but_no_changes() {
         change_error.contains("admin on a node that is not a master candidate"),
         "{change_error}"
     );
-    assert_eq!(received, [LOOK]);
+    assert_eq!(received, [QUERY]);
 }
 
 /// The removed node's certificate still says that it is a master candidate.
@@ -207,9 +207,9 @@ async fn a_client_that_knows_of_a_revocation_sends_that_node_no_changes() {
     let mut revocations = Distrust::default();
     revocations.revoked.insert(HolderUuid(removed.name().id), Revision(9));
     let (_, received) = change_through(good, &dir, revocations).await;
-    assert_eq!(received, [LOOK, QueryDistrust::WIRE_NAME, CHANGE]);
+    assert_eq!(received, [QUERY, QueryDistrust::WIRE_NAME, CHANGE]);
     // This client only shares the state directory with the first one, like a new process.
     let (change_error, received) = change_through(removed, &dir, Distrust::default()).await;
     assert!(change_error.contains("not a master candidate"), "{change_error}");
-    assert_eq!(received, [LOOK]);
+    assert_eq!(received, [QUERY]);
 }

@@ -58,7 +58,7 @@ impl<T: Clone> Cached<T> {
         compute: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
         let arrived = Instant::now();
-        let stamp = client.stamp().await?;
+        let stamp = client.change_stamp().await?;
         let mut entry = self.0.lock().await;
         let is_current = |(started, cached_stamp, _): &&(Instant, Stamp, T)| {
             *cached_stamp == stamp || *started > arrived

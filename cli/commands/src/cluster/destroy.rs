@@ -33,7 +33,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if run_one(ctx, request, args.job.submit).await?.is_none() || !args.job.takes_effect() {
         return Ok(());
     }
-    if ctx.globals.endpoint.is_none() && !LocalTransport::until_gone(&ctx.state_dir()).await {
+    if ctx.globals.endpoint.is_none() && !LocalTransport::wait_for_exit(&ctx.state_dir()).await {
         ctx.warn("The daemon is still stopping; wait for it before you create another cluster.")?;
     }
     ctx.warn(

@@ -53,7 +53,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let error = CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text));
         return Err(error.hint("name another node with --to"));
     }
-    client.fail_master_over(node).await?;
+    client.fail_over_master(node).await?;
     let new = client.cluster().await?.master.name;
     ctx.set_document(json!({"master": new, "old_master": old.name}));
     if ctx.json() { Ok(()) } else { ctx.say(&format!("{new} is now the master.")) }

@@ -130,6 +130,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         debug: ctx.globals.debug,
     };
     // Otherwise every request would print that it is waiting for a master.
-    let client = ctx.client().await?.telling(std::sync::Arc::new(|_, _| ()));
+    let client = ctx.client().await?.with_delay_callback(std::sync::Arc::new(|_, _| ()));
     Ok(ctx.machine.clone().run_gateway(client, args).await?)
 }

@@ -236,7 +236,7 @@ impl FakeCluster {
             }
             .boxed()
         });
-        Client::over(Arc::new(transport))
+        Client::with_transport(Arc::new(transport))
     }
 
     /// One opcode per submitted job, in submission order.

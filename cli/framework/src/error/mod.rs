@@ -296,7 +296,7 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
                     "a majority of the master candidates must be up and reach each other".into(),
                 );
             }
-            if last.no_master().is_some() {
+            if last.no_master_reason().is_some() {
                 hints.push(
                     "guests keep running: `gantry local list` shows the guests of a node".into(),
                 );

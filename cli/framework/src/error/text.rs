@@ -274,9 +274,9 @@ fn client_text(error: &ClientError) -> String {
             let waited = waited.as_secs();
             format!("{}\nThe cluster has had no master for {waited} s.", client_text(last))
         }
-        ClientError::GaveUp { last, waited, message } if last.no_master().is_some() => {
+        ClientError::GaveUp { last, waited, message } if last.no_master_reason().is_some() => {
             let waited = waited.as_secs();
-            let reason = last.no_master().unwrap_or_default();
+            let reason = last.no_master_reason().unwrap_or_default();
             let details = format!("No master was reachable for {waited} s: {reason}");
             timeout(*message == SubmitJobs::WIRE_NAME, &details)
         }

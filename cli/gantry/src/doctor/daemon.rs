@@ -120,7 +120,7 @@ impl Reached {
         let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), HELLO_TIME_MAX).await;
         let hello = hello.map(|socket| {
             let pid = socket.daemon_pid();
-            Answers { pid, client: Client::over(Arc::new(LocalTransport::over(socket))) }
+            Answers { pid, client: Client::with_transport(Arc::new(LocalTransport::new(socket))) }
         });
         Self { path, hello }
     }
@@ -179,7 +179,7 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
         }
         Ok(Err(fault)) => failed(CHECK, fault.one_line(), "see the log of the daemon"),
         Err(error) => {
-            let reason = error.no_master().map(str::to_owned);
+            let reason = error.no_master_reason().map(str::to_owned);
             let reason = reason.unwrap_or_else(|| ErrorChain(&error).to_string());
             failed(
                 CHECK,

@@ -249,7 +249,7 @@ async fn batch(client: &Client, master_batch: News) -> Outcome<Batch> {
     let later = if subjects.is_empty() {
         News::default()
     } else {
-        client.news(Some(cursor.clone())).await?
+        client.events(Some(cursor.clone())).await?
     };
     if later.is_cut {
         subjects.clear();
@@ -311,11 +311,11 @@ impl Hub {
 
     /// Polls the master once, and adds a batch if the cluster has changed since `known`.
     async fn ask(&self, client: &Client, known: Option<Stamp>) -> Outcome<Stamp> {
-        let stamp = client.stamp().await?;
+        let stamp = client.change_stamp().await?;
         if Some(stamp) == known {
             return Ok(stamp);
         }
-        let mut batch = batch(client, client.news(self.latest()).await?).await?;
+        let mut batch = batch(client, client.events(self.latest()).await?).await?;
         let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
         let event =
             |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
@@ -424,7 +424,7 @@ impl Reader {
         let client = &self.gateway.client;
         sleep(ASK_EVERY).await;
         let _permit = hub.catching_up.acquire().await;
-        let events = client.news(Some(self.cursor.clone())).await.ok()?;
+        let events = client.events(Some(self.cursor.clone())).await.ok()?;
         batch(client, events).await.ok().map(Arc::new)
     }
 

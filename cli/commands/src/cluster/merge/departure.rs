@@ -33,7 +33,7 @@ pub(super) async fn take_over(
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
     let other_client = ctx.client_of(other).await.map_err(of_other)?;
-    let holdings = other_client.holdings().await.map_err(|error| of_other(error.into()))?;
+    let holdings = other_client.inventory().await.map_err(|error| of_other(error.into()))?;
     let warnings = offer(ctx, holdings.clone(), args, true).await?;
     for warning in &warnings {
         ctx.warn(&format!("Warning: {warning}"))?;
@@ -67,7 +67,7 @@ pub(super) async fn take_over(
         end(ctx, other, &holdings, args, tags).await?;
     }
     ctx.say("Adding its configuration")?;
-    let result = offer(ctx, other_client.holdings().await?, args, false).await;
+    let result = offer(ctx, other_client.inventory().await?, args, false).await;
     result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
 }
 
@@ -143,7 +143,7 @@ async fn end(
         Err(error) => Err(CommandError { hints: Vec::new(), ..error }),
     };
     let Err(error) = result else { return Ok(()) };
-    if !other_client.holdings().await.is_ok_and(|current| current.successor.is_none()) {
+    if !other_client.inventory().await.is_ok_and(|current| current.successor.is_none()) {
         return Err(error.hint(CONTINUE));
     }
     if was_paused || other_client.pause_watcher(None).await.is_err() {
@@ -193,7 +193,7 @@ async fn hand_over(
     let mut request = HandOver { successor, expected: before.revision, epochs };
     let deadline = Instant::now() + OTHER_JOBS;
     loop {
-        let current = other_client.holdings().await?;
+        let current = other_client.inventory().await?;
         request.expected = current.revision;
         offer(ctx, current, args, true).await?;
         let result = other_client.hand_over(&request).await;

@@ -137,5 +137,5 @@ pub(super) async fn hand_over(
         );
     };
     ctx.say(&format!("  Making {} the master", next.name))?;
-    Ok(ctx.client().await?.fail_master_over(next.uuid).await?)
+    Ok(ctx.client().await?.fail_over_master(next.uuid).await?)
 }
