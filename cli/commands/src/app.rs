@@ -12,7 +12,7 @@ use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
 use gantry_htools::{PlacementCommand, as_clap_reads_it, completions};
 
-use crate::arity::wrong_arguments;
+use crate::arity::argument_error;
 use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
 use crate::debug::DebugCommand;
@@ -145,9 +145,9 @@ impl GantryCommand {
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
             Self::Doctor(args) => doctor::run(ctx, args).await,
-            Self::Install(args) => install::run(ctx, &args, command_of),
+            Self::Install(args) => install::run(ctx, &args, build_command),
             Self::Uninstall(args) => uninstall::run(ctx, &args),
-            Self::Complete(args) => complete::run(ctx, args, command_of).await,
+            Self::Complete(args) => complete::run(ctx, args, build_command).await,
             Self::Completion(args) => completion::run(ctx, &args),
         }
     }
@@ -214,12 +214,12 @@ pub(crate) struct Invocation {
 
 /// The outcome of parsing when there is no command to run: help, the version or an error.
 #[derive(Debug)]
-pub(crate) enum NoCommand {
+pub(crate) enum EarlyExit {
     Help(String),
     Version(String),
     /// The subcommand is missing or unknown. Holds the error and the list of subcommands.
     NoSubcommand {
-        wrong: String,
+        message: String,
         list: String,
     },
     Usage(String),
@@ -227,7 +227,7 @@ pub(crate) enum NoCommand {
 }
 
 /// Builds the settings and global options that all programs share.
-fn base_of(program: Program) -> Command {
+fn base_command(program: Program) -> Command {
     let base = Command::new(program.name())
         .version(env!("CARGO_PKG_VERSION"))
         .propagate_version(true)
@@ -244,7 +244,7 @@ fn base_of(program: Program) -> Command {
 /// Defines `gantry` with only one noun and without descriptions. This is a fast path: defining all
 /// commands takes longer than running most of them. If parsing fails, the caller retries with the
 /// full definition, which produces the error message.
-fn command_of_noun(noun: &str) -> Option<Command> {
+fn build_noun_command(noun: &str) -> Option<Command> {
     let verbs = match noun {
         "cluster" => ClusterCommand::augment_subcommands,
         "node" => NodeCommand::augment_subcommands,
@@ -257,16 +257,16 @@ fn command_of_noun(noun: &str) -> Option<Command> {
         _ => return None,
     };
     let command = verbs(Command::new(noun.to_owned()).subcommand_required(true));
-    Some(take_what_follows(base_of(Program::Gantry).subcommand(command)))
+    Some(allow_hyphen_values(base_command(Program::Gantry).subcommand(command)))
 }
 
 /// Builds the full clap definition of `program`.
 #[must_use]
-pub fn command_of(program: Program) -> Command {
+pub fn build_command(program: Program) -> Command {
     if let Some(words) = program.command() {
         return tool_command(program, words);
     }
-    let base = base_of(program);
+    let base = base_command(program);
     let (command, about) = match program {
         Program::Gantry => (
             GantryCommand::augment_subcommands(base),
@@ -300,7 +300,7 @@ pub fn command_of(program: Program) -> Command {
         _ => (DebugCommand::augment_subcommands(base), "Debugging tools"),
     };
     // Set last, because `augment_subcommands` overwrites the description.
-    take_what_follows(command.about(about).long_about(about))
+    allow_hyphen_values(command.about(about).long_about(about))
 }
 
 /// Defines a program that is a single `gantry` subcommand under its own name, such as `hbal`.
@@ -319,11 +319,11 @@ fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
     let about = tool.get_about().cloned();
     let long = tool.get_long_about().cloned();
     let tool = GlobalArgs::augment_args(tool);
-    take_what_follows(tool.about(about.unwrap_or_default()).long_about(long.unwrap_or_default()))
+    allow_hyphen_values(tool.about(about.unwrap_or_default()).long_about(long.unwrap_or_default()))
 }
 
 /// Rewrites a tool's arguments as a `gantry` command line, in the form that clap expects.
-fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
+fn expand_tool_args(program: Program, args: &[OsString]) -> Vec<OsString> {
     let args = match program.command() {
         Some([noun, verb]) => {
             let head = [GANTRY, noun, verb].into_iter();
@@ -346,7 +346,7 @@ fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
 
 /// Lets option values start with a hyphen, as in Ganeti. For example, `-s -1G` is an invalid size
 /// rather than an unknown option.
-fn take_what_follows(command: Command) -> Command {
+fn allow_hyphen_values(command: Command) -> Command {
     let takes_one = |arg: &Arg| arg.get_num_args().is_none_or(|range| range == 1.into());
     let allow_hyphens = |arg: Arg| {
         if arg.is_positional() {
@@ -357,34 +357,34 @@ fn take_what_follows(command: Command) -> Command {
             arg
         }
     };
-    command.mut_args(allow_hyphens).mut_subcommands(take_what_follows)
+    command.mut_args(allow_hyphens).mut_subcommands(allow_hyphen_values)
 }
 
 /// Parses the command line. The first argument is the program name.
-pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand> {
+pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit> {
     let called = args.first().map_or(Program::Gantry, |path| Program::of_path(path));
     if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
-        return Err(NoCommand::Help(completions(&command_of(called))));
+        return Err(EarlyExit::Help(completions(&build_command(called))));
     }
     let program = if called.is_tool() { Program::Gantry } else { called };
-    let args = &with_tool(called, &with_list_defaults(program, args, io)?);
+    let args = &expand_tool_args(called, &with_list_defaults(program, args, io)?);
     // Help should show the program's name, not the path by which it was called.
     let argv = || std::iter::once(program.name().into()).chain(args.iter().skip(1).cloned());
     let parse_fully = || {
-        let mut command = command_of(program);
+        let mut command = build_command(program);
         if !io.stdout_is_terminal {
             command = command.term_width(HELP_COLUMNS);
         }
         let matches = command.try_get_matches_from_mut(argv());
-        matches.map_err(|error| no_command(called, &command, args, &error, io))
+        matches.map_err(|error| early_exit(called, &command, args, &error, io))
     };
     let noun = args.get(1).and_then(|noun| noun.to_str()).filter(|_| program == Program::Gantry);
-    let fast_path = noun.and_then(command_of_noun);
+    let fast_path = noun.and_then(build_noun_command);
     let fast_path = fast_path.and_then(|command| command.try_get_matches_from(argv()).ok());
     let matches = fast_path.map_or_else(parse_fully, Ok)?;
-    let to_exit = |error| no_command(called, &command_of(program), args, &error, io);
+    let to_exit = |error| early_exit(called, &build_command(program), args, &error, io);
     let globals = GlobalArgs::from_arg_matches(&matches).map_err(to_exit)?;
-    let command = command_from(program, &matches).map_err(to_exit)?;
+    let command = command_from_matches(program, &matches).map_err(to_exit)?;
     let verb = deepest_name(&matches);
     Ok(Invocation { globals, name: (command.noun(), verb), command })
 }
@@ -394,7 +394,7 @@ fn with_list_defaults(
     program: Program,
     args: &[OsString],
     io: &Io,
-) -> Result<Vec<OsString>, NoCommand> {
+) -> Result<Vec<OsString>, EarlyExit> {
     let (noun, verb_idx) = match program {
         Program::Gantry => (args.get(1).and_then(|noun| noun.to_str()), 2),
         link => (link.noun(), 1),
@@ -408,7 +408,7 @@ fn with_list_defaults(
     let is_list = args.get(verb_idx).is_some_and(|verb| verb == "list");
     let Some(line) = io.var(variable).filter(|_| is_list) else { return Ok(args.to_vec()) };
     let unreadable = |reason: &dyn std::fmt::Display| {
-        NoCommand::Usage(format!("error: {variable} cannot be read as options: {reason}\n"))
+        EarlyExit::Usage(format!("error: {variable} cannot be read as options: {reason}\n"))
     };
     let line = line.to_str().ok_or_else(|| unreadable(&"it is not valid UTF-8"))?;
     let words = split_words(line).map_err(|error| unreadable(&error))?;
@@ -417,7 +417,10 @@ fn with_list_defaults(
     Ok(before.iter().cloned().chain(words).chain(after.iter().cloned()).collect())
 }
 
-fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand, clap::Error> {
+fn command_from_matches(
+    program: Program,
+    matches: &ArgMatches,
+) -> Result<GantryCommand, clap::Error> {
     Ok(match program {
         Program::Gantry => GantryCommand::from_arg_matches(matches)?,
         Program::Cluster => GantryCommand::Cluster(ClusterCommand::from_arg_matches(matches)?),
@@ -446,10 +449,10 @@ fn deepest_name(matches: &ArgMatches) -> String {
 }
 
 /// clap's message for invalid UTF-8. It does not name the argument.
-const NO_TEXT: &str = "invalid UTF-8 was detected in one or more arguments";
+const INVALID_UTF8: &str = "invalid UTF-8 was detected in one or more arguments";
 
 /// Makes clap's invalid UTF-8 message name the offending arguments and their options.
-fn name_no_text(usage: &str, args: &[OsString]) -> String {
+fn name_invalid_utf8_args(usage: &str, args: &[OsString]) -> String {
     let bad = args.windows(2).filter(|pair| pair[1].to_str().is_none());
     let bad: Vec<String> = bad
         .map(|pair| match pair[0].to_str().filter(|before| before.starts_with('-')) {
@@ -457,19 +460,19 @@ fn name_no_text(usage: &str, args: &[OsString]) -> String {
             None => format!("{:?}", pair[1]),
         })
         .collect();
-    usage.replace(NO_TEXT, &format!("{} is not valid UTF-8", bad.join(", ")))
+    usage.replace(INVALID_UTF8, &format!("{} is not valid UTF-8", bad.join(", ")))
 }
 
 /// Converts a clap error into the text to print. `command` is the definition used for parsing.
-fn no_command(
+fn early_exit(
     program: Program,
     command: &Command,
     args: &[OsString],
     error: &clap::Error,
     io: &Io,
-) -> NoCommand {
-    if let Some(text) = wrong_arguments(command, args, error) {
-        return NoCommand::Arguments(text);
+) -> EarlyExit {
+    if let Some(text) = argument_error(command, args, error) {
+        return EarlyExit::Arguments(text);
     }
     let rendered = error.render();
     let text = |coloured: bool| {
@@ -481,31 +484,31 @@ fn no_command(
     };
     match error.kind() {
         ErrorKind::DisplayHelp => {
-            NoCommand::Help(text(io.stdout_is_terminal && io.var("NO_COLOR").is_none()))
+            EarlyExit::Help(text(io.stdout_is_terminal && io.var("NO_COLOR").is_none()))
         }
-        ErrorKind::DisplayVersion => NoCommand::Version(program.version_line()),
+        ErrorKind::DisplayVersion => EarlyExit::Version(program.version_line()),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
         | ErrorKind::MissingSubcommand
         | ErrorKind::InvalidSubcommand => {
             let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
             let message = text(io.stderr_is_coloured());
             if program.noun().is_some() {
-                NoCommand::NoSubcommand {
-                    wrong: if is_unknown { message } else { String::new() },
-                    list: usage_list(&command_of(program)),
+                EarlyExit::NoSubcommand {
+                    message: if is_unknown { message } else { String::new() },
+                    list: usage_list(&build_command(program)),
                 }
             } else {
-                NoCommand::NoSubcommand { wrong: message, list: String::new() }
+                EarlyExit::NoSubcommand { message, list: String::new() }
             }
         }
         // Ganeti's htools check values after option parsing, so an invalid value exits with 1.
         ErrorKind::ValueValidation if args.iter().any(|arg| arg == PLACEMENT) => {
-            NoCommand::Arguments(text(io.stderr_is_coloured()))
+            EarlyExit::Arguments(text(io.stderr_is_coloured()))
         }
         ErrorKind::InvalidUtf8 => {
-            NoCommand::Usage(name_no_text(&text(io.stderr_is_coloured()), args))
+            EarlyExit::Usage(name_invalid_utf8_args(&text(io.stderr_is_coloured()), args))
         }
-        _ => NoCommand::Usage(text(io.stderr_is_coloured())),
+        _ => EarlyExit::Usage(text(io.stderr_is_coloured())),
     }
 }
 
@@ -515,10 +518,10 @@ mod tests {
 
     #[test]
     fn fast_path_defines_the_same_verbs_as_the_full_definition() {
-        let full = command_of(Program::Gantry);
+        let full = build_command(Program::Gantry);
         let mut n_nouns = 0;
         for noun in full.get_subcommands() {
-            let Some(fast) = command_of_noun(noun.get_name()) else { continue };
+            let Some(fast) = build_noun_command(noun.get_name()) else { continue };
             let fast = fast.find_subcommand(noun.get_name()).expect("the noun is defined");
             let verbs = |noun: &Command| -> Vec<String> {
                 noun.get_subcommands().map(|verb| format!("{verb:?}")).collect()

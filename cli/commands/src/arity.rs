@@ -16,7 +16,7 @@ use gantry_model::errors::{Fault, FaultCode};
 
 /// Returns Ganeti's message if `error` is one that the command would report, or `None` if it is an
 /// option syntax error.
-pub(crate) fn wrong_arguments(
+pub(crate) fn argument_error(
     command: &Command,
     args: &[OsString],
     error: &Error,
@@ -26,24 +26,29 @@ pub(crate) fn wrong_arguments(
             let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg) else {
                 return None;
             };
-            missing.iter().all(|arg| is_argument(arg)).then(|| miscounted(command, args, error))
+            missing
+                .iter()
+                .all(|arg| is_positional(arg))
+                .then(|| wrong_count_message(command, args, error))
         }
         ErrorKind::UnknownArgument => {
-            let unknown = text(error, ContextKind::InvalidArg)?;
-            is_argument(unknown).then(|| miscounted(command, args, error))
+            let unknown = context_string(error, ContextKind::InvalidArg)?;
+            is_positional(unknown).then(|| wrong_count_message(command, args, error))
         }
         ErrorKind::ValueValidation => {
-            let arg = text(error, ContextKind::InvalidArg)?;
-            if !is_argument(arg) {
-                return noticed_by_command(meant(command, args), args, arg, error);
+            let arg = context_string(error, ContextKind::InvalidArg)?;
+            if !is_positional(arg) {
+                return option_value_error(selected_command(command, args), args, arg, error);
             }
             // A value that starts with a hyphen is an unknown option, unless it follows `--`.
             let has_separator = args.iter().any(|arg| arg == "--");
-            let is_value = |value: &&str| has_separator || is_argument(value);
-            let value = text(error, ContextKind::InvalidValue).filter(is_value)?;
+            let is_value = |value: &&str| has_separator || is_positional(value);
+            let value = context_string(error, ContextKind::InvalidValue).filter(is_value)?;
             let cause = error.source();
             let details = match cause.and_then(|cause| cause.downcast_ref::<ParseError>()) {
-                Some(ParseError { is_time: true, expected, .. }) => no_time(value, expected),
+                Some(ParseError { is_time: true, expected, .. }) => {
+                    invalid_time_message(value, expected)
+                }
                 _ => {
                     let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
                     format!("'{value}' is not a valid {arg}{cause}")
@@ -56,7 +61,7 @@ pub(crate) fn wrong_arguments(
 }
 
 /// Returns Ganeti's message for an invalid time specification.
-fn no_time(value: &str, expected: &str) -> String {
+fn invalid_time_message(value: &str, expected: &str) -> String {
     match value {
         "" => format!("Empty time specification passed, which is not {expected}"),
         "s" | "m" | "h" | "d" | "w" => {
@@ -67,7 +72,7 @@ fn no_time(value: &str, expected: &str) -> String {
 }
 
 /// Returns the message for an option value that only the command rejects, such as a key-value list.
-fn noticed_by_command(
+fn option_value_error(
     command: &Command,
     args: &[OsString],
     option: &str,
@@ -95,20 +100,20 @@ fn as_typed(command: &Command, args: &[OsString], option: &str) -> String {
     }
 }
 
-fn is_argument(shown: &str) -> bool {
+fn is_positional(shown: &str) -> bool {
     !shown.starts_with('-')
 }
 
-fn text(error: &Error, kind: ContextKind) -> Option<&str> {
+fn context_string(error: &Error, kind: ContextKind) -> Option<&str> {
     match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text),
         _ => None,
     }
 }
 
-fn miscounted(command: &Command, args: &[OsString], error: &Error) -> String {
-    let command = meant(command, args);
-    let line = format!("Error: Command {} expects {}", command.get_name(), expected(command));
+fn wrong_count_message(command: &Command, args: &[OsString], error: &Error) -> String {
+    let command = selected_command(command, args);
+    let line = format!("Error: Command {} expects {}", command.get_name(), describe_arity(command));
     match error.get(ContextKind::Usage) {
         Some(ContextValue::StyledStr(usage)) => format!("{line}\n{usage}\n"),
         _ => format!("{line}\n"),
@@ -117,7 +122,7 @@ fn miscounted(command: &Command, args: &[OsString], error: &Error) -> String {
 
 /// Describes in Ganeti's words how many arguments the command takes. This assumes that a command
 /// can get both too few and too many arguments only if their number is fixed.
-fn expected(command: &Command) -> String {
+fn describe_arity(command: &Command) -> String {
     let mut min = 0_usize;
     let mut max = Some(0_usize);
     for arg in command.get_positionals() {
@@ -135,13 +140,13 @@ fn expected(command: &Command) -> String {
 }
 
 /// Follows the subcommand names in `args` down from `root` and returns the command they select.
-fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
+fn selected_command<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
     let mut command = root;
     let mut words = args.iter().skip(1).filter_map(|word| word.to_str());
     while let Some(word) = words.next() {
         if let Some(subcommand) = command.find_subcommand(word) {
             command = subcommand;
-        } else if takes_next(root, word) {
+        } else if takes_value(root, word) {
             // Skip the option's value, even if it looks like a subcommand.
             words.next();
         }
@@ -153,7 +158,7 @@ fn meant<'a>(root: &'a Command, args: &[OsString]) -> &'a Command {
 }
 
 /// Whether `word` is a global option whose value is the next word.
-fn takes_next(root: &Command, word: &str) -> bool {
+fn takes_value(root: &Command, word: &str) -> bool {
     let Some(name) = word.strip_prefix("--") else { return false };
     let mut options = root.get_arguments();
     options.any(|arg| arg.get_long() == Some(name) && arg.get_action().takes_values())
@@ -164,14 +169,14 @@ mod tests {
     use gantry_framework::program::Program;
 
     use super::*;
-    use crate::app::command_of;
+    use crate::app::build_command;
 
     // covers: C200
     #[test]
     fn argument_count_is_described_as_in_ganeti() {
         let describe = |words: &str| {
             let args: Vec<OsString> = words.split(' ').map(OsString::from).collect();
-            expected(meant(&command_of(Program::Gantry), &args))
+            describe_arity(selected_command(&build_command(Program::Gantry), &args))
         };
         assert_eq!(describe("gantry instance add web1"), "1 argument(s)");
         assert_eq!(describe("gantry job info"), "at least 1 argument(s)");

@@ -53,12 +53,15 @@ pub(crate) async fn ask(
 ) -> Result<Value, CommandError> {
     let answer = ctx.machine.ask_confd(confd, query).await?;
     answer.map_err(|failure| {
-        CommandError::failure(format!("confd has no answer to {description}: {}", why(&failure)))
+        CommandError::failure(format!(
+            "confd has no answer to {description}: {}",
+            describe_failure(&failure)
+        ))
     })
 }
 
 /// Describes the error code or message in a failed confd reply.
-pub(crate) fn why(answer: &Value) -> &str {
+pub(crate) fn describe_failure(answer: &Value) -> &str {
     match answer.as_u64() {
         Some(0 | 2) => "it does not know that",
         _ => answer.as_str().unwrap_or("it has an internal error"),

@@ -36,7 +36,7 @@ mod tags;
 mod top;
 mod usage_list;
 
-pub use app::command_of;
+pub use app::build_command;
 pub use gantry_framework::context::{ByStateDir, Connect, DEFAULT_STATE_DIR, STATE_DIR_VARIABLE};
 pub use gantry_framework::exit_code::ExitCode;
 pub use gantry_framework::io::Io;

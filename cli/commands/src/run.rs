@@ -18,7 +18,7 @@ use gantry_framework::program::Program;
 use gantry_framework::suggest::suggest_names;
 use serde_json::{Value, json};
 
-use crate::app::{Invocation, NoCommand, parse};
+use crate::app::{EarlyExit, Invocation, parse};
 
 /// Runs the command in `args`, whose first element is the name of the program.
 pub async fn run(
@@ -78,7 +78,7 @@ async fn finish(
     for hint in result.as_mut().err().iter_mut().flat_map(|error| &mut error.hints) {
         *hint = program.in_words_of(hint);
         if let Some(state_dir) = &state_dir {
-            *hint = for_state_dir(hint, state_dir);
+            *hint = add_state_dir_to_hint(hint, state_dir);
         }
     }
     if let Some(client) = ctx.open_client() {
@@ -101,7 +101,7 @@ async fn finish(
 }
 
 /// Appends `--state-dir` to each Gantry command that the hint quotes in backticks.
-fn for_state_dir(hint: &str, state_dir: &Path) -> String {
+fn add_state_dir_to_hint(hint: &str, state_dir: &Path) -> String {
     let is_ours = |text: &str| text.starts_with("gantry ") || text.starts_with("gnt-");
     let parts = hint.split('`').enumerate().map(|(number, part)| match number % 2 {
         1 if is_ours(part) => format!("{part} --state-dir {}", state_dir.display()),
@@ -127,12 +127,13 @@ fn print_document(ctx: &mut Context<'_>, error: Option<&CommandError>) -> Result
             json!({"result": result, "error": error_document(error)})
         }
     };
-    let text = serde_json::to_string_pretty(&document)
-        .map_err(|error| CommandError::new(CommandErrorKind::Internal, bug(&error)))?;
+    let text = serde_json::to_string_pretty(&document).map_err(|error| {
+        CommandError::new(CommandErrorKind::Internal, serialization_bug(&error))
+    })?;
     ctx.print(&format!("{text}\n"))
 }
 
-fn bug(error: &serde_json::Error) -> Failure {
+fn serialization_bug(error: &serde_json::Error) -> Failure {
     Failure::Bug(format!("the result cannot be written as JSON: {error}"))
 }
 
@@ -145,16 +146,16 @@ fn error_document(error: &CommandError) -> Value {
     })
 }
 
-fn print_no_command(io: &mut Io, no_command: NoCommand) -> ExitCode {
+fn print_no_command(io: &mut Io, no_command: EarlyExit) -> ExitCode {
     let empty = String::new();
     let (stdout, stderr, code) = match no_command {
-        NoCommand::Help(text) => (text, empty, ExitCode::SUCCESS),
-        NoCommand::Version(line) => (format!("{line}\n"), empty, ExitCode::SUCCESS),
-        NoCommand::NoSubcommand { wrong, list } => {
-            (list, wrong, ExitCode::from(CommandErrorKind::NoSubcommand))
+        EarlyExit::Help(text) => (text, empty, ExitCode::SUCCESS),
+        EarlyExit::Version(line) => (format!("{line}\n"), empty, ExitCode::SUCCESS),
+        EarlyExit::NoSubcommand { message, list } => {
+            (list, message, ExitCode::from(CommandErrorKind::NoSubcommand))
         }
-        NoCommand::Arguments(text) => (empty, text, ExitCode::from(CommandErrorKind::Failed)),
-        NoCommand::Usage(text) => (empty, text, ExitCode::from(CommandErrorKind::Usage)),
+        EarlyExit::Arguments(text) => (empty, text, ExitCode::from(CommandErrorKind::Failed)),
+        EarlyExit::Usage(text) => (empty, text, ExitCode::from(CommandErrorKind::Usage)),
     };
     for (out, text) in [(&mut io.stderr, shortened(&stderr)), (&mut io.stdout, stdout)] {
         if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {

@@ -8,7 +8,7 @@ use clap::Command;
 const NAME_CHARS_MAX: usize = 60;
 
 /// Maximum width of a line.
-const LINE_CHARS: usize = 79;
+const LINE_CHARS_MAX: usize = 79;
 
 /// Formats the visible subcommands of `command`, each with its one-line description.
 #[must_use]
@@ -27,7 +27,7 @@ pub(crate) fn usage_list(command: &Command) -> String {
         let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
         let mut name = subcommand.get_name();
         let mut separator = '-';
-        for line in wrapped(&about, LINE_CHARS - 3 - width) {
+        for line in wrap_words(&about, LINE_CHARS_MAX - 3 - width) {
             text.push_str(&format!(" {name:<width$} {separator} {line}\n"));
             name = "";
             separator = ' ';
@@ -39,7 +39,7 @@ pub(crate) fn usage_list(command: &Command) -> String {
 
 /// Wraps `text` at word boundaries into lines of at most `chars_max` characters. A longer word gets
 /// a line to itself. Always returns at least one line.
-fn wrapped(text: &str, chars_max: usize) -> Vec<String> {
+fn wrap_words(text: &str, chars_max: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         let line = lines.last_mut().expect("there is always one line");
@@ -60,12 +60,12 @@ mod tests {
     use gantry_framework::program::Program;
 
     use super::*;
-    use crate::app::command_of;
+    use crate::app::build_command;
 
     // covers: C224
     #[test]
     fn list_has_ganetis_format() {
-        let text = usage_list(&command_of(Program::Job));
+        let text = usage_list(&build_command(Program::Job));
         let mut lines = text.lines();
         let head = "Usage: gnt-job {command} [options...] [argument...]";
         assert_eq!(lines.next(), Some(head));
@@ -83,7 +83,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().skip(4).collect();
         assert!(lines[0].starts_with(" b - long"), "{text}");
         assert!(lines[1].starts_with("     long"), "{text}");
-        assert!(lines.iter().all(|line| line.len() <= LINE_CHARS), "{text}");
-        assert_eq!(wrapped("", 5), [""]);
+        assert!(lines.iter().all(|line| line.len() <= LINE_CHARS_MAX), "{text}");
+        assert_eq!(wrap_words("", 5), [""]);
     }
 }

@@ -37,9 +37,9 @@ pub(crate) struct Args {
 }
 
 /// The warning about instances without a backup lists at most this many names.
-const NAMED_MAX: usize = 10;
+const LISTED_NAMES_MAX: usize = 10;
 
-fn size(bytes: u64) -> Cell {
+fn size_cell(bytes: u64) -> Cell {
     Cell::Value(json!(bytes.div_ceil(1 << 20)))
 }
 
@@ -52,9 +52,9 @@ const COLUMNS: &[Column<BackupInfo>] = &[
     column!("guest", "Guest", Text, |backup| {
         Cell::Value(backup.capture.map_or(json!("unreadable"), |capture| json!(capture)))
     }),
-    column!("size", "Size", Unit, |backup| size(backup.disk_bytes)),
-    column!("read", "Read", Unit, |backup| size(backup.read_bytes)),
-    column!("sent", "Sent", Unit, |backup| size(backup.sent_bytes)),
+    column!("size", "Size", Unit, |backup| size_cell(backup.disk_bytes)),
+    column!("read", "Read", Unit, |backup| size_cell(backup.read_bytes)),
+    column!("sent", "Sent", Unit, |backup| size_cell(backup.sent_bytes)),
     column!("expired", "Expired", Bool, |backup| Cell::Value(json!(backup.is_expired))),
     column!("damaged", "Damaged", Bool, |backup| Cell::Value(json!(backup.is_damaged))),
     column!("count", "Backups", Number, |backup| Cell::Value(json!(backup.n_backups))),
@@ -99,7 +99,7 @@ async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(
     if missing.is_empty() {
         return Ok(());
     }
-    let ellipsis = if missing.len() > NAMED_MAX { ", ..." } else { "" };
-    let names = missing[..missing.len().min(NAMED_MAX)].join(", ");
+    let ellipsis = if missing.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
+    let names = missing[..missing.len().min(LISTED_NAMES_MAX)].join(", ");
     ctx.warn(&format!("{} instance(s) have no backup here: {names}{ellipsis}", missing.len()))
 }

@@ -57,7 +57,7 @@ pub(crate) struct Args {
     s3_region: Option<String>,
 }
 
-fn extraction(args: &Args) -> Result<Extraction, CommandError> {
+fn parse_extraction(args: &Args) -> Result<Extraction, CommandError> {
     let reject = |text: String| Err(CommandError::argument(text));
     if let Some(device) = args.file_system.as_ref().filter(|device| !device.starts_with("/dev/")) {
         return reject(format!("--file-system: {device} is not a device such as /dev/sda1"));
@@ -79,7 +79,7 @@ fn extraction(args: &Args) -> Result<Extraction, CommandError> {
 }
 
 /// Asks the cluster for the location and region of the named repository, or of its only one.
-async fn ask_cluster(
+async fn query_location(
     ctx: &mut Context<'_>,
     name: Option<&RepositoryName>,
 ) -> Result<[Option<String>; 2], CommandError> {
@@ -98,12 +98,12 @@ async fn ask_cluster(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = extraction(&args)?;
+    let request = parse_extraction(&args)?;
     let key = [(KEY.to_owned(), read_secret("--key-file", &args.key_file)?)].into_iter().collect();
     let secrets = s3_secrets(args.s3_credentials.as_deref())?.with(&key);
     let [place, region] = match args.place {
         Some(place) => [Some(place), args.s3_region],
-        None => ask_cluster(ctx, args.of.repository.as_ref()).await?,
+        None => query_location(ctx, args.of.repository.as_ref()).await?,
     };
     let message = "choose one of `gantry repository list` with --repository, or give --place";
     let place = place.ok_or_else(|| CommandError::argument(message))?;

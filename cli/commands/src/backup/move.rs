@@ -113,7 +113,7 @@ pub(crate) struct Args {
 
 /// The fields of a source instance that a move needs.
 #[derive(Deserialize)]
-struct Source {
+struct SourceInstance {
     name: InstanceName,
     admin_state: AdminState,
     disk_template: DiskTemplate,
@@ -121,12 +121,12 @@ struct Source {
     nic_names: Vec<Option<String>>,
 }
 
-impl View for Source {
+impl View for SourceInstance {
     const RESOURCE: Resource = Resource::Instance;
 }
 
 /// The state of one instance's move.
-struct Move {
+struct InstanceMove {
     name: InstanceName,
     /// The admin state just before the move.
     admin_state: AdminState,
@@ -136,7 +136,10 @@ struct Move {
     create: InstanceCreate,
 }
 
-async fn job(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<Option<JobEnd>, CommandError> {
+async fn run_ops(
+    ctx: &mut Context<'_>,
+    ops: Vec<OpRequest>,
+) -> Result<Option<JobEnd>, CommandError> {
     let with_reason = |op: OpRequest| {
         let dry_run = op.common.dry_run;
         ctx.request(op, &OpOptions { dry_run, ..OpOptions::default() })
@@ -147,20 +150,20 @@ async fn job(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<Option<JobEnd
 
 /// Runs a job that ends with [`BackupPrepare`].
 async fn make_offer(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<MoveOffer, CommandError> {
-    let offer = match job(ctx, ops).await? {
+    let offer = match run_ops(ctx, ops).await? {
         Some(end) => end.output::<BackupPrepare>()?,
         None => None,
     };
     offer.ok_or_else(|| CommandError::failure("the source cluster has not offered the instance"))
 }
 
-async fn job_in(
+async fn run_on_destination(
     ctx: &mut Context<'_>,
     destination: &mut Destination,
     op: impl Into<OpRequest>,
 ) -> Result<(), CommandError> {
     ctx.swap_cluster(destination);
-    let result = job(ctx, vec![op.into()]).await;
+    let result = run_ops(ctx, vec![op.into()]).await;
     ctx.swap_cluster(destination);
     // The usual hints suggest commands that would run against the source cluster.
     let hints = vec!["this is the answer of the other cluster".to_owned()];
@@ -172,7 +175,7 @@ fn new_secret() -> PrivateParams {
     [(SECRET.to_owned(), secret)].into_iter().collect()
 }
 
-fn creation(
+fn build_create_op(
     args: &Args,
     name: &InstanceName,
     template: DiskTemplate,
@@ -198,15 +201,15 @@ fn creation(
     })
 }
 
-impl Move {
-    fn prepare(&self, offer: PrivateParams) -> BackupPrepare {
+impl InstanceMove {
+    fn prepare_op(&self, offer: PrivateParams) -> BackupPrepare {
         let instance_name = self.name.clone();
         let serial = self.serial;
         BackupPrepare { instance_name, offer, serial, preview: false, mark: false }
     }
 
     /// Builds the import opcode. `offered` must come from an offer that was made with `secret`.
-    fn import(&self, secret: &PrivateParams, offered: &MoveOffer) -> InstanceCreate {
+    fn import_op(&self, secret: &PrivateParams, offered: &MoveOffer) -> InstanceCreate {
         let keys = HANDSHAKE.map(str::to_owned);
         let values = [&offered.node, &offered.address, &offered.authority].map(String::clone);
         let source_handshake = secret.with(&keys.into_iter().zip(values).collect());
@@ -219,19 +222,20 @@ impl Move {
         ctx: &mut Context<'_>,
         destination: &mut Destination,
     ) -> Result<(), CommandError> {
-        let preview = |offer| vec![BackupPrepare { preview: true, ..self.prepare(offer) }.into()];
+        let preview =
+            |offer| vec![BackupPrepare { preview: true, ..self.prepare_op(offer) }.into()];
         let secret = new_secret();
-        let import = self.import(&secret, &make_offer(ctx, preview(secret.clone())).await?);
+        let import = self.import_op(&secret, &make_offer(ctx, preview(secret.clone())).await?);
         let mut op =
             OpRequest::from(InstanceCreate { start: self.admin_state == AdminState::Up, ..import });
         op.common.dry_run = true;
-        let checked = job_in(ctx, destination, op).await;
-        checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
+        let checked = run_on_destination(ctx, destination, op).await;
+        checked.and(run_ops(ctx, preview(PrivateParams::default())).await.map(drop))
     }
 
     /// Reloads the admin state, which may have changed during the prompt or earlier moves.
     async fn refresh(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
-        let source: Source = ctx.client().await?.get(self.name.as_str()).await?;
+        let source: SourceInstance = ctx.client().await?.get(self.name.as_str()).await?;
         self.admin_state = source.admin_state;
         Ok(())
     }
@@ -251,7 +255,7 @@ impl Move {
             ignore_offline_nodes: false,
         };
         let mark = self.admin_state != AdminState::Offline;
-        let offer = BackupPrepare { mark, ..self.prepare(secret.clone()) }.into();
+        let offer = BackupPrepare { mark, ..self.prepare_op(secret.clone()) }.into();
         let mut ops: Vec<OpRequest> = Vec::new();
         if mark {
             ops.push(shutdown.into());
@@ -259,20 +263,20 @@ impl Move {
         ops.push(offer);
         let offered = make_offer(ctx, ops).await?;
         self.serial = Some(offered.serial);
-        job_in(ctx, destination, self.import(&secret, &offered)).await
+        run_on_destination(ctx, destination, self.import_op(&secret, &offered)).await
     }
 
     /// Restores the source instance after a failed copy. This is safe even if the import job is
     /// still running, because the new instance stays stopped. Only this move's offline mark is
     /// removed: another mark may mean that the guest runs elsewhere, and must prevent the start.
-    async fn take_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    async fn roll_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.serial.is_some() {
             let mark = self.admin_state != AdminState::Offline;
-            let withdraw = BackupPrepare { mark, ..self.prepare(PrivateParams::default()) };
-            job(ctx, vec![withdraw.into()]).await?;
+            let withdraw = BackupPrepare { mark, ..self.prepare_op(PrivateParams::default()) };
+            run_ops(ctx, vec![withdraw.into()]).await?;
         }
         if self.admin_state == AdminState::Up {
-            job(ctx, vec![InstanceStartup::new(self.name.clone()).into()]).await?;
+            run_ops(ctx, vec![InstanceStartup::new(self.name.clone()).into()]).await?;
         }
         Ok(())
     }
@@ -295,7 +299,7 @@ impl Move {
              there, and set {name} online here; otherwise start it there"
         ));
         if let Err(error) = self.copy(ctx, destination, args.shutdown_timeout).await {
-            return Err(error.hint(match self.take_back(ctx).await {
+            return Err(error.hint(match self.roll_back(ctx).await {
                 Ok(()) => format!(
                     "instance {name} stays here, and is {} again",
                     self.admin_state.as_str()
@@ -310,9 +314,9 @@ impl Move {
             serial: self.serial,
         };
         let remove = (!args.keep_source_instance).then(|| remove.into());
-        let withdraw = self.prepare(PrivateParams::default());
+        let withdraw = self.prepare_op(PrivateParams::default());
         let ops = [withdraw.into()].into_iter().chain(remove);
-        job(ctx, ops.collect()).await.map_err(|error| {
+        run_ops(ctx, ops.collect()).await.map_err(|error| {
             error.hint(format!(
                 "the other cluster has a stopped copy {new_name}; remove one of them"
             ))
@@ -331,7 +335,7 @@ impl Move {
         if let Some(op) = next {
             let hint =
                 format!("instance {new_name} has moved, and is stopped in the other cluster");
-            job_in(ctx, destination, op).await.map_err(|error| error.hint(hint))?;
+            run_on_destination(ctx, destination, op).await.map_err(|error| error.hint(hint))?;
         }
         ctx.hint_if_interrupted = None;
         ctx.say(&format!("Instance {new_name} is in the other cluster"))
@@ -339,7 +343,7 @@ impl Move {
 }
 
 /// Returns the destination's configuration, the disk template to use and its instance names.
-async fn look_at_other(
+async fn query_destination(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(Cluster, DiskTemplate, Vec<InstanceName>), CommandError> {
@@ -362,9 +366,9 @@ async fn move_all(
     let texts: Vec<_> = names.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &texts);
     let client = ctx.client().await?;
-    let sources: Vec<Source> = client.list(&texts).await?;
+    let sources: Vec<SourceInstance> = client.list(&texts).await?;
     ctx.swap_cluster(destination);
-    let result = look_at_other(ctx, args).await;
+    let result = query_destination(ctx, args).await;
     ctx.swap_cluster(destination);
     let (cluster, template, taken) = result?;
     if cluster.uuid == client.cluster().await?.cluster.uuid {
@@ -376,8 +380,11 @@ async fn move_all(
         let source = sources.iter().find(|source| source.name == *name);
         let source = source.ok_or_else(|| CommandError::argument(format!("no instance {name}")))?;
         let is_diskless = source.disk_template == DiskTemplate::Diskless;
-        let mut create =
-            creation(args, name, if is_diskless { DiskTemplate::Diskless } else { template })?;
+        let mut create = build_create_op(
+            args,
+            name,
+            if is_diskless { DiskTemplate::Diskless } else { template },
+        )?;
         let mut nics = source.nic_names.iter().flatten();
         create.instance_communication = nics.any(|nic_name| nic_name.starts_with(NIC_PREFIX));
         if taken.contains(&create.instance_name) {
@@ -386,7 +393,7 @@ async fn move_all(
                 CommandError::argument(text).hint("choose a name with --dest-instance-name")
             );
         }
-        moves.push(Move {
+        moves.push(InstanceMove {
             name: name.clone(),
             admin_state: source.admin_state,
             serial: None,
@@ -417,7 +424,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     // Report invalid options before contacting either cluster.
     for name in &args.instances {
-        creation(&args, name, DiskTemplate::File)?;
+        build_create_op(&args, name, DiskTemplate::File)?;
     }
     let mut destination = Destination::new(args.to.clone(), args.to_endpoint.clone());
     let moved = move_all(ctx, &mut destination, &args).await;

@@ -31,7 +31,7 @@ pub(crate) struct Args {
 }
 
 /// Returns the file's absolute path, content and mode.
-fn read(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
+fn read_file(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(std::io::Error::other("it is not a regular file of up to 4 GiB"));
@@ -42,7 +42,7 @@ fn read(file: &Path) -> std::io::Result<(String, Vec<u8>, u32)> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (path, content, mode) = read(&args.file).map_err(|error| {
+    let (path, content, mode) = read_file(&args.file).map_err(|error| {
         CommandError::argument(format!("cannot read {}: {error}", args.file.display()))
     })?;
     let nodes = args.nodes.find(ctx).await?;

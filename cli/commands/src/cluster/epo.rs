@@ -27,8 +27,8 @@ use crate::node::{power_delay, show_power};
 const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000 + 1);
 
 /// How long machines may take to boot, as in Ganeti.
-const BOOT_TIME_MAX: Duration = Duration::from_secs(15 * 60);
-const BOOT_LOOK: Duration = Duration::from_secs(2);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const BOOT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Stop all guests and switch the machines off in an emergency, or bring them back
 ///
@@ -111,7 +111,7 @@ impl View for Guest {
 }
 
 impl Guest {
-    fn may_run(&self) -> bool {
+    fn may_be_running(&self) -> bool {
         self.runs != Some(false)
     }
 
@@ -125,13 +125,13 @@ impl Guest {
 }
 
 /// The selected nodes, excluding those marked offline.
-struct Selected {
-    all: Vec<String>,
+struct Selection {
+    names: Vec<String>,
     /// The nodes to power on or off.
-    switched: Vec<NodeName>,
+    to_switch: Vec<NodeName>,
 }
 
-async fn select(client: &Client, args: &Args) -> Result<Selected, CommandError> {
+async fn select(client: &Client, args: &Args) -> Result<Selection, CommandError> {
     let mut machines: Vec<Machine>;
     if args.groups {
         let groups: Vec<GroupName> = client.column(Resource::Group, "name", &args.names).await?;
@@ -146,9 +146,9 @@ async fn select(client: &Client, args: &Args) -> Result<Selected, CommandError> 
         let must_stay_on = machine.master || voters.contains(&machine.name.to_string());
         machine.powered.is_some_and(|powered| if args.on { !powered } else { !must_stay_on })
     });
-    Ok(Selected {
-        switched: switched.map(|machine| machine.name.clone()).collect(),
-        all: machines.iter().map(|machine| machine.name.to_string()).collect(),
+    Ok(Selection {
+        to_switch: switched.map(|machine| machine.name.clone()).collect(),
+        names: machines.iter().map(|machine| machine.name.to_string()).collect(),
     })
 }
 
@@ -165,8 +165,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let nodes = select(&client, &args).await?;
     if !args.force {
-        let n_nodes = nodes.all.len();
-        let n_switched = nodes.switched.len();
+        let n_nodes = nodes.names.len();
+        let n_switched = nodes.to_switch.len();
         let (verb, state) = if args.on { ("starts", "on") } else { ("stops", "off") };
         let question = format!(
             "This {verb} the guests of {n_nodes} node(s) and switches {n_switched} machine(s) \
@@ -175,17 +175,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ask(ctx, &question, &format!("Switch them {state}")).await?;
     }
     if args.on {
-        on(ctx, &client, &args, &nodes).await
+        power_on(ctx, &client, &args, &nodes).await
     } else {
-        off(ctx, &client, &args, &nodes).await
+        power_off(ctx, &client, &args, &nodes).await
     }
 }
 
-async fn off(
+async fn power_off(
     ctx: &mut Context<'_>,
     client: &Client,
     args: &Args,
-    nodes: &Selected,
+    nodes: &Selection,
 ) -> Result<(), CommandError> {
     let settings = client.cluster().await?.cluster.settings;
     if settings.queue_drained {
@@ -208,41 +208,41 @@ async fn off(
         InstanceShutdown { instance_name, timeout, no_remember: true, force, ignore_offline_nodes }
             .into()
     };
-    let result = on_instances(ctx, &nodes.all, Guest::may_run, stop).await;
+    let result = run_per_instance(ctx, &nodes.names, Guest::may_be_running, stop).await;
     result.map_err(|error| error.hint("no machine was switched off, because guests may run"))?;
-    let stays_on = |name: &&String| nodes.switched.iter().all(|node| node.as_str() != *name);
-    let still_on: Vec<&str> = nodes.all.iter().filter(stays_on).map(String::as_str).collect();
+    let stays_on = |name: &&String| nodes.to_switch.iter().all(|node| node.as_str() != *name);
+    let still_on: Vec<&str> = nodes.names.iter().filter(stays_on).map(String::as_str).collect();
     if !still_on.is_empty() {
         let names = still_on.join(", ");
         ctx.say(&format!("These nodes vote or have no oob_program, and stay on: {names}"))?;
     }
-    switch(ctx, args, nodes, OobAction::PowerOff).await
+    switch_power(ctx, args, nodes, OobAction::PowerOff).await
 }
 
 /// Continues after errors, so that one machine that fails to boot does not keep other guests down.
-async fn on(
+async fn power_on(
     ctx: &mut Context<'_>,
     client: &Client,
     args: &Args,
-    nodes: &Selected,
+    nodes: &Selection,
 ) -> Result<(), CommandError> {
-    let switched = switch(ctx, args, nodes, OobAction::PowerOn).await;
+    let switched = switch_power(ctx, args, nodes, OobAction::PowerOn).await;
     let started_at = Instant::now();
     let mut last_printed = Vec::new();
     let mut started = Ok(());
-    let mut waiting = nodes.all.clone();
-    while !waiting.is_empty() && started_at.elapsed() < BOOT_TIME_MAX {
+    let mut waiting = nodes.names.clone();
+    while !waiting.is_empty() && started_at.elapsed() < BOOT_TIMEOUT {
         let reports: Vec<NodeReport> = client.list(&waiting).await?;
         let up;
-        (up, waiting) = by_answer(&reports);
+        (up, waiting) = partition_by_report(&reports);
         let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
-        started = started.and(on_instances(ctx, &up, Guest::is_down, start).await);
+        started = started.and(run_per_instance(ctx, &up, Guest::is_down, start).await);
         if !waiting.is_empty() {
             if last_printed != waiting {
                 ctx.say(&format!("Waiting for {} ...", waiting.join(", ")))?;
                 last_printed.clone_from(&waiting);
             }
-            tokio::time::sleep(BOOT_LOOK).await;
+            tokio::time::sleep(BOOT_POLL_INTERVAL).await;
         }
     }
     end_pause(ctx, client, nodes).await?;
@@ -254,14 +254,14 @@ async fn on(
 async fn end_pause(
     ctx: &mut Context<'_>,
     client: &Client,
-    nodes: &Selected,
+    nodes: &Selection,
 ) -> Result<(), CommandError> {
     let pause = client.cluster().await?.cluster.settings.watcher_pause;
     let Some(pause) = pause.filter(|pause| pause.in_force_until((ctx.io.now)()).is_some()) else {
         return Ok(());
     };
     let guests: Vec<Guest> = client.list(&[]).await?;
-    let others_are_down = guests.iter().any(|guest| !guest.is_on(&nodes.all) && guest.is_down());
+    let others_are_down = guests.iter().any(|guest| !guest.is_on(&nodes.names) && guest.is_down());
     if pause.time != WATCHER_PAUSE || others_are_down {
         return ctx.say("The watcher stays paused; `gnt-cluster watcher continue` ends that.");
     }
@@ -270,7 +270,7 @@ async fn end_pause(
 }
 
 /// Splits the nodes into those that have reported or are offline, and those still awaited.
-fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
+fn partition_by_report(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
     let mut up = Vec::new();
     let mut silent = Vec::new();
     for node in reports {
@@ -284,7 +284,7 @@ fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
 }
 
 /// Runs one job for each instance on `nodes` that `is_selected` accepts.
-async fn on_instances(
+async fn run_per_instance(
     ctx: &mut Context<'_>,
     nodes: &[String],
     is_selected: fn(&Guest) -> bool,
@@ -305,21 +305,21 @@ async fn on_instances(
     run_many(ctx, requests, SubmitArgs::default(), true).await
 }
 
-async fn switch(
+async fn switch_power(
     ctx: &mut Context<'_>,
     args: &Args,
-    nodes: &Selected,
+    nodes: &Selection,
     action: OobAction,
 ) -> Result<(), CommandError> {
     // An empty list would select all nodes.
-    if nodes.switched.is_empty() {
+    if nodes.to_switch.is_empty() {
         return Ok(());
     }
     let op = OobCommand {
         timeout: args.oob_timeout.into(),
         ignore_status: true,
         power_delay: args.power_delay.into(),
-        ..OobCommand::new(action, nodes.switched.clone())
+        ..OobCommand::new(action, nodes.to_switch.clone())
     };
     let reports = run_query(ctx, op, &OpOptions::default()).await?;
     let state = if args.on { "switched on" } else { "switched off" };

@@ -37,15 +37,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let info = client.cluster().await?;
     if ctx.json() {
-        ctx.set_document(document(&info));
+        ctx.set_document(to_json(&info));
         return Ok(());
     }
     let zone = (ctx.io.time_zone)();
-    let tree = tree(&info, &zone);
+    let tree = build_info(&info, &zone);
     ctx.print(&args.roman.of(tree).to_text())
 }
 
-fn document(info: &ClusterInfo) -> Value {
+fn to_json(info: &ClusterInfo) -> Value {
     json!({
         "cluster": info.cluster,
         "master": info.master,
@@ -62,7 +62,7 @@ fn document(info: &ClusterInfo) -> Value {
     })
 }
 
-fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
+fn build_info(info: &ClusterInfo, zone: &TimeZone) -> Info {
     let cluster = &info.cluster;
     // The effective parameters of a node without overrides.
     let node_parameters = Info::json(&cluster.settings.ndparams.filled().to_json());
@@ -97,7 +97,7 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Default disk parameters", disk_parameters(cluster)),
         ("Instance policy - limits for instances", instance_policy(&cluster.policy)),
         ("Data collectors", collectors(&cluster.settings)),
-        ("Master IP", Info::text(master_ip(info))),
+        ("Master IP", Info::text(describe_master_ip(info))),
     ]);
     // Ganeti has no such rows, so they appear only when they are relevant.
     let LogHolders { silent, keyless, voters, learners } = &info.holders;
@@ -120,11 +120,14 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     if cluster.settings.job_placement == JobPlacement::Spread {
         rows.push(("Jobs run on", Info::text("all master candidates with a vote")));
     }
-    if let Some(text) = held_back(&info.level) {
+    if let Some(text) = describe_held_back_level(&info.level) {
         rows.push(("State level", Info::text(text)));
     }
     if !info.detached.is_empty() {
-        rows.push(("Detached disks", Info::List(info.detached.iter().map(detached).collect())));
+        rows.push((
+            "Detached disks",
+            Info::List(info.detached.iter().map(detached_disk_info).collect()),
+        ));
     }
     Info::map(rows)
 }
@@ -138,7 +141,9 @@ fn collectors(settings: &ClusterSettings) -> Info {
     Info::map(BTreeSet::from(COLLECTORS).into_iter().map(collector_entry).collect())
 }
 
-fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<String>)) -> Info {
+fn detached_disk_info(
+    (DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<String>),
+) -> Info {
     Info::map(vec![
         ("UUID", Info::text(disk.uuid)),
         ("name", Info::text(disk.name.as_deref().unwrap_or("None"))),
@@ -150,7 +155,7 @@ fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<Strin
 }
 
 /// Describes the master IP and whether it is up.
-fn master_ip(info: &ClusterInfo) -> String {
+fn describe_master_ip(info: &ClusterInfo) -> String {
     let settings = &info.cluster.settings;
     let status = &info.master_ip;
     let problem = status.trouble.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -165,7 +170,7 @@ fn master_ip(info: &ClusterInfo) -> String {
 }
 
 /// Describes which nodes keep the state level from being raised, if any do.
-fn held_back(status: &LevelStanding) -> Option<String> {
+fn describe_held_back_level(status: &LevelStanding) -> Option<String> {
     let LevelStanding { level, newest, held_by } = status;
     if held_by.is_empty() {
         return None;
@@ -228,7 +233,7 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
         ("maintenance of node health", Info::flag(settings.maintain_node_health)),
         ("uid pool", Info::text(uid_pool(settings))),
         ("default instance allocator", Info::text(&settings.default_iallocator)),
-        ("default instance allocator parameters", texts(&settings.default_iallocator_params)),
+        ("default instance allocator parameters", map_or_none(&settings.default_iallocator_params)),
         ("primary ip version", Info::text(settings.primary_ip_version.unwrap_or(address_version))),
         ("preallocation wipe disks", Info::flag(settings.prealloc_wipe_disks)),
         ("OS search path", Info::text(OS_SEARCH_PATH.join(", "))),
@@ -268,7 +273,7 @@ fn list_or_none(words: &[String]) -> Info {
     if words.is_empty() { none() } else { Info::List(words.iter().map(Info::text).collect()) }
 }
 
-fn texts(values: &BTreeMap<String, String>) -> Info {
+fn map_or_none(values: &BTreeMap<String, String>) -> Info {
     if values.is_empty() {
         none()
     } else {
@@ -352,13 +357,13 @@ mod tests {
     #[test]
     fn nodes_that_hold_back_the_state_level_are_listed() {
         let mut status = LevelStanding { level: 5, newest: 6, held_by: Vec::new() };
-        assert_eq!(held_back(&status), None);
+        assert_eq!(describe_held_back_level(&status), None);
         for (number, knows) in [(2, Some(Levels { lowest: 1, newest: 5 })), (3, None)] {
             let name = NodeName::new(&format!("node{number}")).expect("valid");
             let node = NodeUuid(uuid::Uuid::from_u128(number));
             status.held_by.push(LevelHolder { node, name: Some(name), knows });
         }
         let text = "5, 6 is held back by node2 (knows 1 to 5), node3 (did not answer)";
-        assert_eq!(held_back(&status).as_deref(), Some(text));
+        assert_eq!(describe_held_back_level(&status).as_deref(), Some(text));
     }
 }

@@ -127,7 +127,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         policy: args.policy.policy(&args.enabled_disk_templates)?,
         secondary_ip: args.settings.secondary_ip()?,
         state_dir: state_dir.clone(),
-        enabled_hypervisors: hypervisors(&args.enabled_hypervisors)?,
+        enabled_hypervisors: parse_hypervisors(&args.enabled_hypervisors)?,
         nicparams: nic_parameters(args.nic_parameters.as_ref())?,
         hvparams: hypervisor_defaults(&args.hypervisor_parameters)?,
         beparams: backend_defaults(args.backend_parameters.as_ref())?,
@@ -166,7 +166,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     print_start_hint(ctx, &state_dir)
 }
 
-fn hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandError> {
+fn parse_hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandError> {
     let mut kinds = Vec::new();
     for name in names {
         let kind = hypervisor(name)?;

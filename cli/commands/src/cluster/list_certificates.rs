@@ -17,7 +17,7 @@ const COLUMNS: &[Column<CertificateRow>] = &[
 ];
 
 /// The columns shown without `-o`.
-const USUAL: [&str; 5] = ["id", "role", "issued", "revoked", "holder"];
+const DEFAULT_FIELDS: [&str; 5] = ["id", "role", "issued", "revoked", "holder"];
 
 /// List the certificates created with issue-certificate
 ///
@@ -32,5 +32,5 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let rows = ctx.client().await?.certificates().await?;
-    show_usual_rows(ctx, COLUMNS, &USUAL, &rows, &args.list)
+    show_usual_rows(ctx, COLUMNS, &DEFAULT_FIELDS, &rows, &args.list)
 }

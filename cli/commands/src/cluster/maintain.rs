@@ -8,7 +8,7 @@ use gantry_model::names::{GroupName, NodeName};
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
-use super::rolling::{Guests, Step, Work, abort, roll};
+use super::rolling::{GuestPolicy, RollingTask, Step, abort, run_rolling};
 use super::verify::code_argument;
 
 /// Run a command on nodes, each while it is out of service
@@ -73,15 +73,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (false, true) => return Err(CommandError::argument("give a command, or --reboot")),
         (false, false) => {}
     }
-    let task = Work {
+    let task = RollingTask {
         steps,
         program: None,
-        guests: if args.stop_instances { Guests::MigrateOrStop } else { Guests::Migrate },
+        guests: if args.stop_instances { GuestPolicy::MigrateOrStop } else { GuestPolicy::Migrate },
         n_parallel: args.parallel.into(),
         timeout: args.timeout,
-        ignored: args.ignore_errors,
+        ignored_errors: args.ignore_errors,
         only_plan: args.plan,
         force: args.force,
     };
-    roll(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &task).await
+    run_rolling(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &task).await
 }

@@ -41,7 +41,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let client = ctx.client().await?;
     let old = client.cluster().await?.master;
-    let name = target(ctx, args.to)?;
+    let name = target_node(ctx, args.to)?;
     ctx.typed(Resource::Node, &[name.to_string()]);
     let node = client.node_uuid(name.as_str()).await?;
     if node == old.uuid {
@@ -60,7 +60,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Returns the node given with `--to`, or else the local node.
-fn target(ctx: &Context<'_>, to: Option<NodeName>) -> Result<NodeName, CommandError> {
+fn target_node(ctx: &Context<'_>, to: Option<NodeName>) -> Result<NodeName, CommandError> {
     if let Some(name) = to {
         return Ok(name);
     }

@@ -15,7 +15,7 @@ use serde_json::json;
 pub(crate) struct Args {}
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
-    match answer(ctx).await {
+    match query_master(ctx).await {
         Ok(info) => {
             ctx.set_document(json!({"master": info.master.name}));
             Ok(())
@@ -28,6 +28,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     }
 }
 
-async fn answer(ctx: &mut Context<'_>) -> Result<ClusterInfo, CommandError> {
+async fn query_master(ctx: &mut Context<'_>) -> Result<ClusterInfo, CommandError> {
     Ok(ctx.client().await?.cluster().await?)
 }

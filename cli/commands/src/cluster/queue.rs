@@ -7,7 +7,7 @@ use serde_json::json;
 
 /// What is wanted, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Wanted {
+enum QueueAction {
     /// Refuse new jobs.
     Drain,
     /// Accept them again.
@@ -27,13 +27,13 @@ enum Wanted {
 pub(crate) struct Args {
     /// What to do
     #[arg(value_name = "drain|undrain|info", hide_possible_values = true)]
-    wanted: Wanted,
+    wanted: QueueAction,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    if args.wanted != Wanted::Info {
-        let drained = args.wanted == Wanted::Drain;
+    if args.wanted != QueueAction::Info {
+        let drained = args.wanted == QueueAction::Drain;
         client.change_queue(&ChangeQueue::Drain(drained)).await?;
         ctx.set_document(json!({ "drained": drained }));
         return Ok(());

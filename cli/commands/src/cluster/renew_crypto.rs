@@ -38,14 +38,14 @@ pub(crate) struct Args {
     #[arg(short, long)]
     verbose: bool,
     #[command(flatten)]
-    without_meaning: WithoutMeaning,
+    without_meaning: UnsupportedArgs,
     #[command(flatten)]
     job: JobArgs,
 }
 
 /// Options of Ganeti's command for what does not exist here. Each is refused with its reason.
 #[derive(Clone, Debug, clap::Args)]
-struct WithoutMeaning {
+struct UnsupportedArgs {
     /// Refused, with the reason
     #[arg(long, hide = true)]
     new_cluster_domain_secret: bool,
@@ -79,9 +79,9 @@ const NO_MOVES: &str = "each move between clusters has a secret of its own";
 const NO_SPICE: &str = "SPICE takes its certificates from the parameter spice_x509_path";
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";
 
-impl WithoutMeaning {
+impl UnsupportedArgs {
     /// Returns the first unsupported option that was given, and the reason why it is unsupported.
-    fn first(&self) -> Option<(&'static str, &'static str)> {
+    fn first_given(&self) -> Option<(&'static str, &'static str)> {
         [
             (self.new_cluster_domain_secret, "--new-cluster-domain-secret", NO_MOVES),
             (self.cluster_domain_secret.is_some(), "--cluster-domain-secret", NO_MOVES),
@@ -99,7 +99,7 @@ impl WithoutMeaning {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if let Some((option, reason)) = args.without_meaning.first() {
+    if let Some((option, reason)) = args.without_meaning.first_given() {
         return Err(CommandError::argument(format!("{option} cannot be used: {reason}")));
     }
     let has_job = args.new_cluster_certificate || args.new_node_certificates;
@@ -144,5 +144,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let request = ctx.request(op, &args.job.op());
         run_one(ctx, request, args.job.submit).await?;
     }
-    renewal.carry_out(ctx).await
+    renewal.apply(ctx).await
 }

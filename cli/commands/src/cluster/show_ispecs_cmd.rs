@@ -11,14 +11,15 @@ use serde_json::json;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {}
 
-fn pairs(spec: &InstanceSpec) -> String {
+fn format_spec(spec: &InstanceSpec) -> String {
     spec.values().map(|(name, value)| format!("{name}={value}")).join(",")
 }
 
 /// Formats the option that sets `bounds`, with a leading space. Empty if there are no bounds.
 pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
-    let pair =
-        |SpecBounds { min, max }: &SpecBounds| format!("min:{}/max:{}", pairs(min), pairs(max));
+    let pair = |SpecBounds { min, max }: &SpecBounds| {
+        format!("min:{}/max:{}", format_spec(min), format_spec(max))
+    };
     let formatted: Vec<String> = bounds.iter().map(pair).collect();
     if formatted.is_empty() {
         String::new()
@@ -29,7 +30,7 @@ pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let cluster = ctx.client().await?.cluster().await?.cluster;
-    let std = pairs(&cluster.policy.std);
+    let std = format_spec(&cluster.policy.std);
     let bounds = bounds_option(&cluster.policy.bounds);
     let command = format!("gnt-cluster init --ipolicy-std-specs {std}{bounds} {}", cluster.name);
     ctx.set_document(json!({ "command": command }));

@@ -9,7 +9,7 @@ use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
-use super::rolling::{Guests, Step, Work, roll};
+use super::rolling::{GuestPolicy, RollingTask, Step, run_rolling};
 use super::verify::code_argument;
 
 /// The binary is held in memory. A build with debug information takes a few hundred MiB.
@@ -84,16 +84,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let suffix = if program.is_some() { ".new" } else { "" };
     let command = format!("new=$GANTRY_PROGRAM{suffix}\n{SCRIPT}");
     // Node versions differ until the upgrade is done, and a daemon restart needs no spare memory.
-    let ignored = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
-    let task = Work {
+    let ignored_errors = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
+    let task = RollingTask {
         steps: vec![Step { command, title: "Restarting the daemon", reboots: false }],
         program,
-        guests: Guests::Stay,
+        guests: GuestPolicy::Stay,
         n_parallel: 1,
         timeout: args.timeout,
-        ignored,
+        ignored_errors,
         only_plan: args.plan,
         force: args.force,
     };
-    roll(ctx, &args.nodes, &task).await
+    run_rolling(ctx, &args.nodes, &task).await
 }

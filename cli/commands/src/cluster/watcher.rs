@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// What is wanted, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Wanted {
+enum WatcherAction {
     /// Start no instance for some time.
     Pause,
     /// Start instances again.
@@ -29,7 +29,7 @@ enum Wanted {
 pub(crate) struct Args {
     /// What to do
     #[arg(value_name = "pause|continue|info", hide_possible_values = true)]
-    wanted: Wanted,
+    wanted: WatcherAction,
     /// Length of the pause, for example 90, 5m, 6h, 1d or 1w
     #[arg(value_name = "TIME", value_parser = parse_duration)]
     time: Option<Millis>,
@@ -38,14 +38,16 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let reject = |text: &str| Err(CommandError::argument(text));
     match (args.wanted, args.time) {
-        (Wanted::Pause, None) => return reject("pause needs a time, such as 2h"),
-        (Wanted::Continue | Wanted::Info, Some(_)) => return reject("only pause takes a time"),
+        (WatcherAction::Pause, None) => return reject("pause needs a time, such as 2h"),
+        (WatcherAction::Continue | WatcherAction::Info, Some(_)) => {
+            return reject("only pause takes a time");
+        }
         _ => {}
     }
     let client = ctx.client().await?;
     let until = match args.wanted {
-        Wanted::Pause | Wanted::Continue => client.pause_watcher(args.time).await?,
-        Wanted::Info => {
+        WatcherAction::Pause | WatcherAction::Continue => client.pause_watcher(args.time).await?,
+        WatcherAction::Info => {
             let pause = client.cluster().await?.cluster.settings.watcher_pause;
             pause.and_then(|pause| pause.in_force_until((ctx.io.now)()))
         }
@@ -57,7 +59,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             let until = format_log_time(until, &zone);
             ctx.say(&format!("The watcher is paused until {until}."))
         }
-        (None, Wanted::Continue) => ctx.say("The watcher is no longer paused."),
+        (None, WatcherAction::Continue) => ctx.say("The watcher is no longer paused."),
         (None, _) => ctx.say("The watcher is not paused."),
     }
 }

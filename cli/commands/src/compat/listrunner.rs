@@ -36,7 +36,7 @@ pub(crate) struct Args {
     )]
     hosts: Vec<String>,
     /// File with one machine on each line
-    #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "hosts")]
+    #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "read_hosts")]
     hostfile: Option<PathBuf>,
     /// Shell command to run
     #[arg(short, long, value_name = "COMMAND", required_unless_present = "executable")]
@@ -69,7 +69,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let hosts = hosts(&args)?;
+    let hosts = read_hosts(&args)?;
     let machine = ctx.machine.clone();
     let mut files = args.executable.iter().chain(&args.auxfile);
     if let Some(path) = files.find(|path| !path.is_file()) {
@@ -78,7 +78,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = format!("--logdir: there is no directory {}", args.logdir.display());
         return Err(CommandError::argument(text));
     }
-    let runs = Vec::from_iter(hosts.iter().map(|host| on_host(machine.as_ref(), host, &args)));
+    let runs = Vec::from_iter(hosts.iter().map(|host| run_on_host(machine.as_ref(), host, &args)));
     let mut results = futures_util::stream::iter(runs).buffered(args.batch_size.into());
     let mut failed = Vec::new();
     for host in &hosts {
@@ -103,7 +103,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
+fn read_hosts(args: &Args) -> Result<Vec<String>, CommandError> {
     let mut names = args.hosts.clone();
     if let Some(file) = &args.hostfile {
         let text = std::fs::read_to_string(file).map_err(|error| {
@@ -126,7 +126,11 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
     }
 }
 
-async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
+async fn run_on_host(
+    machine: &dyn Machine,
+    host: &str,
+    args: &Args,
+) -> Result<String, MachineError> {
     let login = format!("{}@{host}", args.user);
     let timeout = Duration::from(args.timeout);
     // Send files through stdin, because a fresh machine may not support scp.

@@ -11,8 +11,8 @@ use serde_json::json;
 
 /// The number of delay opcodes in the blocking job. The test cancels that job between two of them,
 /// long before it would finish.
-const N_PAUSES: usize = 200;
-const PAUSE: Millis = Millis(300);
+const N_DELAYS: usize = 200;
+const DELAY: Millis = Millis(300);
 
 /// Check that the job queue works
 ///
@@ -25,39 +25,39 @@ pub(crate) struct Args {}
 
 pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let mut test = Test { ctx, client, passed: Vec::new(), jobs: Vec::new() };
-    test.logs().await?;
-    test.failures().await?;
-    test.dependencies().await?;
-    test.cancellation().await?;
+    let mut test = QueueTest { ctx, client, passed: Vec::new(), jobs: Vec::new() };
+    test.test_logs().await?;
+    test.test_failures().await?;
+    test.test_dependencies().await?;
+    test.test_cancellation().await?;
     // Archive the jobs: several failed on purpose and would alarm an operator who lists them.
     test.client.archive(test.jobs).await?;
     test.ctx.set_document(json!({ "passed": test.passed }));
     test.ctx.say("The job queue has passed all tests.")
 }
 
-struct Test<'a, 'b> {
+struct QueueTest<'a, 'b> {
     ctx: &'a mut Context<'b>,
     client: Client,
     passed: Vec<&'static str>,
     jobs: Vec<JobId>,
 }
 
-fn says(lines: &[&str], fail: bool) -> OpRequest {
+fn log_op(lines: &[&str], fail: bool) -> OpRequest {
     TestJqueue { log_messages: lines.iter().map(ToString::to_string).collect(), fail }.into()
 }
 
-fn after(job: JobId, status: JobStatus) -> OpRequest {
-    let mut op = says(&[], false);
+fn dependent_op(job: JobId, status: JobStatus) -> OpRequest {
+    let mut op = log_op(&[], false);
     op.common.depends = vec![Dependency { job, states: vec![status], back: None }];
     op
 }
 
-fn lines(end: &JobEnd) -> Vec<&str> {
+fn test_messages(end: &JobEnd) -> Vec<&str> {
     end.log.iter().filter_map(|line| line.text.strip_prefix("TESTMSG=")).collect()
 }
 
-impl Test<'_, '_> {
+impl QueueTest<'_, '_> {
     async fn submit(&mut self, ops: Vec<OpRequest>) -> Result<JobId, CommandError> {
         let with_reason = |mut op: OpRequest| {
             op.common.reason = self.ctx.reason();
@@ -70,13 +70,13 @@ impl Test<'_, '_> {
         Ok(job)
     }
 
-    async fn end(&mut self, job: JobId) -> Result<JobEnd, CommandError> {
+    async fn wait_for(&mut self, job: JobId) -> Result<JobEnd, CommandError> {
         follow(self.ctx, &self.client, job, Place::ALONE, true).await
     }
 
     async fn run(&mut self, ops: Vec<OpRequest>) -> Result<JobEnd, CommandError> {
         let job = self.submit(ops).await?;
-        self.end(job).await
+        self.wait_for(job).await
     }
 
     fn check(
@@ -93,40 +93,44 @@ impl Test<'_, '_> {
         self.ctx.say(&format!("ok  {description}"))
     }
 
-    async fn logs(&mut self) -> Result<(), CommandError> {
-        let end = self.run(vec![says(&["a", "b"], false), says(&["c"], false)]).await?;
-        self.check("log lines arrive once and in order", end.job, lines(&end) == ["a", "b", "c"])?;
+    async fn test_logs(&mut self) -> Result<(), CommandError> {
+        let end = self.run(vec![log_op(&["a", "b"], false), log_op(&["c"], false)]).await?;
+        self.check(
+            "log lines arrive once and in order",
+            end.job,
+            test_messages(&end) == ["a", "b", "c"],
+        )?;
         self.check("each opcode has its result", end.job, end.results == [true, true])
     }
 
-    async fn failures(&mut self) -> Result<(), CommandError> {
-        let end = self.run(vec![says(&["a"], true), says(&["b"], false)]).await?;
-        let is_ok = end.status == JobStatus::Error && lines(&end) == ["a"];
+    async fn test_failures(&mut self) -> Result<(), CommandError> {
+        let end = self.run(vec![log_op(&["a"], true), log_op(&["b"], false)]).await?;
+        let is_ok = end.status == JobStatus::Error && test_messages(&end) == ["a"];
         self.check("a failed opcode ends its job", end.job, is_ok)
     }
 
-    async fn dependencies(&mut self) -> Result<(), CommandError> {
-        let failing = self.submit(vec![says(&[], true)]).await?;
-        let end = self.run(vec![after(failing, JobStatus::Error)]).await?;
+    async fn test_dependencies(&mut self) -> Result<(), CommandError> {
+        let failing = self.submit(vec![log_op(&[], true)]).await?;
+        let end = self.run(vec![dependent_op(failing, JobStatus::Error)]).await?;
         let is_ok = end.status == JobStatus::Success;
         self.check("a job runs after the one that it depends on", end.job, is_ok)?;
-        let end = self.run(vec![after(failing, JobStatus::Success)]).await?;
+        let end = self.run(vec![dependent_op(failing, JobStatus::Success)]).await?;
         self.check("it fails if that one ends differently", end.job, end.status == JobStatus::Error)
     }
 
-    async fn cancellation(&mut self) -> Result<(), CommandError> {
-        let delay = TestDelay { duration: PAUSE.into(), ..TestDelay::default() };
-        let blocking = self.submit(vec![delay.into(); N_PAUSES]).await?;
-        let waiting = self.submit(vec![after(blocking, JobStatus::Success)]).await?;
+    async fn test_cancellation(&mut self) -> Result<(), CommandError> {
+        let delay = TestDelay { duration: DELAY.into(), ..TestDelay::default() };
+        let blocking = self.submit(vec![delay.into(); N_DELAYS]).await?;
+        let waiting = self.submit(vec![dependent_op(blocking, JobStatus::Success)]).await?;
         self.client.change_job_priority(waiting, 10).await?;
         let records = self.client.jobs(vec![waiting]).await?;
         let is_ok = records.iter().flat_map(|job| &job.ops).any(|op| op.priority == Some(10));
         self.check("a waiting job gets another priority", waiting, is_ok)?;
         self.client.cancel_job(waiting, false).await?;
-        let is_ok = self.end(waiting).await?.status == JobStatus::Canceled;
+        let is_ok = self.wait_for(waiting).await?.status == JobStatus::Canceled;
         self.check("a waiting job is canceled", waiting, is_ok)?;
         self.client.cancel_job(blocking, false).await?;
-        let is_ok = self.end(blocking).await?.status != JobStatus::Success;
+        let is_ok = self.wait_for(blocking).await?.status != JobStatus::Success;
         self.check("a running job stops before its next opcode", blocking, is_ok)
     }
 }

@@ -19,11 +19,11 @@ const COLUMNS: &[Column<ActorRow>] = &[
         None => Cell::Unavailable,
     }),
     column!("stalls", "Stalls", Number, |row| Cell::Value(json!(row.stalls))),
-    column!("stalled_in", "Stalled_in", Text, |row| of_stall(row, |stall| json!(stall.during))),
+    column!("stalled_in", "Stalled_in", Text, |row| stall_cell(row, |stall| json!(stall.during))),
     column!("stalled_since", "Stalled_since", Timestamp, |row| {
-        of_stall(row, |stall| json!(stall.since))
+        stall_cell(row, |stall| json!(stall.since))
     }),
-    column!("stalled_ms", "Stalled_ms", Number, |row| of_stall(row, |stall| json!(stall.took))),
+    column!("stalled_ms", "Stalled_ms", Number, |row| stall_cell(row, |stall| json!(stall.took))),
     column!("stuck", "Stuck", Bool, |row| {
         Cell::Value(json!(row.last_stall.as_ref().is_some_and(|stall| !stall.is_over)))
     }),
@@ -58,6 +58,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     show_rows(ctx, COLUMNS, &rows, &args.list)
 }
 
-fn of_stall(row: &ActorRow, value: impl FnOnce(&StallRow) -> serde_json::Value) -> Cell {
+fn stall_cell(row: &ActorRow, value: impl FnOnce(&StallRow) -> serde_json::Value) -> Cell {
     row.last_stall.as_ref().map_or(Cell::Unavailable, |stall| Cell::Value(value(stall)))
 }

@@ -80,15 +80,21 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn read<T: serde::de::DeserializeOwned>(option: &str, value: Value) -> Result<T, CommandError> {
+fn parse_option<T: serde::de::DeserializeOwned>(
+    option: &str,
+    value: Value,
+) -> Result<T, CommandError> {
     serde_json::from_value(value)
         .map_err(|error| CommandError::argument(format!("{option}: {error}")))
 }
 
-fn nic(text: &str) -> Result<NicRequest, CommandError> {
+fn parse_nic(text: &str) -> Result<NicRequest, CommandError> {
     let parts = ["mac", "ip", "link"].into_iter().zip(text.splitn(3, '/'));
     let present = parts.filter(|(_, value)| !value.is_empty());
-    read("--nics", Value::Object(present.map(|(key, value)| (key.into(), json!(value))).collect()))
+    parse_option(
+        "--nics",
+        Value::Object(present.map(|(key, value)| (key.into(), json!(value))).collect()),
+    )
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
@@ -97,23 +103,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     }
     let disk = |size| DiskRequest { size, ..DiskRequest::default() };
     let op = TestAllocator {
-        direction: read("--dir", json!(args.direction))?,
-        mode: read("--mode", json!(args.mode))?,
-        name: read("instance", json!(args.names.first()))?,
+        direction: parse_option("--dir", json!(args.direction))?,
+        mode: parse_option("--mode", json!(args.mode))?,
+        name: parse_option("instance", json!(args.names.first()))?,
         instances: args.names,
         iallocator: args.iallocator.and_then(Allocator::named),
-        memory: Some(read("--memory", json!(args.memory))?),
+        memory: Some(parse_option("--memory", json!(args.memory))?),
         vcpus: Some(args.vcpus),
         spindle_use: Some(args.spindle_use),
         disk_template: args.disk_template,
         hypervisor: None,
         disks: args.disks.into_iter().map(disk).collect(),
-        nics: args.nics.iter().map(|text| nic(text)).collect::<Result<_, _>>()?,
+        nics: args.nics.iter().map(|text| parse_nic(text)).collect::<Result<_, _>>()?,
         os: args.os_type,
         tags: args.tags,
         group_name: None,
         count: args.count,
-        evac_mode: read("--evac-mode", json!(args.evac_mode))?,
+        evac_mode: parse_option("--evac-mode", json!(args.evac_mode))?,
         target_groups: args.target_groups,
     };
     let text = run_op(ctx, op, &args.job.op(), args.job.submit).await?;

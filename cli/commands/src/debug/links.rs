@@ -19,14 +19,14 @@ const COLUMNS: &[Column<Row>] = &[
     column!("role", "Role", Text, |(_, row)| Cell::Value(json!(row.role))),
     column!("address", "Address", Text, |(_, row)| Cell::Value(json!(row.address))),
     column!("version", "Version", Number, |(_, row)| Cell::Value(json!(row.version))),
-    column!("rtt", "Rtt", Number, |row| counted(row, |counts| json!(counts.rtt_us))),
-    column!("sent", "Sent", Number, |row| counted(row, |counts| json!(counts.sent_bytes))),
+    column!("rtt", "Rtt", Number, |row| counter_cell(row, |counts| json!(counts.rtt_us))),
+    column!("sent", "Sent", Number, |row| counter_cell(row, |counts| json!(counts.sent_bytes))),
     column!("received", "Received", Number, |row| {
-        counted(row, |counts| json!(counts.received_bytes))
+        counter_cell(row, |counts| json!(counts.received_bytes))
     }),
-    column!("lost", "Lost", Number, |row| counted(row, |counts| json!(counts.lost_packets))),
-    column!("streams", "Streams", Number, |row| counted(row, |counts| json!(counts.streams))),
-    column!("since", "Since", Timestamp, |row| counted(row, |counts| json!(counts.since))),
+    column!("lost", "Lost", Number, |row| counter_cell(row, |counts| json!(counts.lost_packets))),
+    column!("streams", "Streams", Number, |row| counter_cell(row, |counts| json!(counts.streams))),
+    column!("since", "Since", Timestamp, |row| counter_cell(row, |counts| json!(counts.since))),
 ];
 
 /// List the connections of nodes
@@ -52,7 +52,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (node, table) in answers {
         rows.extend(table.rows.into_iter().map(|row| (node.clone(), row)));
     }
-    let nodes = super::nodes::nodes(ctx, None).await?;
+    let nodes = super::nodes::resolve_nodes(ctx, None).await?;
     for (_, row) in &mut rows {
         if let Some((name, _)) = nodes.iter().find(|(_, id)| row.peer.parse() == Ok(id.0)) {
             row.peer.clone_from(name);
@@ -61,6 +61,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     show_rows(ctx, COLUMNS, &rows, &args.list)
 }
 
-fn counted((_, row): &Row, value: fn(&LinkCounts) -> Value) -> Cell {
+fn counter_cell((_, row): &Row, value: fn(&LinkCounts) -> Value) -> Cell {
     row.counts.as_ref().map_or(Cell::Unavailable, |counts| Cell::Value(value(counts)))
 }

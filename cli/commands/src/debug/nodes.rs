@@ -21,7 +21,7 @@ impl View for NamedNode {
 }
 
 /// Returns the name and id of the node `name`, or of all nodes.
-pub(crate) async fn nodes(
+pub(crate) async fn resolve_nodes(
     ctx: &mut Context<'_>,
     name: Option<&str>,
 ) -> Result<Vec<(String, NodeUuid)>, CommandError> {
@@ -42,7 +42,7 @@ where
     F: Future<Output = Result<T, ClientError>>,
 {
     let client = ctx.client().await?;
-    let queries = nodes(ctx, name).await?.into_iter().map(|(node, uuid)| {
+    let queries = resolve_nodes(ctx, name).await?.into_iter().map(|(node, uuid)| {
         let answer = ask(client.clone(), uuid);
         async move { (node, answer.await) }
     });

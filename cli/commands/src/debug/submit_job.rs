@@ -68,16 +68,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for line in [
         format!("C:op     {n_ops:4}"),
         format!("C:job    {n_jobs:4}"),
-        format!("T:submit {}", seconds(started_at, submitted_at)),
-        format!("T:exec   {}", seconds(submitted_at, finished_at)),
-        format!("T:total  {}", seconds(started_at, finished_at)),
+        format!("T:submit {}", format_elapsed(started_at, submitted_at)),
+        format!("T:exec   {}", format_elapsed(submitted_at, finished_at)),
+        format!("T:total  {}", format_elapsed(started_at, finished_at)),
     ] {
         print_stat(ctx, &line)?;
     }
     result
 }
 
-fn seconds(from: Timestamp, to: Timestamp) -> String {
+fn format_elapsed(from: Timestamp, to: Timestamp) -> String {
     let micros = to.micros_since(from);
     format!("{}.{:04}", micros / 1_000_000, micros % 1_000_000 / 100)
 }
@@ -88,7 +88,7 @@ fn load(ctx: &Context<'_>, args: &Args) -> Result<Vec<(String, NewJob)>, Command
     let files: Vec<(&PathBuf, Vec<OpRequest>)> = args
         .files
         .iter()
-        .map(|file| Ok((file, opcodes(ctx, file, args)?)))
+        .map(|file| Ok((file, read_opcodes(ctx, file, args)?)))
         .collect::<Result<_, CommandError>>()?;
     for number in 0..args.job_repeat {
         for (file, ops) in &files {
@@ -102,7 +102,11 @@ fn load(ctx: &Context<'_>, args: &Args) -> Result<Vec<(String, NewJob)>, Command
     Ok(jobs)
 }
 
-fn opcodes(ctx: &Context<'_>, file: &Path, args: &Args) -> Result<Vec<OpRequest>, CommandError> {
+fn read_opcodes(
+    ctx: &Context<'_>,
+    file: &Path,
+    args: &Args,
+) -> Result<Vec<OpRequest>, CommandError> {
     let path = || file.display().to_string();
     let bytes = std::fs::read(file).map_err(|source| {
         let failure = Failure::File { action: "read", path: path(), source };

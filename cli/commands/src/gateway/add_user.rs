@@ -39,7 +39,7 @@ pub(crate) struct Args {
 
 /// Reads a password from stdin. A terminal is put into raw mode to hide the input, so this function
 /// handles backspace, Ctrl-C and Ctrl-D itself.
-async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
+async fn read_password(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
     let is_terminal = ctx.io.stdin_is_terminal;
     let raw_mode = is_terminal.then(|| ctx.io.terminal.raw()).transpose();
     let raw_mode =
@@ -87,8 +87,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let hint = "the users file has this already; replace it with --rights";
         return Err(if keeps_rights { CommandError::from(error).hint(hint) } else { error.into() });
     }
-    let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
-    if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
+    let password = if oidc { None } else { Some(read_password(ctx, "Password: ").await?) };
+    if !oidc && ctx.io.stdin_is_terminal && Some(read_password(ctx, "Again: ").await?) != password {
         return Err(CommandError::argument("the passwords differ"));
     }
     let user = GatewayUser { password, rights: rights.clone() };

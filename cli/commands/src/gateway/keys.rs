@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 
 /// Short, because each command only checks a directory or renames a file, and the user waits this
 /// long for a node that is down.
-const COMMAND_TIME: Millis = Millis(15_000);
+const COMMAND_TIMEOUT: Millis = Millis(15_000);
 
-const MOVE: &str = r#"set -e; for file in "$from"/*; do
+const MOVE_SCRIPT: &str = r#"set -e; for file in "$from"/*; do
   chown --reference="$to" "$file"; mv -fT "$file" "$to/${file##*/}"
 done; sync "$to""#;
 
@@ -76,28 +76,28 @@ impl From<ClientError> for NodeError {
 }
 
 #[derive(Deserialize)]
-struct Candidacy {
+struct NodeRole {
     name: NodeName,
     master_candidate: bool,
 }
 
-impl View for Candidacy {
+impl View for NodeRole {
     const RESOURCE: Resource = Resource::Node;
 }
 
-async fn candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
-    let nodes: Vec<Candidacy> = client.list(&[]).await?;
+async fn query_candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
+    let nodes: Vec<NodeRole> = client.list(&[]).await?;
     Ok(nodes.into_iter().filter(|node| node.master_candidate).map(|node| node.name).collect())
 }
 
-async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
-    let request = RunShell { command, timeout: COMMAND_TIME };
+async fn run_shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
+    let request = RunShell { command, timeout: COMMAND_TIMEOUT };
     let result =
-        tokio::time::timeout(COMMAND_TIME.into(), client.run_shell(node.uuid, &request)).await;
+        tokio::time::timeout(COMMAND_TIMEOUT.into(), client.run_shell(node.uuid, &request)).await;
     result.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
 }
 
-fn output(Ran { status, output }: Ran) -> Result<String, NodeError> {
+fn checked_output(Ran { status, output }: Ran) -> Result<String, NodeError> {
     let output = output.trim().to_owned();
     if status == 0 { Ok(output) } else { Err(NodeError::Command { output }) }
 }
@@ -109,7 +109,7 @@ impl KeyArgs {
 
     /// Selects the master candidates and `--gateway-node` nodes that have the gateway directory.
     /// The directory alone does not qualify a node, because the keys let it pose as any gateway.
-    async fn nodes(
+    async fn select_nodes(
         &self,
         ctx: &mut Context<'_>,
         directory: &str,
@@ -120,7 +120,8 @@ impl KeyArgs {
         nodes.extend_from_slice(&self.gateway_node);
         let mut selected = Vec::new();
         for node in (NodesArgs { nodes, node_group: None }).find(ctx).await? {
-            let result = shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
+            let result =
+                run_shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
             let result = result.map_err(|error| {
                 let text = format!("nothing was changed, because of node {}: {error}", node.name);
                 CommandError::failure(text).hint("try again, or if it is off, mark it offline")
@@ -152,8 +153,8 @@ impl KeyArgs {
             .map_err(|error| CommandError::argument(format!("--gateway-directory: {error}")))?;
         // Remove any trailing slash.
         let directory = PathBuf::from_iter(directory.components()).display().to_string();
-        let candidates = candidates(&ctx.client().await?).await?;
-        let nodes = self.nodes(ctx, &directory, &candidates).await?;
+        let candidates = query_candidates(&ctx.client().await?).await?;
+        let nodes = self.select_nodes(ctx, &directory, &candidates).await?;
         let mut certificate = self.rapi_certificate.map(GatewayKey::Certificate);
         if self.new_rapi_certificate {
             let cluster = Box::new(ctx.client().await?.cluster().await?.cluster);
@@ -179,20 +180,22 @@ impl Renewal {
     /// the gateway's account could plant symlinks in its own directory.
     async fn install(&self, client: &Client, node: &Reached) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
-        let stage = output(shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?)?;
+        let stage = checked_output(
+            run_shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?,
+        )?;
         let mut outcome = Ok(());
         let quoted = shell_word(&stage);
         for (name, content) in &self.files {
             let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
             outcome = outcome.and(put.map_err(NodeError::from));
         }
-        let script = if outcome.is_ok() { MOVE } else { "" };
+        let script = if outcome.is_ok() { MOVE_SCRIPT } else { "" };
         let command =
             format!("from={quoted} to={directory}; trap 'rm -r \"$from\"' EXIT; {script}");
-        outcome.and(shell(client, node, command).await.and_then(output).map(drop))
+        outcome.and(run_shell(client, node, command).await.and_then(checked_output).map(drop))
     }
 
-    pub(crate) async fn carry_out(mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    pub(crate) async fn apply(mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.files.is_empty() {
             return Ok(());
         }
@@ -203,7 +206,7 @@ impl Renewal {
         for node in &self.nodes {
             // The prompt and the preceding job may have taken a long time, so check again.
             if self.candidates.contains(&node.name)
-                && !candidates(&client).await?.contains(&node.name)
+                && !query_candidates(&client).await?.contains(&node.name)
             {
                 ctx.warn(&format!(
                     "{} is left out: it is no longer a master candidate",

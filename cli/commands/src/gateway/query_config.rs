@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::output::python::python_str;
 use serde_json::json;
 
-use crate::confd::{CONFIGURATION, ConfdArgs, why};
+use crate::confd::{CONFIGURATION, ConfdArgs, describe_failure};
 
 /// Read values of the configuration from confd
 ///
@@ -29,7 +29,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for path in &args.paths {
         match ctx.machine.ask_confd(&confd, (CONFIGURATION, json!(path))).await? {
             Ok(value) => values.push((path, value)),
-            Err(answer) => unknown.push(format!("{path} ({})", why(&answer))),
+            Err(answer) => unknown.push(format!("{path} ({})", describe_failure(&answer))),
         }
     }
     let width = args.paths.iter().map(|path| path.chars().count()).max().unwrap_or_default();

@@ -30,7 +30,7 @@ pub(crate) struct Args {
 }
 
 /// Returns the cluster and the groups with the given names or ids. No names select all groups.
-pub(super) async fn groups(
+pub(super) async fn query_groups(
     ctx: &mut Context<'_>,
     names: &[String],
 ) -> Result<(Cluster, Vec<NodeGroup>), CommandError> {
@@ -53,15 +53,17 @@ pub(super) async fn groups(
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
-    let (cluster, groups) = groups(ctx, &args.names).await?;
+    let (cluster, groups) = query_groups(ctx, &args.names).await?;
     if ctx.json() {
         ctx.set_document(json!(groups));
         return Ok(());
     }
-    ctx.print(&Info::List(groups.iter().map(|group| tree(&cluster, group)).collect()).to_text())
+    ctx.print(
+        &Info::List(groups.iter().map(|group| build_info(&cluster, group)).collect()).to_text(),
+    )
 }
 
-fn filled(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info {
+fn effective_parameters(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info {
     let entries = values.as_object().into_iter().flatten();
     let rows: Vec<_> = entries.map(|(name, value)| (name.clone(), leaf(value))).collect();
     if rows.is_empty() {
@@ -71,7 +73,7 @@ fn filled(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info 
     }
 }
 
-fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
+fn build_info(cluster: &Cluster, group: &NodeGroup) -> Info {
     let defaults = Defaults { cluster, group: Some(group) };
     let settings = &group.settings;
     let disk_overrides = defaults.disk_overrides();
@@ -80,7 +82,10 @@ fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
     let disk_rows = DISK_PARAMETERS.iter().map(|(template, _)| {
         (
             *template,
-            filled(&disk_overrides.filled_json(template), overridden_disk_params.get(*template)),
+            effective_parameters(
+                &disk_overrides.filled_json(template),
+                overridden_disk_params.get(*template),
+            ),
         )
     });
     Info::map(vec![
@@ -88,14 +93,14 @@ fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
         ("Allocation policy", Info::text(settings.alloc_policy.as_str())),
         (
             "Node parameters",
-            filled(&node_parameters.to_json(), Some(&settings.ndparams.to_texts())),
+            effective_parameters(&node_parameters.to_json(), Some(&settings.ndparams.to_texts())),
         ),
         ("Disk parameters", Info::map(disk_rows.collect())),
-        ("Instance policy", policy(defaults, group)),
+        ("Instance policy", policy_info(defaults, group)),
     ])
 }
 
-fn policy(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
+fn policy_info(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
     let overrides = &group.settings.policy;
     let mut entries = Vec::new();
     for (part, label, mut value) in policy_rows(&defaults.policy()) {

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use serde_json::json;
 
-use super::info::groups;
+use super::info::query_groups;
 use crate::cluster::bounds_option;
 
 /// Print commands that create groups with the same instance sizes in their policies
@@ -21,7 +21,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (cluster, groups) = groups(ctx, &args.names).await?;
+    let (cluster, groups) = query_groups(ctx, &args.names).await?;
     let inherited = if args.include_defaults { cluster.policy.bounds } else { Vec::new() };
     let commands = groups.iter().map(|group| {
         let bounds = bounds_option(group.settings.policy.minmax.as_ref().unwrap_or(&inherited));

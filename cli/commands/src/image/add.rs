@@ -58,7 +58,7 @@ fn default_name(source: &str) -> Result<ImageName, CommandError> {
 
 /// Makes a relative path absolute, because it only has meaning on this machine, which is usually
 /// the master. URLs are left unchanged.
-fn absolute(location: String) -> String {
+fn make_absolute(location: String) -> String {
     let path = std::path::absolute(&location).ok().filter(|_| !location.contains("://"));
     path.map_or(location, |path| path.display().to_string())
 }
@@ -69,12 +69,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         |sum: String| sum.trim_start_matches("sha256:").trim_start_matches("sha512:").into();
     let op = ImageAdd {
         image_name: args.name.map_or_else(|| default_name(&args.source), Ok)?,
-        source: absolute(args.source),
+        source: make_absolute(args.source),
         node_name: args.node,
         checksum: args.checksum.map(strip_algorithm),
-        checksums: args.checksums.map(absolute),
-        signature: args.signature.map(absolute),
-        keyring: args.keyring.map(absolute),
+        checksums: args.checksums.map(make_absolute),
+        signature: args.signature.map(make_absolute),
+        keyring: args.keyring.map(make_absolute),
         no_verify: args.no_verify,
     };
     let request = ctx.request(op, &args.job.op());

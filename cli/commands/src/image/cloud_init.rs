@@ -19,7 +19,7 @@ pub(crate) struct CloudInitArgs {
 
 /// Reads and validates the file for parameter `name`. The client validates it too, so that a
 /// private key never ends up in a job.
-fn read(name: &str, path: &Path) -> Result<String, CommandError> {
+fn read_parameter(name: &str, path: &Path) -> Result<String, CommandError> {
     let invalid = |reason: String| CommandError::argument(format!("{}: {reason}", path.display()));
     let mut text = String::new();
     let file = std::fs::File::open(path).map(|file| file.take(CLOUD_INIT_BYTES_MAX as u64 + 1));
@@ -38,13 +38,14 @@ impl CloudInitArgs {
         &self,
         parameters: &mut BTreeMap<String, String>,
     ) -> Result<(), CommandError> {
-        let keys = self.ssh_key.iter().map(|path| Ok(read(SSH_KEYS, path)?.trim().to_owned()));
+        let keys =
+            self.ssh_key.iter().map(|path| Ok(read_parameter(SSH_KEYS, path)?.trim().to_owned()));
         let keys = keys.collect::<Result<Vec<_>, CommandError>>()?;
         if !keys.is_empty() {
             parameters.insert(SSH_KEYS.to_owned(), keys.join("\n"));
         }
         if let Some(path) = &self.user_data {
-            parameters.insert(USER_DATA.to_owned(), read(USER_DATA, path)?);
+            parameters.insert(USER_DATA.to_owned(), read_parameter(USER_DATA, path)?);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use gantry_model::config::images::{image_of, is_download};
 use gantry_model::names::ImageName;
 use gantry_model::opcodes::ImageAdd;
 
-const SITE: &str = "https://cloud.debian.org/images/cloud";
+const DEFAULT_MIRROR: &str = "https://cloud.debian.org/images/cloud";
 
 /// Image names with their Debian code names.
 const RELEASES: [(&str, &str); 2] = [("debian-12", "bookworm"), ("debian-13", "trixie")];
@@ -31,7 +31,7 @@ fn url_argument(text: &str) -> Result<String, NotAnHttpUrl> {
 impl PublishedArgs {
     fn opcode(&self, os: &str) -> Option<ImageAdd> {
         let (name, release) = RELEASES.into_iter().find(|(name, _)| Some(*name) == image_of(os))?;
-        let site = self.image_mirror.as_deref().unwrap_or(SITE).trim_end_matches('/');
+        let site = self.image_mirror.as_deref().unwrap_or(DEFAULT_MIRROR).trim_end_matches('/');
         Some(ImageAdd {
             image_name: ImageName::new(name).ok()?,
             source: format!("{site}/{release}/latest/{name}-generic-amd64.qcow2"),
@@ -46,7 +46,7 @@ impl PublishedArgs {
 
     /// Returns the opcode that downloads the image for `os`, if that is a published image which
     /// the cluster does not have yet.
-    pub(crate) async fn missing(
+    pub(crate) async fn download_if_missing(
         &self,
         ctx: &mut Context<'_>,
         os: &str,

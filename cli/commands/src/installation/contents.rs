@@ -38,13 +38,13 @@ pub(crate) fn files(
     command_of: fn(Program) -> Command,
 ) -> Result<Vec<File>, CommandError> {
     let program = layout.path(Directory::Programs).join(GANTRY);
-    let unit = Content::Text(unit::text(&program, state_dir)?.into());
+    let unit = Content::Text(unit::daemon_unit(&program, state_dir)?.into());
     let mut files = vec![File { path: layout.unit(), content: unit }];
     let mut add = |directory, name: &str, content| {
         files.push(File { path: layout.path(directory).join(name), content });
     };
-    let gateway = unit::of_gateway(&program, state_dir)?;
-    add(Directory::Units, unit::GATEWAY, Content::Text(gateway.into()));
+    let gateway = unit::gateway_unit(&program, state_dir)?;
+    add(Directory::Units, unit::GATEWAY_UNIT, Content::Text(gateway.into()));
     for link in LINKS {
         // Relative links also work below another root.
         if link.is_placement_tool() {
@@ -56,7 +56,7 @@ pub(crate) fn files(
     }
     for program in Program::ALL {
         let name = program.name();
-        for (page, text) in manual::pages_of(command_of(program))? {
+        for (page, text) in manual::render_pages(command_of(program))? {
             add(Directory::Manual, &page, Content::Text(text));
         }
         // Bash and fish look for a file with the name of the command.

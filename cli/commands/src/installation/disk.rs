@@ -13,13 +13,13 @@ use nix::unistd::{AccessFlags, access};
 use crate::installation::contents::Content;
 
 /// The mode of programs and directories.
-const EXECUTABLE: u32 = 0o755;
+const EXECUTABLE_MODE: u32 = 0o755;
 
 /// The mode of all other files.
-const READABLE: u32 = 0o644;
+const READABLE_MODE: u32 = 0o644;
 
 /// Returns a closure for `map_err` that turns an I/O error into a `Failure::File`.
-pub(crate) fn failed<'a>(
+pub(crate) fn file_error<'a>(
     action: &'static str,
     path: &'a Path,
 ) -> impl FnOnce(std::io::Error) -> CommandError + 'a {
@@ -47,7 +47,7 @@ pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
     } else {
         Err(ErrorKind::NotADirectory.into())
     };
-    writable.map_err(failed("write to the directory", existing))
+    writable.map_err(file_error("write to the directory", existing))
 }
 
 /// Creates a directory and its parents.
@@ -56,8 +56,8 @@ pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
 /// Returns `Failure::File` if the directory cannot be created or its mode cannot be set.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), CommandError> {
     std::fs::create_dir_all(dir)
-        .and_then(|()| std::fs::set_permissions(dir, Permissions::from_mode(EXECUTABLE)))
-        .map_err(failed("create the directory", dir))
+        .and_then(|()| std::fs::set_permissions(dir, Permissions::from_mode(EXECUTABLE_MODE)))
+        .map_err(file_error("create the directory", dir))
 }
 
 /// Writes a file atomically, replacing any existing file. `program` is the source of
@@ -65,7 +65,11 @@ pub(crate) fn create_dir(dir: &Path) -> Result<(), CommandError> {
 ///
 /// # Errors
 /// Returns `Failure::File` if `program` cannot be read or the file cannot be written.
-pub(crate) fn put(path: &Path, content: &Content, program: &Path) -> Result<(), CommandError> {
+pub(crate) fn write_atomically(
+    path: &Path,
+    content: &Content,
+    program: &Path,
+) -> Result<(), CommandError> {
     let mut name = std::ffi::OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(".new");
@@ -74,20 +78,22 @@ pub(crate) fn put(path: &Path, content: &Content, program: &Path) -> Result<(), 
     remove(&temporary)?;
     let written = match content {
         Content::Link(target) => symlink(target, &temporary),
-        Content::Text(text) => write(&temporary, READABLE, |file| file.write_all(text)),
+        Content::Text(text) => write_new(&temporary, READABLE_MODE, |file| file.write_all(text)),
         Content::Program => {
-            let mut source = File::open(program).map_err(failed("read", program))?;
-            write(&temporary, EXECUTABLE, |file| std::io::copy(&mut source, file).map(drop))
+            let mut source = File::open(program).map_err(file_error("read", program))?;
+            write_new(&temporary, EXECUTABLE_MODE, |file| {
+                std::io::copy(&mut source, file).map(drop)
+            })
         }
     };
     written.and_then(|()| std::fs::rename(&temporary, path)).map_err(|error| {
         // The first error is the one that matters.
         drop(std::fs::remove_file(&temporary));
-        failed("write", path)(error)
+        file_error("write", path)(error)
     })
 }
 
-fn write(
+fn write_new(
     path: &Path,
     mode: u32,
     fill: impl FnOnce(&mut File) -> std::io::Result<()>,
@@ -106,7 +112,7 @@ fn write(
 pub(crate) fn remove(path: &Path) -> Result<(), CommandError> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(failed("remove", path)),
+        removed => removed.map_err(file_error("remove", path)),
     }
 }
 
@@ -121,6 +127,6 @@ pub(crate) fn remove_empty_dir(dir: &Path) -> Result<(), CommandError> {
         {
             Ok(())
         }
-        removed => removed.map_err(failed("remove", dir)),
+        removed => removed.map_err(file_error("remove", dir)),
     }
 }

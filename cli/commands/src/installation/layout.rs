@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use gantry_framework::error::CommandError;
 use gantry_framework::parse::ParseError;
 
-use crate::installation::disk::failed;
+use crate::installation::disk::file_error;
 use crate::installation::unit;
 
 /// The prefix for software that an administrator installs by hand (FHS 4.9).
@@ -71,7 +71,7 @@ impl Layout {
     /// # Errors
     /// Returns `Failure::File` if the root is invalid or inaccessible.
     pub(crate) fn new(args: &LayoutArgs) -> Result<Self, CommandError> {
-        let unusable = || failed("use the root", &args.root);
+        let unusable = || file_error("use the root", &args.root);
         let root = std::path::absolute(&args.root).map_err(unusable())?;
         match root.symlink_metadata() {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable()(error)),
@@ -114,23 +114,23 @@ impl Layout {
 
     /// Returns the path of the daemon's systemd unit.
     pub(crate) fn unit(&self) -> PathBuf {
-        self.path(Directory::Units).join(unit::NAME)
+        self.path(Directory::Units).join(unit::DAEMON_UNIT)
     }
 
     /// Whether `file` lies directly in one of this installation's directories.
-    pub(crate) fn may_hold(&self, file: &Path) -> bool {
+    pub(crate) fn may_contain(&self, file: &Path) -> bool {
         let is_in = |&directory: &Directory| file.parent() == Some(&self.path(directory));
         // `file_name` rejects paths such as `bin/..`.
         file.file_name().is_some() && Directory::ALL.iter().any(is_in)
     }
 
     /// Whether `dir` is one of this installation's directories, or an ancestor of one.
-    pub(crate) fn leads_through(&self, dir: &Path) -> bool {
+    pub(crate) fn uses_directory(&self, dir: &Path) -> bool {
         Directory::ALL.iter().any(|&directory| self.path(directory).starts_with(dir))
     }
 
     /// Whether the unit directory is in systemd's search path.
-    pub(crate) fn has_known_units(&self) -> bool {
+    pub(crate) fn is_in_unit_search_path(&self) -> bool {
         [LOCAL, "/usr"].iter().any(|known| self.prefix == Path::new(known))
     }
 }
@@ -161,9 +161,9 @@ mod tests {
     #[test]
     fn a_file_belongs_to_an_installation_if_its_directory_does() {
         let layout = Layout { prefix: "/home/ann/.local".into(), root: "/".into() };
-        assert!(layout.may_hold(Path::new("/home/ann/.local/bin/gantry")));
+        assert!(layout.may_contain(Path::new("/home/ann/.local/bin/gantry")));
         for other in ["/etc/shadow", "/home/ann/.local/bin/sub/x", "/home/ann/.local/bin/..", "/"] {
-            assert!(!layout.may_hold(Path::new(other)), "{other}");
+            assert!(!layout.may_contain(Path::new(other)), "{other}");
         }
     }
 }

@@ -10,7 +10,7 @@ const SECTION: &str = "8";
 ///
 /// # Errors
 /// Never fails in practice, because it only writes to memory.
-pub(super) fn pages_of(program: Command) -> std::io::Result<Vec<(String, Vec<u8>)>> {
+pub(super) fn render_pages(program: Command) -> std::io::Result<Vec<(String, Vec<u8>)>> {
     let mut command = program.disable_help_subcommand(true);
     command.build();
     let mut pages = Vec::new();

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use gantry_framework::error::CommandError;
 
 use crate::installation::contents::Content;
-use crate::installation::disk::{failed, put};
+use crate::installation::disk::{file_error, write_atomically};
 use crate::installation::layout::{Directory, Layout};
 
-const NAME: &str = "installed-files";
+const FILE_NAME: &str = "installed-files";
 
 /// The first line of the record file.
 const HEADER: &str = "# Created by `gantry install`. `gantry uninstall` removes these files.\n";
@@ -29,7 +29,7 @@ pub(crate) struct Record {
 impl Record {
     /// Returns the path of the record file on the installed system.
     pub(crate) fn path(layout: &Layout) -> PathBuf {
-        layout.path(Directory::Record).join(NAME)
+        layout.path(Directory::Record).join(FILE_NAME)
     }
 
     /// Reads the record, or returns `None` if nothing is installed.
@@ -45,7 +45,7 @@ impl Record {
             {
                 return Ok(None);
             }
-            text => text.map_err(failed("read", &file))?,
+            text => text.map_err(file_error("read", &file))?,
         };
         let mut record = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -54,11 +54,11 @@ impl Record {
                 Some(directory) => {
                     let path = Path::new(if directory.is_empty() { "/" } else { directory });
                     record.directories.insert(path.to_owned());
-                    (path, layout.leads_through(path))
+                    (path, layout.uses_directory(path))
                 }
                 None => {
                     record.files.insert(line.into());
-                    (Path::new(line), layout.may_hold(Path::new(line)))
+                    (Path::new(line), layout.may_contain(Path::new(line)))
                 }
             };
             if !is_ours {
@@ -84,6 +84,6 @@ impl Record {
         let files = self.files.iter().map(|path| format!("{}\n", path.display()));
         let lines = std::iter::once(HEADER.to_owned()).chain(directories).chain(files);
         let content = Content::Text(lines.collect::<String>().into());
-        put(&layout.on_disk(&Self::path(layout)), &content, Path::new(""))
+        write_atomically(&layout.on_disk(&Self::path(layout)), &content, Path::new(""))
     }
 }

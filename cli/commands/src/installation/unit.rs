@@ -8,26 +8,26 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::exit_code::ExitCode;
 
-pub(crate) const NAME: &str = "gantry.service";
+pub(crate) const DAEMON_UNIT: &str = "gantry.service";
 
-pub(super) const GATEWAY: &str = "gantry-gateway.service";
+pub(super) const GATEWAY_UNIT: &str = "gantry-gateway.service";
 
 /// The systemd watchdog timeout, in seconds. The daemon sends a heartbeat twice per period, from
 /// the thread that runs its control actors. A lower value kills the daemon on a machine that is
 /// merely busy; a higher one leaves the node without a daemon for longer.
-const WATCHDOG_S: u32 = 60;
+const WATCHDOG_TIMEOUT_S: u32 = 60;
 
 /// How long the daemon may take to stop, in seconds. The actors and the master term get 15 s, and
 /// then the log is closed. A lower value kills the daemon halfway, which forces a recovery; a
 /// higher one prolongs a shutdown that hangs.
-const STOP_S: u32 = 45;
+const STOP_TIMEOUT_S: u32 = 45;
 
 /// The limit on open files and sockets. The daemon needs three per guest and two per running
 /// command. A lower value limits the number of guests; a higher one gains nothing.
 const FILES_MAX: u32 = 65_536;
 
 /// Quotes and escapes a path so that systemd reads it as a single word.
-fn word(path: &Path) -> Result<String, CommandError> {
+fn quote_path(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().filter(|text| !text.chars().any(char::is_control));
     let text = text.ok_or_else(|| {
         CommandError::argument(format!("the path {path:?} cannot be written into a unit"))
@@ -49,7 +49,8 @@ pub(crate) fn print_start_hint(
     state_dir: &Path,
 ) -> Result<(), CommandError> {
     let unit = ctx.machine.installed_unit().unwrap_or_default();
-    let has_unit = word(state_dir).is_ok_and(|dir| unit.contains(&format!(" --state-dir {dir}\n")));
+    let has_unit =
+        quote_path(state_dir).is_ok_and(|dir| unit.contains(&format!(" --state-dir {dir}\n")));
     let command = if has_unit {
         "systemctl enable --now gantry".to_owned()
     } else {
@@ -62,9 +63,9 @@ pub(crate) fn print_start_hint(
 ///
 /// # Errors
 /// Returns an argument error if a path is not UTF-8 or contains control characters.
-pub(super) fn text(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
-    let program = word(program)?;
-    let state_dir = word(state_dir)?;
+pub(super) fn daemon_unit(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
+    let program = quote_path(program)?;
+    let state_dir = quote_path(state_dir)?;
     let no_cluster = ExitCode::NOT_A_CLUSTER.0;
     Ok(format!(
         "\
@@ -84,8 +85,8 @@ Restart=on-failure
 RestartSec=1
 # A machine that is in no cluster is in none a second later.
 RestartPreventExitStatus={no_cluster}
-WatchdogSec={WATCHDOG_S}
-TimeoutStopSec={STOP_S}
+WatchdogSec={WATCHDOG_TIMEOUT_S}
+TimeoutStopSec={STOP_TIMEOUT_S}
 
 # Guests outlive the daemon: only the daemon itself is ended, and what is left of its cgroup stays.
 KillMode=process
@@ -120,9 +121,9 @@ WantedBy=multi-user.target
 ///
 /// # Errors
 /// Returns an argument error if a path is not UTF-8 or contains control characters.
-pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
-    let program = word(program)?;
-    let state_dir = word(state_dir)?;
+pub(super) fn gateway_unit(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
+    let program = quote_path(program)?;
+    let state_dir = quote_path(state_dir)?;
     let user = crate::installation::gateway::USER;
     Ok(format!(
         "\
@@ -131,7 +132,7 @@ pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, Com
 [Unit]
 Description=Gantry remote API and web interface
 Documentation=man:gantry-gateway(8)
-After=network-online.target {NAME}
+After=network-online.target {DAEMON_UNIT}
 StartLimitIntervalSec=0
 
 [Service]
@@ -176,15 +177,15 @@ mod tests {
             ("/srv/$HOME", "\"/srv/$$HOME\""),
             ("/srv/a\"b", "\"/srv/a\\\"b\""),
         ] {
-            assert_eq!(word(Path::new(path)).expect("a word"), expected);
+            assert_eq!(quote_path(Path::new(path)).expect("a word"), expected);
         }
-        word(Path::new("/srv/a\nExecStart=/bin/evil"))
+        quote_path(Path::new("/srv/a\nExecStart=/bin/evil"))
             .expect_err("a newline would inject a setting");
     }
 
     #[test]
     fn guests_outlive_the_service() {
-        let unit = text(Path::new("/usr/bin/gantry"), Path::new("/var/lib/gantry"));
+        let unit = daemon_unit(Path::new("/usr/bin/gantry"), Path::new("/var/lib/gantry"));
         let unit = unit.expect("a unit");
         let lines: Vec<&str> = unit.lines().collect();
         for line in ["Type=notify", "KillMode=process", "Delegate=yes"] {

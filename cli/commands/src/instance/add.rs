@@ -170,7 +170,7 @@ pub(crate) struct NewInstanceArgs {
     #[arg(long, value_name = "TIME", default_value = "7200", value_parser = parse_duration)]
     helper_shutdown_timeout: Millis,
     #[command(flatten)]
-    later: LaterArgs,
+    unsupported: UnsupportedArgs,
     #[command(flatten)]
     checks: NameCheckArgs,
     #[command(flatten)]
@@ -195,7 +195,7 @@ pub(super) struct NameCheckArgs {
 }
 
 impl NameCheckArgs {
-    pub(super) fn warn(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    pub(super) fn warn_deprecated(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let deprecated =
             [(self.no_name_check, "--no-name-check"), (self.no_ip_check, "--no-ip-check")];
         for (is_given, option) in deprecated {
@@ -209,7 +209,7 @@ impl NameCheckArgs {
 
 /// Options of what is not there yet: known, so that whoever uses them is told why and what to do.
 #[derive(Clone, Debug, clap::Args)]
-struct LaterArgs {
+struct UnsupportedArgs {
     /// Refused: comes with forthcoming instances
     #[arg(long, hide = true)]
     forthcoming: bool,
@@ -218,9 +218,9 @@ struct LaterArgs {
     commit: bool,
 }
 
-impl LaterArgs {
+impl UnsupportedArgs {
     /// Fails with an explanation if one of the unsupported options was given.
-    fn refuse(&self) -> Result<(), CommandError> {
+    fn reject(&self) -> Result<(), CommandError> {
         let options = [
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
             (self.commit, "--commit", "forthcoming instances", "leave it out"),
@@ -240,7 +240,7 @@ const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 
 impl Args {
     /// Implements `--like`: fills in everything the options leave open from another instance.
-    fn copy(&mut self, mut other: Definition) {
+    fn fill_from(&mut self, mut other: Definition) {
         let new = &mut self.new;
         let is_same_template = new.disk_template.is_none_or(|template| template == other.template);
         let template = *new.disk_template.get_or_insert(other.template);
@@ -268,9 +268,9 @@ impl Args {
         let default = (other.hypervisor.clone(), KeyValues::new());
         let (hypervisor, given) = new.hypervisor_parameters.get_or_insert(default);
         if *hypervisor == other.hypervisor {
-            like::fill(given, other.hvparams);
+            like::fill_defaults(given, other.hvparams);
         }
-        like::fill(&mut new.backend_parameters.get_or_insert_default().0, other.beparams);
+        like::fill_defaults(&mut new.backend_parameters.get_or_insert_default().0, other.beparams);
         let osparams = &mut new.os_parameters.get_or_insert_default().0;
         let has_image_file =
             self.image.is_some() || osparams.iter().any(|(key, _)| key == "os-image");
@@ -287,7 +287,7 @@ impl Args {
         other
             .osparams
             .retain(|(key, _)| if key == "os-image" { takes_image } else { takes_parameters });
-        like::fill(osparams, other.osparams);
+        like::fill_defaults(osparams, other.osparams);
         // Like the original instance, the copy may have nothing to install.
         self.no_install |= self.image.is_none()
             && self.os_type.is_none()
@@ -300,7 +300,7 @@ impl Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     if let Some(other) = args.like.clone() {
-        args.copy(like::of(ctx, &other).await?);
+        args.fill_from(like::fetch_definition(ctx, &other).await?);
     }
     let uses_stored_image =
         args.os_type.as_deref().and_then(image_of).is_some() && !args.no_install;
@@ -314,7 +314,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     }
     let Args { os_type, force_variant, no_install, published, new, .. } = args;
     let image = match &os_type {
-        Some(os) if uses_stored_image => published.missing(ctx, os).await?,
+        Some(os) if uses_stored_image => published.download_if_missing(ctx, os).await?,
         _ => None,
     };
     if let Some(image) = image.as_ref().filter(|_| !new.job.takes_effect()) {
@@ -324,7 +324,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         );
         return Err(CommandError::argument(text).hint(format!("it comes from {}", image.source)));
     }
-    new.submit_after(ctx, image, InstanceCreate { os_type, force_variant, no_install, ..op }).await
+    new.submit_with_download(
+        ctx,
+        image,
+        InstanceCreate { os_type, force_variant, no_install, ..op },
+    )
+    .await
 }
 
 impl NewInstanceArgs {
@@ -333,8 +338,8 @@ impl NewInstanceArgs {
         ctx: &mut Context<'_>,
         mode: CreateMode,
     ) -> Result<InstanceCreate, CommandError> {
-        self.later.refuse()?;
-        self.checks.warn(ctx)?;
+        self.unsupported.reject()?;
+        self.checks.warn_deprecated(ctx)?;
         if let Some(driver) = self.file_driver.as_deref().filter(|driver| *driver != "loop") {
             let text = format!("--file-driver {driver}: only Xen supports this driver");
             return Err(CommandError::argument(text)
@@ -397,10 +402,10 @@ impl NewInstanceArgs {
         ctx: &mut Context<'_>,
         op: InstanceCreate,
     ) -> Result<(), CommandError> {
-        self.submit_after(ctx, None, op).await
+        self.submit_with_download(ctx, None, op).await
     }
 
-    async fn submit_after(
+    async fn submit_with_download(
         &self,
         ctx: &mut Context<'_>,
         image: Option<ImageAdd>,

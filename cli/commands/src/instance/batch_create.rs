@@ -33,7 +33,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn read(path: &Path) -> Result<Value, CommandError> {
+fn read_json(path: &Path) -> Result<Value, CommandError> {
     let name = path.display().to_string();
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path);
@@ -55,9 +55,9 @@ fn read(path: &Path) -> Result<Value, CommandError> {
 
 /// Converts sizes with units into numbers. An invalid size is left as it is, so that parsing the
 /// opcode later reports it with its field name.
-fn read_sizes(value: &mut Value) {
+fn convert_sizes(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(read_sizes),
+        Value::Array(items) => items.iter_mut().for_each(convert_sizes),
         Value::Object(fields) => {
             for (key, value) in fields {
                 let size = value
@@ -65,7 +65,7 @@ fn read_sizes(value: &mut Value) {
                     .and_then(|text| gantry_framework::parse::size::parse_size(text).ok());
                 match (key.as_str(), size) {
                     ("size" | "memory" | "minmem" | "maxmem", Some(size)) => *value = json!(size),
-                    ("disks" | "beparams", _) => read_sizes(value),
+                    ("disks" | "beparams", _) => convert_sizes(value),
                     _ => {}
                 }
             }
@@ -75,9 +75,9 @@ fn read_sizes(value: &mut Value) {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut instances = json!(read(&args.file)?);
+    let mut instances = json!(read_json(&args.file)?);
     let iallocator = args.iallocator.and_then(Allocator::named);
-    read_sizes(&mut instances);
+    convert_sizes(&mut instances);
     let fields = json!({
         "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,
     });

@@ -33,7 +33,7 @@ const MODES: [&str; 10] = [
 
 /// The instances meant.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct ChosenArgs {
+pub(crate) struct InstanceSelectionArgs {
     /// Names of instances or nodes, or tags, depending on the options
     #[arg(value_name = "INSTANCE")]
     names: Vec<String>,
@@ -79,13 +79,13 @@ enum Mode {
     All,
     Tags,
     Filter,
-    Nodes(Place),
-    NodeTags(Place),
+    Nodes(NodeRole),
+    NodeTags(NodeRole),
 }
 
 /// The role that a node must have for an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum NodeRole {
     Either,
     Primary,
     Secondary,
@@ -131,18 +131,18 @@ impl View for TaggedNode {
 
 /// The result of a selection.
 #[derive(Clone, Debug)]
-pub(super) struct Chosen {
+pub(super) struct SelectedInstances {
     /// The instances, in the order in which they are processed.
     pub(super) targets: Vec<Target>,
     /// Whether to confirm this as a multi-instance operation, even if only one instance matched.
-    pub(super) several: bool,
+    pub(super) is_multiple: bool,
     /// Whether `--all` was given. An empty selection is then not an error.
-    pub(super) all: bool,
+    pub(super) is_all: bool,
 }
 
-impl ChosenArgs {
+impl InstanceSelectionArgs {
     /// Builds a selection for a command that offers only some of the options.
-    pub(super) fn of(names: Vec<String>, tags: bool, filter: bool, force_multiple: bool) -> Self {
+    pub(super) fn new(names: Vec<String>, tags: bool, filter: bool, force_multiple: bool) -> Self {
         Self { names, tags, filter, force_multiple, ..Self::default() }
     }
 
@@ -154,17 +154,17 @@ impl ChosenArgs {
         } else if self.tags {
             Mode::Tags
         } else if self.node {
-            Mode::Nodes(Place::Either)
+            Mode::Nodes(NodeRole::Either)
         } else if self.primary {
-            Mode::Nodes(Place::Primary)
+            Mode::Nodes(NodeRole::Primary)
         } else if self.secondary {
-            Mode::Nodes(Place::Secondary)
+            Mode::Nodes(NodeRole::Secondary)
         } else if self.node_tags {
-            Mode::NodeTags(Place::Either)
+            Mode::NodeTags(NodeRole::Either)
         } else if self.pri_node_tags {
-            Mode::NodeTags(Place::Primary)
+            Mode::NodeTags(NodeRole::Primary)
         } else if self.sec_node_tags {
-            Mode::NodeTags(Place::Secondary)
+            Mode::NodeTags(NodeRole::Secondary)
         } else {
             Mode::Names
         }
@@ -195,7 +195,10 @@ impl ChosenArgs {
     /// # Errors
     /// Fails if the arguments are missing or malformed, a name does not exist, nothing matches
     /// (except with `--all`), or the query fails.
-    pub(super) async fn choose(&self, ctx: &mut Context<'_>) -> Result<Chosen, CommandError> {
+    pub(super) async fn select(
+        &self,
+        ctx: &mut Context<'_>,
+    ) -> Result<SelectedInstances, CommandError> {
         let mode = self.mode();
         let missing = match mode {
             Mode::All if !self.names.is_empty() => {
@@ -213,34 +216,39 @@ impl ChosenArgs {
         }
         self.check_names(mode)?;
         let targets = match mode {
-            Mode::Names => by_name(ctx, &self.names).await?,
-            Mode::All => matching(ctx, |_| true).await?,
-            Mode::Filter => by_filter(ctx, &self.names).await?,
-            Mode::Tags => matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?,
+            Mode::Names => select_by_name(ctx, &self.names).await?,
+            Mode::All => select_matching(ctx, |_| true).await?,
+            Mode::Filter => select_by_filter(ctx, &self.names).await?,
+            Mode::Tags => {
+                select_matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?
+            }
             Mode::Nodes(role) => {
                 ctx.typed(Resource::Node, &self.names);
                 let client = ctx.client().await?;
                 let nodes = client.column::<NodeName>(Resource::Node, "name", &self.names).await;
                 let nodes = nodes.map_err(|error| selection_error(error, &self.names))?;
-                on_nodes(ctx, &BTreeSet::from_iter(nodes), role).await?
+                select_by_nodes(ctx, &BTreeSet::from_iter(nodes), role).await?
             }
             Mode::NodeTags(role) => {
                 let mut tagged: Vec<TaggedNode> = ctx.client().await?.list(&[]).await?;
                 tagged.retain(|node| has_any(&node.tags, &self.names));
                 let nodes = tagged.into_iter().map(|node| node.name).collect();
-                on_nodes(ctx, &nodes, role).await?
+                select_by_nodes(ctx, &nodes, role).await?
             }
         };
         if targets.is_empty() && mode != Mode::All {
             return Err(CommandError::argument(NOTHING_SELECTED));
         }
-        let several = mode != Mode::Names || targets.len() > 1;
-        Ok(Chosen { targets, several, all: mode == Mode::All })
+        let is_multiple = mode != Mode::Names || targets.len() > 1;
+        Ok(SelectedInstances { targets, is_multiple, is_all: mode == Mode::All })
     }
 }
 
 /// Looks up instances by name, in the order given and without duplicates.
-async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>, CommandError> {
+async fn select_by_name(
+    ctx: &mut Context<'_>,
+    names: &[String],
+) -> Result<Vec<Target>, CommandError> {
     ctx.typed(Resource::Instance, names);
     let answer = ctx.client().await?.list::<Target>(names).await;
     let mut targets = answer.map_err(|error| selection_error(error, names))?;
@@ -249,7 +257,10 @@ async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>,
     Ok(targets)
 }
 
-async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target>, CommandError> {
+async fn select_by_filter(
+    ctx: &mut Context<'_>,
+    words: &[String],
+) -> Result<Vec<Target>, CommandError> {
     let selection = wanted(words, true, NamedBy::Name)?;
     let client = ctx.client().await?;
     Ok(match selection {
@@ -272,7 +283,7 @@ fn selection_error(error: ClientError, names: &[String]) -> CommandError {
 }
 
 /// Returns all instances that match the predicate, sorted by name.
-async fn matching(
+async fn select_matching(
     ctx: &mut Context<'_>,
     predicate: impl Fn(&Candidate) -> bool,
 ) -> Result<Vec<Target>, CommandError> {
@@ -281,18 +292,18 @@ async fn matching(
     Ok(instances.into_iter().filter(predicate).map(target).collect())
 }
 
-async fn on_nodes(
+async fn select_by_nodes(
     ctx: &mut Context<'_>,
     nodes: &BTreeSet<NodeName>,
-    role: Place,
+    role: NodeRole,
 ) -> Result<Vec<Target>, CommandError> {
-    matching(ctx, |instance| {
+    select_matching(ctx, |instance| {
         let primary = nodes.contains(&instance.primary);
         let secondary = instance.secondaries.iter().any(|node| nodes.contains(node));
         match role {
-            Place::Either => primary || secondary,
-            Place::Primary => primary,
-            Place::Secondary => secondary,
+            NodeRole::Either => primary || secondary,
+            NodeRole::Primary => primary,
+            NodeRole::Secondary => secondary,
         }
     })
     .await

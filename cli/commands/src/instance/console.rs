@@ -12,7 +12,7 @@ use gantry_model::query::{InstanceStatus, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::console_io::{End, Line, attach};
+use super::console_io::{ConsoleHandle, SessionEnd, attach};
 use super::display::Display;
 
 /// Connect to the console of an instance
@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 /// The fields that determine which console an instance has and whether it is reachable.
 #[derive(Deserialize)]
-struct Guest {
+struct ConsoleView {
     name: InstanceName,
     hvparams: Parameters,
     #[serde(rename = "pnode")]
@@ -51,11 +51,11 @@ struct Guest {
     status: Option<InstanceStatus>,
 }
 
-impl View for Guest {
+impl View for ConsoleView {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-impl Guest {
+impl ConsoleView {
     fn is_down(&self) -> bool {
         use InstanceStatus::{AdminDown, ErrorDown, UserDown};
         matches!(self.status, Some(AdminDown | ErrorDown | UserDown))
@@ -66,7 +66,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let name = args.instance_name;
     ctx.typed(Resource::Instance, &[name.to_string()]);
     if args.show_cmd {
-        find(ctx, &name).await?;
+        find_instance(ctx, &name).await?;
         let command = command_line(ctx, &name);
         ctx.set_document(json!({"command": command}));
         return if ctx.json() { Ok(()) } else { ctx.say(&command.join(" ")) };
@@ -75,8 +75,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "--json can only be used with --show-cmd or --graphical";
         return Err(CommandError::argument(text));
     }
-    let instance = find(ctx, &name).await?;
-    let guest: Guest = ctx.client().await?.get(name.as_str()).await?;
+    let instance = find_instance(ctx, &name).await?;
+    let guest: ConsoleView = ctx.client().await?.get(name.as_str()).await?;
     if matches!(guest.status, Some(InstanceStatus::NodeDown | InstanceStatus::NodeOffline)) {
         let text = format!("node {} of instance {name} is down or offline", guest.primary);
         let fault = Fault::new(FaultCode::WrongState, text);
@@ -84,28 +84,29 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let has_serial = guest.hvparams.get("serial_console") != Some(&Value::Bool(false));
     let has_display =
-        Display::of(&guest.name, &guest.primary, &guest.hvparams, guest.network_port).is_some();
+        Display::from_config(&guest.name, &guest.primary, &guest.hvparams, guest.network_port)
+            .is_some();
     let start_command = format!("gantry instance startup {name}");
     if args.graphical || (has_display && !has_serial) {
         if has_display && guest.is_down() {
-            return Err(not_running(&name, &start_command));
+            return Err(not_running_error(&name, &start_command));
         }
-        return show(ctx, instance, &guest).await;
+        return print_display(ctx, instance, &guest).await;
     }
     if has_display {
         ctx.warn("This is the serial console. For the screen, use --graphical.")?;
     }
-    let line = Line::anywhere(ctx.client().await?, instance);
+    let line = ConsoleHandle::via_cluster(ctx.client().await?, instance);
     connect(ctx, &line, &name, &start_command).await
 }
 
-fn not_running(name: &InstanceName, start_command: &str) -> CommandError {
+fn not_running_error(name: &InstanceName, start_command: &str) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} is not running"));
     let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
     error.hint(format!("start it with `{start_command}`"))
 }
 
-fn no_display(name: &InstanceName) -> CommandError {
+fn no_display_error(name: &InstanceName) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
     let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
     error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
@@ -113,17 +114,17 @@ fn no_display(name: &InstanceName) -> CommandError {
 
 /// Prints the connection details for a viewer. They come from the node, not from the configuration,
 /// because a running guest keeps the display settings that it was started with.
-async fn show(
+async fn print_display(
     ctx: &mut Context<'_>,
     instance: InstanceUuid,
-    guest: &Guest,
+    guest: &ConsoleView,
 ) -> Result<(), CommandError> {
     if guest.is_down() || guest.hvparams.get("vnc_bind_address").is_none_or(Value::is_null) {
-        return Err(no_display(&guest.name));
+        return Err(no_display_error(&guest.name));
     }
     let opened = ctx.client().await?.open_display(instance).await?;
-    let display = Display::opened(&guest.name, &guest.primary, &opened);
-    let display = display.ok_or_else(|| no_display(&guest.name))?;
+    let display = Display::from_running(&guest.name, &guest.primary, &opened);
+    let display = display.ok_or_else(|| no_display_error(&guest.name))?;
     let ticket = opened.ticket;
     let (password, seconds) =
         ticket.map(|ticket| (ticket.password, ticket.valid_for.0 / 1000)).unzip();
@@ -149,7 +150,7 @@ async fn show(
 /// `start_command` is suggested in the hint if the guest is not running.
 pub(crate) async fn connect(
     ctx: &mut Context<'_>,
-    line: &Line,
+    line: &ConsoleHandle,
     name: &InstanceName,
     start_command: &str,
 ) -> Result<(), CommandError> {
@@ -167,13 +168,16 @@ pub(crate) async fn connect(
     // Restore the terminal before printing anything else.
     drop(raw);
     match end? {
-        End::Escaped => ctx.warn(&format!("\nDisconnected from the console of {name}.")),
-        End::Closed => ctx.warn(&format!("\nInstance {name} is not running any more.")),
-        End::NotRunning => Err(not_running(name, start_command)),
+        SessionEnd::Escaped => ctx.warn(&format!("\nDisconnected from the console of {name}.")),
+        SessionEnd::Closed => ctx.warn(&format!("\nInstance {name} is not running any more.")),
+        SessionEnd::NotRunning => Err(not_running_error(name, start_command)),
     }
 }
 
-async fn find(ctx: &mut Context<'_>, name: &InstanceName) -> Result<InstanceUuid, CommandError> {
+async fn find_instance(
+    ctx: &mut Context<'_>,
+    name: &InstanceName,
+) -> Result<InstanceUuid, CommandError> {
     let uuid = ctx.client().await?.instance_uuid(name.as_str()).await;
     uuid.map_err(|error| in_words(error, &[name.to_string()], "does not exist"))
 }
@@ -182,16 +186,16 @@ async fn find(ctx: &mut Context<'_>, name: &InstanceName) -> Result<InstanceUuid
 fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
     let mut words = vec!["gantry".to_owned(), "instance".to_owned(), "console".to_owned()];
     words.push("--state-dir".to_owned());
-    words.push(shell_word(&ctx.state_dir().display().to_string()));
+    words.push(shell_quote(&ctx.state_dir().display().to_string()));
     if let Some(endpoint) = &ctx.globals.endpoint {
         words.push("--endpoint".to_owned());
-        words.push(shell_word(endpoint));
+        words.push(shell_quote(endpoint));
     }
     words.push(name.to_string());
     words
 }
 
-fn shell_word(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {
         text.to_owned()
@@ -213,7 +217,7 @@ mod tests {
             ("", "''"),
             ("[::1]:1811", "'[::1]:1811'"),
         ] {
-            assert_eq!(shell_word(text), word);
+            assert_eq!(shell_quote(text), word);
         }
     }
 }

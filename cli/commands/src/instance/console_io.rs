@@ -17,14 +17,14 @@ pub(super) const ESCAPE: u8 = 0x1d;
 
 /// How long one read request waits for output. A lower value polls a quiet console too often; a
 /// higher one exceeds the time that a connection stays open without a reply.
-const READ_WAIT: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The most input that one message carries. Longer pastes are split so that the echo is prompt.
 const INPUT_BYTES_MAX: usize = 4096;
 
 /// How a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum SessionEnd {
     /// The user pressed the escape key.
     Escaped,
     /// The guest has stopped.
@@ -33,42 +33,42 @@ pub(super) enum End {
     NotRunning,
 }
 
-type Reading = BoxFuture<'static, Result<ConsoleChunk, ClientError>>;
+type ReadFuture = BoxFuture<'static, Result<ConsoleChunk, ClientError>>;
 
 /// A handle for reading from and writing to a guest's console.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct ConsoleHandle {
     client: Client,
     instance: InstanceUuid,
     /// Whether requests go directly to this machine's node, without the master.
-    is_here: bool,
+    is_local: bool,
 }
 
-impl Line {
+impl ConsoleHandle {
     /// Reaches the console on whichever node runs the instance.
-    pub(super) fn anywhere(client: Client, instance: InstanceUuid) -> Self {
-        Self { client, instance, is_here: false }
+    pub(super) fn via_cluster(client: Client, instance: InstanceUuid) -> Self {
+        Self { client, instance, is_local: false }
     }
 
     /// Reaches the console of a guest on this machine.
-    pub(crate) fn here(client: Client, instance: InstanceUuid) -> Self {
-        Self { client, instance, is_here: true }
+    pub(crate) fn local(client: Client, instance: InstanceUuid) -> Self {
+        Self { client, instance, is_local: true }
     }
 
-    fn read(&self, offset: u64) -> Reading {
-        let Self { client, instance, is_here } = self.clone();
+    fn read(&self, offset: u64) -> ReadFuture {
+        let Self { client, instance, is_local } = self.clone();
         async move {
-            if is_here {
-                client.read_local_console(instance, offset, READ_WAIT).await
+            if is_local {
+                client.read_local_console(instance, offset, READ_TIMEOUT).await
             } else {
-                client.read_console(instance, offset, READ_WAIT).await
+                client.read_console(instance, offset, READ_TIMEOUT).await
             }
         }
         .boxed()
     }
 
     async fn write(&self, keys: Vec<u8>) -> Result<(), ClientError> {
-        if self.is_here {
+        if self.is_local {
             self.client.write_local_console(self.instance, keys).await
         } else {
             self.client.write_console(self.instance, keys).await
@@ -80,9 +80,9 @@ impl Line {
 /// the escape key or the end of the input ends it.
 pub(super) async fn attach(
     ctx: &mut Context<'_>,
-    line: &Line,
+    line: &ConsoleHandle,
     is_terminal: bool,
-) -> Result<End, CommandError> {
+) -> Result<SessionEnd, CommandError> {
     let mut offset = 0;
     let mut is_first = true;
     let mut reading = line.read(offset);
@@ -95,7 +95,7 @@ pub(super) async fn attach(
                 let chunk = chunk?;
                 offset = print_chunk(ctx, &chunk, offset)?;
                 if chunk.closed {
-                    return Ok(if is_first { End::NotRunning } else { End::Closed });
+                    return Ok(if is_first { SessionEnd::NotRunning } else { SessionEnd::Closed });
                 }
                 is_first = false;
                 reading = line.read(offset);
@@ -112,7 +112,7 @@ pub(super) async fn attach(
                     line.write(keys.to_vec()).await?;
                 }
                 if escaped || (n_read == 0 && is_terminal) {
-                    return Ok(End::Escaped);
+                    return Ok(SessionEnd::Escaped);
                 }
                 // The end of piped input does not end the output.
                 stdin_open = n_read > 0;

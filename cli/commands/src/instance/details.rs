@@ -88,7 +88,7 @@ pub(super) struct LiveState {
     /// `None` if the node has not reported the guest's state.
     #[serde(rename = "oper_state")]
     pub(super) runs: Option<bool>,
-    pub(super) local_act: Option<ListedAct>,
+    pub(super) local_act: Option<LastLocalAction>,
     /// Newest first.
     pub(super) events: Option<Vec<GuestEvent>>,
     /// One item for each disk; `None` if the node has not reported them.
@@ -103,7 +103,7 @@ impl View for LiveState {
 
 /// The last action performed on the guest with `gantry local`.
 #[derive(Deserialize)]
-pub(super) struct ListedAct {
+pub(super) struct LastLocalAction {
     /// The node's name, or its id if it has been removed.
     pub(super) node: String,
     #[serde(rename = "act")]

@@ -28,7 +28,7 @@ pub(super) struct Display {
 
 impl Display {
     /// Returns the display that the instance's configuration describes.
-    pub(super) fn of(
+    pub(super) fn from_config(
         instance: &InstanceName,
         node: &NodeName,
         hvparams: &Parameters,
@@ -39,7 +39,7 @@ impl Display {
     }
 
     /// Returns the display that the running guest was started with.
-    pub(super) fn opened(
+    pub(super) fn from_running(
         instance: &InstanceName,
         node: &NodeName,
         opened: &OpenedDisplay,
@@ -119,7 +119,7 @@ impl Display {
 mod tests {
     use super::*;
 
-    fn at(protocol: &'static str, bind: &str) -> Display {
+    fn display_on(protocol: &'static str, bind: &str) -> Display {
         let node = "n1".to_owned();
         let bind = bind.to_owned();
         Display { protocol, node, bind, port: 11_000, uses_tls: false, password_file: None }
@@ -128,19 +128,19 @@ mod tests {
     // covers: H166
     #[test]
     fn url_has_an_address_that_the_viewer_can_reach() {
-        assert_eq!(at("vnc", "0.0.0.0").url(), "vnc://n1:11000");
-        assert_eq!(at("spice", "2001:db8::1").url(), "spice://[2001:db8::1]:11000");
-        assert_eq!(at("spice", "/run/a.spice").url(), "spice+unix:///run/a.spice");
-        let tls = Display { uses_tls: true, ..at("spice", "eth0") };
+        assert_eq!(display_on("vnc", "0.0.0.0").url(), "vnc://n1:11000");
+        assert_eq!(display_on("spice", "2001:db8::1").url(), "spice://[2001:db8::1]:11000");
+        assert_eq!(display_on("spice", "/run/a.spice").url(), "spice+unix:///run/a.spice");
+        let tls = Display { uses_tls: true, ..display_on("spice", "eth0") };
         assert_eq!((tls.url().as_str(), tls.only_from()), ("spice://n1?tls-port=11000", None));
-        assert_eq!(at("vnc", "127.0.0.1").only_from(), Some("n1"));
+        assert_eq!(display_on("vnc", "127.0.0.1").only_from(), Some("n1"));
     }
 
     #[test]
     fn description_has_ganetis_format() {
-        assert_eq!(at("vnc", "0.0.0.0").describe(), "vnc to n1:11000 (display 5100)");
+        assert_eq!(display_on("vnc", "0.0.0.0").describe(), "vnc to n1:11000 (display 5100)");
         let bound = "vnc to 192.0.2.1:11000 (node n1) (display 5100)";
-        assert_eq!(at("vnc", "192.0.2.1").describe(), bound);
-        assert_eq!(at("spice", "::").describe(), "spice to n1:11000");
+        assert_eq!(display_on("vnc", "192.0.2.1").describe(), bound);
+        assert_eq!(display_on("spice", "::").describe(), "spice to n1:11000");
     }
 }

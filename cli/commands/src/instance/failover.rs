@@ -54,7 +54,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    one_of_both(args.iallocator.is_some(), args.target_node.is_some())?;
+    check_allocator_or_target(args.iallocator.is_some(), args.target_node.is_some())?;
     if args.cleanup {
         let text = "--cleanup does not apply to failovers: they leave nothing to clean up";
         return Err(CommandError::argument(text).hint("gnt-instance migrate --cleanup"));
@@ -91,7 +91,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Rejects `--iallocator` together with `--target-node`.
-pub(super) fn one_of_both(has_allocator: bool, has_target: bool) -> Result<(), CommandError> {
+pub(super) fn check_allocator_or_target(
+    has_allocator: bool,
+    has_target: bool,
+) -> Result<(), CommandError> {
     if has_allocator && has_target {
         let text = "Specify either an iallocator (-I), or a target node (-n) but not both";
         return Err(CommandError::argument(text));

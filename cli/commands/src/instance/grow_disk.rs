@@ -8,7 +8,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::units::MiB;
 
-const MAY_HAVE_GROWN: &str = "the disk may have its new size already; to repeat this safely, give \
+const MAY_HAVE_GROWN_HINT: &str = "the disk may have its new size already; to repeat this safely, give \
                               the whole size with --absolute";
 
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +62,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     run_one(ctx, request, args.job.submit).await.map(drop).map_err(|error| {
         let has_started =
             matches!(&*error.error, Failure::Job { fault, .. } if !fault.prerequisite);
-        if has_started && !args.absolute { error.hint(MAY_HAVE_GROWN) } else { error }
+        if has_started && !args.absolute { error.hint(MAY_HAVE_GROWN_HINT) } else { error }
     })
 }

@@ -23,7 +23,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::details::{Configuration, GuestEvent, ListedAct, LiveState};
+use super::details::{Configuration, GuestEvent, LastLocalAction, LiveState};
 use super::display::Display;
 
 /// Show all details of instances
@@ -48,7 +48,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
-    check(ctx, &args)?;
+    check_selection(ctx, &args)?;
     ctx.typed(Resource::Instance, &args.names);
     let client = ctx.client().await?;
     let mut fields = Configuration::fields().to_vec();
@@ -63,29 +63,29 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     if table.rows.is_empty() {
         ctx.say("No instances.")?;
-        return Err(refused());
+        return Err(silent_error());
     }
     let zone = (ctx.io.time_zone)();
     let instances = Configuration::from_table(&table)?;
     let states = if args.is_static { Vec::new() } else { LiveState::from_table(&table)? };
     let mut queries = Vec::new();
     for (index, instance) in instances.iter().enumerate() {
-        queries.push(addresses(client.clone(), agent_of(instance, states.get(index))));
+        queries.push(query_addresses(client.clone(), agent_instance(instance, states.get(index))));
     }
     let answers: Vec<_> =
-        futures_util::stream::iter(queries).buffered(AGENTS_AT_ONCE).collect().await;
+        futures_util::stream::iter(queries).buffered(CONCURRENT_AGENT_QUERIES).collect().await;
     let mut trees = Vec::new();
     for (index, (instance, addresses)) in instances.iter().zip(answers).enumerate() {
-        trees.push(tree(instance, states.get(index), addresses, &zone));
+        trees.push(instance_info(instance, states.get(index), addresses, &zone));
     }
     ctx.print(&args.roman.of(Info::List(trees)).to_text())
 }
 
 /// How many guest agents are queried concurrently. A missing agent takes two seconds to time out.
-const AGENTS_AT_ONCE: usize = 64;
+const CONCURRENT_AGENT_QUERIES: usize = 64;
 
 /// Returns the instance's UUID if it is running and has a guest agent channel.
-fn agent_of(instance: &Configuration, live: Option<&LiveState>) -> Option<InstanceUuid> {
+fn agent_instance(instance: &Configuration, live: Option<&LiveState>) -> Option<InstanceUuid> {
     let has_agent = is_enabled(instance, "use_guest_agent");
     (has_agent && is_running(live)).then_some(instance.uuid)
 }
@@ -99,7 +99,7 @@ fn is_running(live: Option<&LiveState>) -> bool {
 }
 
 /// Asks the guest agent for the guest's addresses. Returns `None` if `instance` is `None`.
-async fn addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
+async fn query_addresses(client: Client, instance: Option<InstanceUuid>) -> Option<String> {
     Some(match client.guest_addresses(instance?).await {
         Ok(addresses) if addresses.is_empty() => "none".to_owned(),
         Ok(addresses) => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
@@ -111,7 +111,7 @@ async fn addresses(client: Client, instance: Option<InstanceUuid>) -> Option<Str
 }
 
 /// Requires either names or `--all`, with Ganeti's messages and exit code.
-fn check(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
+fn check_selection(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let lines: &[&str] = match (args.names.is_empty(), args.all) {
         (true, false) => &[
             "No instance selected. Please pass in --all if you want to query all instances.",
@@ -123,16 +123,16 @@ fn check(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     for line in lines {
         ctx.warn(line)?;
     }
-    Err(refused())
+    Err(silent_error())
 }
 
 /// Returns an error that prints nothing, because the message has already been printed.
-fn refused() -> CommandError {
+fn silent_error() -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Declined)
 }
 
 /// Builds the output for one instance. `live` is `None` with `--static`.
-fn tree(
+fn instance_info(
     instance: &Configuration,
     live: Option<&LiveState>,
     addresses: Option<String>,
@@ -144,10 +144,10 @@ fn tree(
         ("Serial number", Info::text(instance.serial_no)),
         ("Creation time", Info::time(instance.ctime, zone)),
         ("Modification time", Info::time(instance.mtime, zone)),
-        ("State", Info::text(state(instance.admin_state, live))),
+        ("State", Info::text(describe_state(instance.admin_state, live))),
     ];
     if let Some(action) = live.and_then(|live| live.local_act.as_ref()) {
-        entries.push(("Done without the master", Info::text(local_act(action, zone))));
+        entries.push(("Done without the master", Info::text(describe_local_action(action, zone))));
     }
     let events = live.and_then(|live| live.events.as_deref()).unwrap_or_default();
     if !events.is_empty() {
@@ -155,16 +155,16 @@ fn tree(
         entries.push(("Events", Info::List(lines)));
     }
     entries.extend([
-        ("Nodes", nodes(instance)),
+        ("Nodes", nodes_info(instance)),
         ("Operating system", Info::text(instance.os.as_deref().unwrap_or_default())),
         ("Operating system parameters", filled(&instance.osparams, &instance.custom_osparams)),
         ("Allocated network port", Info::text(or_none(instance.network_port))),
         ("Hypervisor", Info::text(instance.hypervisor.as_str())),
     ]);
-    if let Some(console) = console(instance) {
+    if let Some(console) = describe_console(instance) {
         entries.push(("console connection", Info::text(console)));
     }
-    let nics = (0..instance.nic_macs.len()).map(|index| nic(instance, index)).collect();
+    let nics = (0..instance.nic_macs.len()).map(|index| nic_info(instance, index)).collect();
     entries.extend([
         ("Hypervisor parameters", hypervisor_parameters(instance)),
         ("Back-end parameters", backend_parameters(instance)),
@@ -173,13 +173,14 @@ fn tree(
     if let Some(addresses) = addresses {
         entries.push(("Addresses in the guest", Info::text(addresses)));
     }
-    let disks = (0..instance.disk_sizes.len()).map(|index| disk(instance, live, index)).collect();
+    let disks =
+        (0..instance.disk_sizes.len()).map(|index| disk_info(instance, live, index)).collect();
     entries.push(("Disk template", Info::text(instance.disk_template)));
     entries.push(("Disks", Info::List(disks)));
     Info::map(entries)
 }
 
-fn state(admin_state: AdminState, live: Option<&LiveState>) -> String {
+fn describe_state(admin_state: AdminState, live: Option<&LiveState>) -> String {
     let configured = format!("configured to be {}", admin_state.as_str());
     let Some(live) = live else { return configured };
     let actual = match (live.runs, live.status) {
@@ -199,8 +200,8 @@ fn state(admin_state: AdminState, live: Option<&LiveState>) -> String {
 }
 
 /// Describes an action that was performed on the node with `gantry local`.
-fn local_act(action: &ListedAct, zone: &TimeZone) -> String {
-    let ListedAct { node, epoch, run_epoch, .. } = action;
+fn describe_local_action(action: &LastLocalAction, zone: &TimeZone) -> String {
+    let LastLocalAction { node, epoch, run_epoch, .. } = action;
     let at = format_time(action.at, zone);
     let (kind, done) = match action.kind {
         LocalActKind::Start => ("start", "started"),
@@ -228,16 +229,16 @@ fn event_line(event: &GuestEvent, zone: &TimeZone) -> Info {
 }
 
 /// Describes how to reach the instance's console, if it has one.
-fn console(instance: &Configuration) -> Option<String> {
+fn describe_console(instance: &Configuration) -> Option<String> {
     let Configuration { name, primary, hvparams, network_port, .. } = instance;
-    if let Some(display) = Display::of(name, primary, hvparams, *network_port) {
+    if let Some(display) = Display::from_config(name, primary, hvparams, *network_port) {
         return Some(display.describe());
     }
     is_enabled(instance, "serial_console")
         .then(|| format!("serial, with `gnt-instance console {name}`"))
 }
 
-fn nodes(instance: &Configuration) -> Info {
+fn nodes_info(instance: &Configuration) -> Info {
     let groups = instance.secondary_groups.iter().zip(&instance.secondary_group_uuids);
     let secondaries: Vec<String> = instance
         .secondaries
@@ -255,12 +256,13 @@ fn nodes(instance: &Configuration) -> Info {
 /// Returns the hypervisor parameters that can be set per instance.
 fn hypervisor_parameters(instance: &Configuration) -> Info {
     let mut parameters = instance.hvparams.clone();
-    parameters.retain(|name, _| !OF_THE_CLUSTER.contains(&name.as_str()));
+    parameters.retain(|name, _| !CLUSTER_ONLY_PARAMETERS.contains(&name.as_str()));
     filled(&parameters, &instance.custom_hvparams)
 }
 
 /// Hypervisor parameters that only exist at cluster level. As in Ganeti, instances omit them.
-const OF_THE_CLUSTER: [&str; 3] = ["migration_bandwidth", "migration_mode", "migration_port"];
+const CLUSTER_ONLY_PARAMETERS: [&str; 3] =
+    ["migration_bandwidth", "migration_mode", "migration_port"];
 
 /// Returns all backend parameters, plus `memory`, which Ganeti shows as an alias of `maxmem`.
 fn backend_parameters(instance: &Configuration) -> Info {
@@ -276,7 +278,7 @@ fn item<T>(list: &[Option<T>], index: usize) -> Option<&T> {
     list.get(index)?.as_ref()
 }
 
-fn nic(instance: &Configuration, index: usize) -> Info {
+fn nic_info(instance: &Configuration, index: usize) -> Info {
     let title = format!("nic/{index}");
     let networks = instance.nic_networks.as_deref().unwrap_or_default();
     let rows = [
@@ -294,10 +296,10 @@ fn nic(instance: &Configuration, index: usize) -> Info {
 }
 
 /// The positions of the port and the minor in the logical id of a DRBD disk.
-const DRBD_PORT_AT: usize = 4;
-const DRBD_MINOR_AT: usize = 5;
+const DRBD_PORT_INDEX: usize = 4;
+const DRBD_MINOR_INDEX: usize = 5;
 
-fn disk(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Info {
+fn disk_info(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Info {
     let template = instance.disk_template;
     let title = format!("disk/{index}");
     let size = format_size(instance.disk_sizes[index], Unit::H);
@@ -311,14 +313,14 @@ fn disk(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Inf
         rows.push(("logical_id", python(&json!(id))));
         let drbd_field =
             |position: usize| id.get(position).filter(|_| template == DiskTemplate::Drbd);
-        if let Some(port) = drbd_field(DRBD_PORT_AT) {
+        if let Some(port) = drbd_field(DRBD_PORT_INDEX) {
             rows.push(("port", port.clone()));
         }
         // The device exists as long as the guest runs.
         if is_running(live)
-            && let Some(path) = path(template, id)
+            && let Some(path) = disk_path(template, id)
         {
-            let minor = drbd_field(DRBD_MINOR_AT);
+            let minor = drbd_field(DRBD_MINOR_INDEX);
             let numbers = minor.map_or("N/A:N/A".to_owned(), |minor| format!("147:{minor}"));
             rows.push(("on primary", format!("{path} ({numbers})")));
         }
@@ -330,11 +332,11 @@ fn disk(instance: &Configuration, live: Option<&LiveState>, index: usize) -> Inf
 
 /// Derives the path of a disk on its node from the logical id, which is typically a volume group
 /// and a volume, or a driver and a file.
-fn path(template: DiskTemplate, logical_id: &[String]) -> Option<String> {
+fn disk_path(template: DiskTemplate, logical_id: &[String]) -> Option<String> {
     let part = |index: usize| logical_id.get(index);
     match template {
         DiskTemplate::Plain | DiskTemplate::Thin => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
-        DiskTemplate::Drbd => Some(format!("/dev/drbd{}", part(DRBD_MINOR_AT)?)),
+        DiskTemplate::Drbd => Some(format!("/dev/drbd{}", part(DRBD_MINOR_INDEX)?)),
         // Only the node knows where it has attached these disks.
         DiskTemplate::Rbd | DiskTemplate::Ext => None,
         _ => part(1).cloned(),
@@ -349,9 +351,9 @@ mod tests {
     #[test]
     fn a_volume_is_shown_as_its_device() {
         let id = ["xenvg", "disk0"].map(String::from);
-        assert_eq!(path(DiskTemplate::Plain, &id).as_deref(), Some("/dev/xenvg/disk0"));
+        assert_eq!(disk_path(DiskTemplate::Plain, &id).as_deref(), Some("/dev/xenvg/disk0"));
         let id = ["file:loop", "/srv/disk0"].map(String::from);
-        assert_eq!(path(DiskTemplate::File, &id).as_deref(), Some("/srv/disk0"));
+        assert_eq!(disk_path(DiskTemplate::File, &id).as_deref(), Some("/srv/disk0"));
     }
 
     #[test]
@@ -364,7 +366,8 @@ mod tests {
             runs: Some(false),
             ..LiveState::default()
         };
-        let states = [unreadable, misplaced].map(|live| state(AdminState::Up, Some(&live)));
+        let states =
+            [unreadable, misplaced].map(|live| describe_state(AdminState::Up, Some(&live)));
         let expected = [
             "configured to be up, actual state is unknown (process 17 runs it)",
             "configured to be up, actual state is down (it runs on node3)",

@@ -20,7 +20,7 @@ use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::node::HOME_TAG;
+use crate::node::HOME_TAG_PREFIX;
 
 /// The settings that are copied from the existing instance.
 pub(super) struct Definition {
@@ -69,7 +69,7 @@ impl View for Original {
 }
 
 /// Queries the cluster for the definition of an instance.
-pub(super) async fn of(
+pub(super) async fn fetch_definition(
     ctx: &mut Context<'_>,
     name: &InstanceName,
 ) -> Result<Definition, CommandError> {
@@ -96,7 +96,12 @@ impl Original {
             beparams: key_values(&self.custom_beparams),
             os: os.unwrap_or_default(),
             osparams: key_values(&self.custom_osparams),
-            tags: self.tags.iter().filter(|tag| !tag.starts_with(HOME_TAG)).cloned().collect(),
+            tags: self
+                .tags
+                .iter()
+                .filter(|tag| !tag.starts_with(HOME_TAG_PREFIX))
+                .cloned()
+                .collect(),
         })
     }
 
@@ -149,15 +154,15 @@ impl Original {
 
 fn key_values(parameters: &Parameters) -> KeyValues {
     let set = parameters.iter().filter(|(_, value)| !value.is_null());
-    set.map(|(key, value)| (key.clone(), KeyValue::Text(text(value)))).collect()
+    set.map(|(key, value)| (key.clone(), KeyValue::Text(value_to_string(value)))).collect()
 }
 
-fn text(value: &Value) -> String {
+fn value_to_string(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// Adds the copied values to `given`, except for keys that the user has set.
-pub(super) fn fill(given: &mut KeyValues, mut copied: KeyValues) {
+pub(super) fn fill_defaults(given: &mut KeyValues, mut copied: KeyValues) {
     let is_given = |key: &str| given.iter().any(|(given, _)| given == key);
     copied.retain(|(key, _)| {
         let is_memory = matches!(key.as_str(), "minmem" | "maxmem");

@@ -7,23 +7,23 @@ use gantry_framework::jobs::run_many;
 use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::OpCode;
 
-use super::chosen::{Chosen, ChosenArgs, Target};
+use super::chosen::{InstanceSelectionArgs, SelectedInstances, Target};
 
 /// Submits one job per selected instance. `verb` appears in the confirmation prompt.
-pub(crate) async fn on_each(
+pub(crate) async fn submit_for_each(
     ctx: &mut Context<'_>,
     verb: &str,
-    instances: &ChosenArgs,
+    instances: &InstanceSelectionArgs,
     job: JobArgs,
     op: impl Fn(&Target) -> Result<OpCode, CommandError>,
 ) -> Result<(), CommandError> {
-    let selected = instances.choose(ctx).await?;
-    if selected.targets.is_empty() && selected.all {
+    let selected = instances.select(ctx).await?;
+    if selected.targets.is_empty() && selected.is_all {
         return ctx.say(&format!("Cluster is empty, no instances to {verb}"));
     }
     // Build the opcodes first, so that invalid options are reported before the prompt.
     let ops = selected.targets.iter().map(op).collect::<Result<Vec<_>, _>>()?;
-    if selected.several && !instances.force_multiple && job.takes_effect() {
+    if selected.is_multiple && !instances.force_multiple && job.takes_effect() {
         confirm_all(ctx, verb, &selected, "").await?;
     }
     submit_all(ctx, &selected, ops, job).await
@@ -33,7 +33,7 @@ pub(crate) async fn on_each(
 pub(super) async fn confirm_all(
     ctx: &mut Context<'_>,
     verb: &str,
-    selected: &Chosen,
+    selected: &SelectedInstances,
     extra: &str,
 ) -> Result<(), CommandError> {
     let names: Vec<String> =
@@ -47,12 +47,12 @@ pub(super) async fn confirm_all(
 
 pub(super) async fn submit_all(
     ctx: &mut Context<'_>,
-    selected: &Chosen,
+    selected: &SelectedInstances,
     ops: Vec<OpCode>,
     job: JobArgs,
 ) -> Result<(), CommandError> {
     let names = selected.targets.iter().map(|target| target.name.to_string());
     let requests = names.zip(ops).map(|(name, op)| (name, ctx.request(op, &job.op())));
     let requests = requests.collect();
-    run_many(ctx, requests, job.submit, selected.several).await
+    run_many(ctx, requests, job.submit, selected.is_multiple).await
 }

@@ -12,7 +12,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::MigrationMode;
 
-use super::failover::one_of_both;
+use super::failover::check_allocator_or_target;
 
 /// Move a running instance to another node
 ///
@@ -64,7 +64,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    one_of_both(args.iallocator.is_some(), args.target_node.is_some())?;
+    check_allocator_or_target(args.iallocator.is_some(), args.target_node.is_some())?;
     if args.non_live && args.migration_mode.is_some() {
         let text = "Only one of the --non-live and --migration-mode options can be passed";
         return Err(CommandError::argument(text));

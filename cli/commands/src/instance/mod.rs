@@ -37,7 +37,7 @@ mod tags;
 
 pub(crate) use add::{NewInstanceArgs, default_template};
 pub(crate) use console::connect;
-pub(crate) use console_io::Line;
+pub(crate) use console_io::ConsoleHandle;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 

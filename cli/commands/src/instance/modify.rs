@@ -18,8 +18,8 @@ use gantry_model::opcodes::{
 };
 use gantry_model::query::Resource;
 
-use super::chosen::{ChosenArgs, Target};
-use super::many::on_each;
+use super::chosen::{InstanceSelectionArgs, Target};
+use super::many::submit_for_each;
 use crate::os::hidden_parameters::private_changes;
 use crate::os::parameters::os_changes;
 
@@ -174,10 +174,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(CommandError::argument("disks are removed from one instance at a time"));
         }
         names => {
-            let selection =
-                ChosenArgs::of(names.to_vec(), args.tags, args.filter, args.force_multiple);
+            let selection = InstanceSelectionArgs::new(
+                names.to_vec(),
+                args.tags,
+                args.filter,
+                args.force_multiple,
+            );
             let target_op = |target: &Target| opcode(target.name.clone()).map(Into::into);
-            return on_each(ctx, "modify", &selection, job, target_op).await;
+            return submit_for_each(ctx, "modify", &selection, job, target_op).await;
         }
     };
     let instance_name =

@@ -7,8 +7,8 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_model::opcodes::{InstanceReboot, RebootType};
 use gantry_model::units::Millis;
 
-use super::chosen::ChosenArgs;
-use super::many::on_each;
+use super::chosen::InstanceSelectionArgs;
+use super::many::submit_for_each;
 
 /// Restart instances
 ///
@@ -18,7 +18,7 @@ use super::many::on_each;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    instances: ChosenArgs,
+    instances: InstanceSelectionArgs,
     /// Restart type: `hard` shuts the guest down and starts it with the current parameters, `full`
     /// also sets up its disks again, `soft` resets it at once without asking it
     #[arg(short = 't', long = "type", value_name = "TYPE", default_value = "hard",
@@ -46,7 +46,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let reboot_type = args.reboot_type;
     let shutdown_timeout = args.shutdown_timeout.into();
     let ignore_secondaries = args.ignore_secondaries;
-    on_each(ctx, "reboot", &args.instances, args.job, |target| {
+    submit_for_each(ctx, "reboot", &args.instances, args.job, |target| {
         let instance_name = target.name.clone();
         let op =
             InstanceReboot { instance_name, reboot_type, shutdown_timeout, ignore_secondaries };

@@ -8,7 +8,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
-use super::chosen::ChosenArgs;
+use super::chosen::InstanceSelectionArgs;
 use super::many::{confirm_all, submit_all};
 use crate::os::hidden_parameters::HiddenParameters;
 use crate::os::parameters::os_parameters;
@@ -23,7 +23,7 @@ use crate::os::parameters::os_parameters;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    instances: ChosenArgs,
+    instances: InstanceSelectionArgs,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -70,7 +70,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     let mut osparams = os_parameters(args.os_parameters.as_ref())?;
     args.cloud_init.add_to(&mut osparams)?;
     let (osparams_private, osparams_secret) = args.hidden.read(ctx).await?;
-    let selected = args.instances.choose(ctx).await?;
+    let selected = args.instances.select(ctx).await?;
     if args.select_os {
         args.os_type = Some(select_os(ctx).await?);
     }
@@ -79,13 +79,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         None => "keep the same OS".to_owned(),
     };
     let may_prompt = !args.instances.force_multiple && args.job.takes_effect();
-    if selected.several && may_prompt {
+    if selected.is_multiple && may_prompt {
         let extra = format!(
             "Note: this will remove *all* data for the below instances! It will {os_text}.\n"
         );
         confirm_all(ctx, "reinstall", &selected, &extra).await?;
     }
-    if !selected.several && !args.force && may_prompt {
+    if !selected.is_multiple && !args.force && may_prompt {
         let name = selected.targets.first().map(|target| target.name.to_string());
         let question = format!(
             "This will reinstall the instance '{}' (and {os_text}) which removes all data. \

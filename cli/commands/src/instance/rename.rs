@@ -32,7 +32,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, new_name, job, checks } = args;
-    checks.warn(ctx)?;
+    checks.warn_deprecated(ctx)?;
     let NameCheckArgs { name_check, ip_check, .. } = checks;
     ctx.typed(Resource::Instance, &[instance_name.to_string()]);
     let message = format!("Instance '{instance_name}' renamed to '{new_name}'");

@@ -7,8 +7,8 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 
-use super::chosen::ChosenArgs;
-use super::many::on_each;
+use super::chosen::InstanceSelectionArgs;
+use super::many::submit_for_each;
 
 /// Stop instances
 ///
@@ -20,7 +20,7 @@ use super::many::on_each;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    instances: ChosenArgs,
+    instances: InstanceSelectionArgs,
     /// Time for the guest to shut down before it is killed; 0 kills it at once
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     timeout: Millis,
@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let no_remember = args.no_remember;
     let force = args.force;
     let ignore_offline_nodes = args.ignore_offline;
-    on_each(ctx, "shutdown", &args.instances, args.job, |target| {
+    submit_for_each(ctx, "shutdown", &args.instances, args.job, |target| {
         let instance_name = target.name.clone();
         let op =
             InstanceShutdown { instance_name, timeout, no_remember, force, ignore_offline_nodes };

@@ -8,8 +8,8 @@ use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
 use gantry_model::params::GivenParams;
 
-use super::chosen::{ChosenArgs, Target};
-use super::many::on_each;
+use super::chosen::{InstanceSelectionArgs, Target};
+use super::many::submit_for_each;
 
 /// Start instances
 ///
@@ -19,7 +19,7 @@ use super::many::on_each;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    instances: ChosenArgs,
+    instances: InstanceSelectionArgs,
     /// Start even if the secondary node's disks are unreachable
     #[arg(short, long)]
     force: bool,
@@ -43,7 +43,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    on_each(ctx, "startup", &args.instances, args.job, |target| opcode(&args, target)).await
+    submit_for_each(ctx, "startup", &args.instances, args.job, |target| opcode(&args, target)).await
 }
 
 fn opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {

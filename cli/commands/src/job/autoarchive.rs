@@ -21,13 +21,13 @@ pub(crate) struct Args {
 #[derive(Clone, Copy, Debug)]
 enum Age {
     All,
-    Since(Millis),
+    AtLeast(Millis),
 }
 
 fn age_argument(text: &str) -> Result<Age, ParseError> {
     match text {
         "all" => Ok(Age::All),
-        text => parse_duration(text).map(Age::Since),
+        text => parse_duration(text).map(Age::AtLeast),
     }
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), Comman
     let client = ctx.client().await?;
     let age = match args.age {
         Age::All => None,
-        Age::Since(age) => Some(age),
+        Age::AtLeast(age) => Some(age),
     };
     let result = client.auto_archive(age).await?;
     if ctx.json() {

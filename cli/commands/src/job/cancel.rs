@@ -4,7 +4,7 @@ use futures_util::FutureExt as _;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use super::chosen::{ChosenArgs, on_chosen};
+use super::chosen::{JobSelectionArgs, apply_to_selected};
 
 /// Cancel jobs
 ///
@@ -16,7 +16,7 @@ use super::chosen::{ChosenArgs, on_chosen};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    chosen: ChosenArgs,
+    selection: JobSelectionArgs,
     /// Also kill running jobs
     ///
     /// This is refused, because a running job has no process that could be killed. Jobs that are
@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), Comman
         return Err(CommandError::argument(text));
     }
     let question = if kill { "KILL job(s) listed above?" } else { "Cancel job(s) listed above?" };
-    on_chosen(ctx, &args.chosen, question, |client, job| {
+    apply_to_selected(ctx, &args.selection, question, |client, job| {
         async move {
             let canceled = client.cancel_job(job, kill).await?;
             Ok((canceled.is_success(), canceled.text(job)))

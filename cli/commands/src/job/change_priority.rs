@@ -5,7 +5,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::options::Priority;
 
-use super::chosen::{ChosenArgs, on_chosen};
+use super::chosen::{JobSelectionArgs, apply_to_selected};
 
 /// Change the priority of jobs
 ///
@@ -16,7 +16,7 @@ use super::chosen::{ChosenArgs, on_chosen};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    chosen: ChosenArgs,
+    selection: JobSelectionArgs,
     /// New priority
     #[arg(long, value_enum)]
     priority: Option<Priority>,
@@ -28,7 +28,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), Comman
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Declined));
     };
     let question = "Change priority of job(s) listed above?";
-    on_chosen(ctx, &args.chosen, question, |client, job| {
+    apply_to_selected(ctx, &args.selection, question, |client, job| {
         async move {
             let changed = client.change_job_priority(job, priority).await?;
             Ok((changed.is_success(), changed.text(job)))

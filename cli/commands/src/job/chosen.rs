@@ -20,7 +20,7 @@ use super::{is_unknown, job_argument};
 
 /// The jobs meant.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ChosenArgs {
+pub(super) struct JobSelectionArgs {
     /// Job numbers
     #[arg(value_name = "JOB", value_parser = job_argument)]
     jobs: Vec<JobId>,
@@ -39,9 +39,9 @@ pub(super) struct ChosenArgs {
 }
 
 /// The outcome for one job: whether the action succeeded, and the message to print.
-pub(super) type Said = (bool, String);
+pub(super) type ActionOutcome = (bool, String);
 
-impl ChosenArgs {
+impl JobSelectionArgs {
     fn states(&self) -> &'static [JobStatus] {
         if self.pending {
             &[JobStatus::Queued, JobStatus::Waiting, JobStatus::Canceling]
@@ -65,7 +65,7 @@ impl ChosenArgs {
             return if states.is_empty() {
                 Ok(self.jobs.clone())
             } else {
-                self.ask(ctx, states, question).await
+                self.select_by_status(ctx, states, question).await
             };
         }
         Err(CommandError::argument(
@@ -73,7 +73,7 @@ impl ChosenArgs {
         ))
     }
 
-    async fn ask(
+    async fn select_by_status(
         &self,
         ctx: &mut Context<'_>,
         states: &[JobStatus],
@@ -111,11 +111,11 @@ impl ChosenArgs {
 /// # Errors
 /// Fails if the selection is invalid, empty or not confirmed, or if a request fails. Returns
 /// `Failure::SomeJobs` if the action did not succeed for every job.
-pub(super) async fn on_chosen(
+pub(super) async fn apply_to_selected(
     ctx: &mut Context<'_>,
-    selection: &ChosenArgs,
+    selection: &JobSelectionArgs,
     question: &str,
-    action: impl Fn(Client, JobId) -> BoxFuture<'static, Result<Said, ClientError>>,
+    action: impl Fn(Client, JobId) -> BoxFuture<'static, Result<ActionOutcome, ClientError>>,
 ) -> Result<(), CommandError> {
     let jobs = selection.jobs(ctx, question).await?;
     let client = ctx.client().await?;

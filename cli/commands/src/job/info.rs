@@ -29,7 +29,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let jobs = find(&client, args.jobs).await?;
+    let jobs = fetch_jobs(&client, args.jobs).await?;
     if ctx.json() {
         let documents = jobs.iter().map(|lookup| match lookup {
             Ok(job) => document(job),
@@ -43,7 +43,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
     let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
     let trees = jobs.iter().map(|lookup| match lookup {
-        Ok(job) => tree(job, blocker(&locks, job.id), &zone),
+        Ok(job) => job_info(job, blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
     });
     ctx.print(&Info::List(trees.collect()).to_text())
@@ -51,7 +51,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 /// Fetches the jobs in one request, or one by one if some job does not exist. An unknown job is
 /// returned as `Err(id)` and does not fail the command, because Ganeti scripts check the output.
-async fn find(
+async fn fetch_jobs(
     client: &Client,
     mut ids: Vec<JobId>,
 ) -> Result<Vec<Result<JobRecord, JobId>>, ClientError> {
@@ -75,32 +75,32 @@ async fn find(
 }
 
 /// Builds the entry for a timestamp of a job or opcode, padded so that times align as in Ganeti.
-fn moment(title: &str, value: &str) -> (String, Info) {
+fn time_entry(title: &str, value: &str) -> (String, Info) {
     const WIDTH: usize = "Processing start".len();
     let padding = " ".repeat(WIDTH.saturating_sub(title.len()));
     (title.to_owned(), Info::Text(format!("{padding}{value}")))
 }
 
-fn tree(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
+fn job_info(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
     let timestamp = |time: Option<Timestamp>, previous: Option<Timestamp>| match (time, previous) {
         (Some(time), Some(previous)) => {
             let text = format_time_exact(time, zone);
-            format!("{text} (delta {}s)", seconds(time.micros_since(previous)))
+            format!("{text} (delta {}s)", format_seconds(time.micros_since(previous)))
         }
         (Some(time), None) => format_time_exact(time, zone),
         (None, _) => "unknown (None)".to_owned(),
     };
     let total = match job.end {
-        Some(end) => format!("{} seconds", seconds(end.micros_since(job.received))),
+        Some(end) => format!("{} seconds", format_seconds(end.micros_since(job.received))),
         None => "N/A".to_owned(),
     };
-    let ops = job.ops.iter().zip(job.inputs()).map(|(op, input)| op_tree(op, &input, zone));
+    let ops = job.ops.iter().zip(job.inputs()).map(|(op, input)| op_info(op, &input, zone));
     let mut lines = vec![
         ("Job ID".to_owned(), Info::text(job.id)),
         ("Status".to_owned(), Info::text(job.status())),
-        moment("Received", &timestamp(Some(job.received), None)),
-        moment("Processing start", &timestamp(job.start, Some(job.received))),
-        moment("Processing end", &timestamp(job.end, job.start)),
+        time_entry("Received", &timestamp(Some(job.received), None)),
+        time_entry("Processing start", &timestamp(job.start, Some(job.received))),
+        time_entry("Processing end", &timestamp(job.end, job.start)),
         ("Total processing time".to_owned(), Info::Text(total)),
         ("Opcodes".to_owned(), Info::List(ops.collect())),
     ];
@@ -108,28 +108,28 @@ fn tree(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
     Info::Map(lines)
 }
 
-fn seconds(micros: u64) -> String {
+fn format_seconds(micros: u64) -> String {
     format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
-fn op_tree(op: &OpRecord, input: &Value, zone: &TimeZone) -> Info {
+fn op_info(op: &OpRecord, input: &Value, zone: &TimeZone) -> Info {
     let timestamp = |time: Option<Timestamp>| {
         time.map_or_else(|| "N/A".to_owned(), |time| format_time_exact(time, zone))
     };
-    let log = op.log.iter().map(|line| log_tree(line, zone)).collect();
+    let log = op.log.iter().map(|line| log_info(line, zone)).collect();
     Info::Map(vec![
         ("Opcode".to_owned(), Info::text(op.input.op.op_id())),
         ("Status".to_owned(), Info::text(op.status)),
-        moment("Processing start", &timestamp(op.start)),
-        moment("Execution start", &timestamp(op.exec)),
-        moment("Processing end", &timestamp(op.end)),
+        time_entry("Processing start", &timestamp(op.start)),
+        time_entry("Execution start", &timestamp(op.exec)),
+        time_entry("Processing end", &timestamp(op.end)),
         ("Input fields".to_owned(), Info::json(input)),
         ("Result".to_owned(), Info::json(&op.shown_result())),
         ("Execution log".to_owned(), Info::List(log)),
     ])
 }
 
-fn log_tree(line: &LogLine, zone: &TimeZone) -> Info {
+fn log_info(line: &LogLine, zone: &TimeZone) -> Info {
     let kind = line.kind.as_str();
     let content = [Info::text(line.serial), Info::text(kind), Info::text(&line.text)];
     Info::map(vec![

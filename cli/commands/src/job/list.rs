@@ -52,12 +52,12 @@ impl StatusArgs {
     /// Returns a filter for the selected statuses, or `None` if no option was given.
     fn filter(self) -> Option<Filter> {
         let is_given = self.pending || self.running || self.error || self.finished;
-        let statuses = JobStatus::ALL.into_iter().filter(|status| self.wants(*status));
+        let statuses = JobStatus::ALL.into_iter().filter(|status| self.includes(*status));
         let words = statuses.map(|status| FilterValue::Text(status.as_str().to_owned()));
         is_given.then(|| Filter::one_of("status", words))
     }
 
-    fn wants(self, status: JobStatus) -> bool {
+    fn includes(self, status: JobStatus) -> bool {
         let by_state = match status {
             JobStatus::Queued | JobStatus::Waiting | JobStatus::Canceling => self.pending,
             JobStatus::Running => self.running,
@@ -91,7 +91,7 @@ mod tests {
     fn status_options_can_be_combined() {
         let none = StatusArgs { pending: false, running: false, error: false, finished: false };
         let statuses = |args: StatusArgs| {
-            let statuses = JobStatus::ALL.into_iter().filter(move |status| args.wants(*status));
+            let statuses = JobStatus::ALL.into_iter().filter(move |status| args.includes(*status));
             statuses.map(JobStatus::as_str).collect::<Vec<_>>()
         };
         let pending = StatusArgs { pending: true, ..none };

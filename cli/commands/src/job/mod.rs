@@ -65,28 +65,28 @@ async fn follow_to_end(ctx: &mut Context<'_>, job: JobId, quiet: bool) -> Result
     let client = ctx.client().await?;
     let is_unknown = |fault: &Fault| fault.code == FaultCode::UnknownEntity;
     match follow(ctx, &client, job, Place::ALONE, quiet).await {
-        Ok(end) => tell_end(ctx, end),
+        Ok(end) => report_end(ctx, end),
         Err(error) if error.fault().is_some_and(is_unknown) => {
             // This is Ganeti's message. Ganeti stores each job in a file.
             let text = "Error checking job status: Can't load job file";
             ctx.warn(&format!("Job {job} failed: {text}"))?;
-            Err(failed())
+            Err(job_failed_error())
         }
         Err(error) => Err(error),
     }
 }
 
-fn failed() -> CommandError {
+fn job_failed_error() -> CommandError {
     let failure = Failure::SomeJobs { n_failed: 1, n_jobs: 1, unknown: None };
     CommandError::new(CommandErrorKind::Failed, failure)
 }
 
-fn tell_end(ctx: &mut Context<'_>, end: JobEnd) -> Result<(), CommandError> {
+fn report_end(ctx: &mut Context<'_>, end: JobEnd) -> Result<(), CommandError> {
     ctx.set_document(end.document());
     if is_success(&end) {
         return Ok(());
     }
     let job = end.job;
     ctx.warn(&format!("Job {job} failed: {}", failure_of(end)))?;
-    Err(failed())
+    Err(job_failed_error())
 }

@@ -3,8 +3,8 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use super::guests::{guests, named};
-use crate::instance::{Line, connect};
+use super::guests::{fetch_guests, find_guest};
+use crate::instance::{ConsoleHandle, connect};
 
 /// Connect to the serial console of a guest on this machine
 ///
@@ -22,7 +22,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if ctx.json() {
         return Err(CommandError::argument("--json cannot be used with a console"));
     }
-    let guest = named(&guests(ctx, false).await?, &args.name)?;
-    let console = Line::here(ctx.client().await?, guest.instance);
+    let guest = find_guest(&fetch_guests(ctx, false).await?, &args.name)?;
+    let console = ConsoleHandle::local(ctx.client().await?, guest.instance);
     connect(ctx, &console, &guest.name, &format!("gantry local start {}", guest.name)).await
 }

@@ -11,14 +11,14 @@ use gantry_framework::error::CommandError;
 use serde_json::json;
 
 /// The daemon's systemd unit. It replaces all Ganeti daemons except those in [`GATEWAY_NAMES`].
-const UNIT: &str = "gantry";
-const GATEWAY: &str = "gantry-gateway";
-const GATEWAY_NAMES: [&str; 4] = [GATEWAY, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
+const DAEMON_UNIT: &str = "gantry";
+const GATEWAY_UNIT: &str = "gantry-gateway";
+const GATEWAY_NAMES: [&str; 4] = [GATEWAY_UNIT, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
 const DAEMON_NAMES: [&str; 6] =
-    [UNIT, "ganeti-noded", "ganeti-wconfd", "ganeti-luxid", "ganeti-kvmd", "ganeti-metad"];
+    [DAEMON_UNIT, "ganeti-noded", "ganeti-wconfd", "ganeti-luxid", "ganeti-kvmd", "ganeti-metad"];
 
 /// The timeout for `systemctl`. It is longer than systemd's own timeouts for the unit.
-const SYSTEMCTL: Duration = Duration::from_secs(600);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Start, stop or check the daemon through systemd, for scripts from Ganeti
 ///
@@ -61,18 +61,18 @@ enum Action {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let is_gateway = args.daemon.as_deref().is_some_and(|name| GATEWAY_NAMES.contains(&name));
-    let unit = if is_gateway { GATEWAY } else { UNIT };
+    let unit = if is_gateway { GATEWAY_UNIT } else { DAEMON_UNIT };
     ctx.set_document(json!({ "unit": unit }));
     let verb = match args.action {
         Action::Check => "is-active",
         Action::Start => "start",
         Action::Stop => "stop",
-        Action::ListStartDaemons => return ctx.say(UNIT),
+        Action::ListStartDaemons => return ctx.say(DAEMON_UNIT),
         Action::IsDaemonName if args.daemon.is_none() => {
             return Err(CommandError::argument("is-daemon-name needs a name"));
         }
         Action::IsDaemonName | Action::RotateLogs => return Ok(()),
     };
     let words = ["/bin/systemctl", verb, unit].map(str::to_owned).to_vec();
-    Ok(ctx.machine.clone().run_program(words, SYSTEMCTL).await.map(drop)?)
+    Ok(ctx.machine.clone().run_program(words, SYSTEMCTL_TIMEOUT).await.map(drop)?)
 }

@@ -10,7 +10,7 @@ use gantry_model::messages::{LocalGuest, LocalGuests, MasterSeen};
 ///
 /// # Errors
 /// Fails if the daemon is not running or this user lacks permission.
-pub(super) async fn guests(
+pub(super) async fn fetch_guests(
     ctx: &mut Context<'_>,
     look_for_master: bool,
 ) -> Result<LocalGuests, CommandError> {
@@ -22,7 +22,7 @@ pub(super) async fn guests(
 /// # Errors
 /// Returns `FaultCode::UnknownEntity` if no guest matches, and `FaultCode::WrongInput` if several
 /// do.
-pub(super) fn named(local: &LocalGuests, name: &str) -> Result<LocalGuest, CommandError> {
+pub(super) fn find_guest(local: &LocalGuests, name: &str) -> Result<LocalGuest, CommandError> {
     let is_short = |full: &str| full.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
     let matching = |predicate: &dyn Fn(&LocalGuest) -> bool| -> Vec<&LocalGuest> {
         local.guests.iter().filter(|guest| predicate(guest)).collect()
@@ -36,7 +36,7 @@ pub(super) fn named(local: &LocalGuests, name: &str) -> Result<LocalGuest, Comma
         [guest] => Ok((*guest).clone()),
         [] => {
             let text = format!("node {} has no guest '{name}'", local.node);
-            let error = refusal(FaultCode::UnknownEntity, text);
+            let error = fault_error(FaultCode::UnknownEntity, text);
             Err(error.hint("`gantry local list` shows the guests of this node"))
         }
         // One of the guests may be left over from a removed instance.
@@ -45,12 +45,12 @@ pub(super) fn named(local: &LocalGuests, name: &str) -> Result<LocalGuest, Comma
                 candidates.iter().map(|guest| guest.instance.to_string()).collect();
             let text =
                 format!("several guests here are named {}: {}", first.name, uuids.join(", "));
-            let error = refusal(FaultCode::WrongInput, text);
+            let error = fault_error(FaultCode::WrongInput, text);
             Err(error.hint("give the UUID; `gantry local list -o +uuid` shows which is which"))
         }
         [first, second, ..] => {
             let text = format!("'{name}' is ambiguous: {}, {}", first.name, second.name);
-            Err(refusal(FaultCode::WrongInput, text))
+            Err(fault_error(FaultCode::WrongInput, text))
         }
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn named(local: &LocalGuests, name: &str) -> Result<LocalGuest, Comma
 ///
 /// # Errors
 /// Returns `FaultCode::WrongState` if a master is reachable. The hint suggests `job_command`.
-pub(super) fn without_master(
+pub(super) fn check_no_master(
     local: &LocalGuests,
     force: bool,
     job_command: &str,
@@ -67,7 +67,7 @@ pub(super) fn without_master(
     match &local.master {
         MasterSeen::Reachable { master } if !force => {
             let text = format!("master {master} is reachable, and can do this as a job");
-            let error = refusal(FaultCode::WrongState, text);
+            let error = fault_error(FaultCode::WrongState, text);
             Err(error.hint(format!("use `{job_command}`; --force does it without the master")))
         }
         MasterSeen::Reachable { .. } | MasterSeen::Unreachable { .. } | MasterSeen::NotAsked => {
@@ -76,12 +76,12 @@ pub(super) fn without_master(
     }
 }
 
-pub(super) fn refusal(code: FaultCode, text: String) -> CommandError {
+pub(super) fn fault_error(code: FaultCode, text: String) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Refused(Fault::new(code, text)))
 }
 
 /// The note that is printed after an action without the master.
-pub(super) const TOLD_LATER: &str =
+pub(super) const MASTER_INFORMED_LATER: &str =
     "The master will be informed as soon as the node reaches it; see `gantry instance info`.";
 
 #[cfg(test)]
@@ -108,9 +108,9 @@ mod tests {
         let node = NodeName::new("node1").expect("valid");
         let local =
             LocalGuests { node, master: MasterSeen::NotAsked, guests: vec![guest(1), guest(2)] };
-        named(&local, "web1").expect_err("the name is ambiguous");
+        find_guest(&local, "web1").expect_err("the name is ambiguous");
         let second = guest(2);
-        let found = named(&local, &second.instance.to_string()).expect("the UUID is unique");
+        let found = find_guest(&local, &second.instance.to_string()).expect("the UUID is unique");
         assert_eq!(found, second);
     }
 }

@@ -9,11 +9,11 @@ use gantry_model::query::{Cell, FieldKind};
 use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
-use super::guests::guests;
+use super::guests::fetch_guests;
 
 const COLUMNS: &[Column<LocalGuest>] = &[
     column!("name", "Instance", Text, |guest| Cell::Value(json!(guest.name))),
-    column!("state", "State", Text, |guest| Cell::Value(json!(state(guest)))),
+    column!("state", "State", Text, |guest| Cell::Value(json!(state_name(guest)))),
     column!("epoch", "Epoch", Number, |guest| Cell::Value(json!(guest.epoch))),
     column!("since", "Since", Timestamp, |guest| {
         guest.since.map_or(Cell::Unavailable, |since| Cell::Value(json!(since)))
@@ -24,12 +24,12 @@ const COLUMNS: &[Column<LocalGuest>] = &[
 ];
 
 /// The columns that are shown by default.
-const USUAL: [&str; 5] = ["name", "state", "epoch", "since", "hypervisor"];
+const DEFAULT_COLUMNS: [&str; 5] = ["name", "state", "epoch", "since", "hypervisor"];
 
 /// List the guests that run on this machine or were last started here
 ///
 /// This works without a master, and also shows whether the node can reach one. The epoch counts the
-/// starts of an instance: if the cluster has a higher epoch, the guest here is outdated. `Since` is
+/// starts of an instance: if the cluster has a higher epoch, the guest here is outdated. `AtLeast` is
 /// the time of the last start.
 ///
 /// Example: gantry local list
@@ -40,12 +40,12 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let local = guests(ctx, true).await?;
+    let local = fetch_guests(ctx, true).await?;
     if ctx.json() {
         ctx.set_document(json!(local));
         return Ok(());
     }
-    show_usual_rows(ctx, COLUMNS, &USUAL, &local.guests, &args.list)?;
+    show_usual_rows(ctx, COLUMNS, &DEFAULT_COLUMNS, &local.guests, &args.list)?;
     let node = &local.node;
     let master = &local.master;
     ctx.warn(&match master {
@@ -55,7 +55,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     })
 }
 
-fn state(guest: &LocalGuest) -> &'static str {
+fn state_name(guest: &LocalGuest) -> &'static str {
     match (guest.state, &guest.unreadable) {
         (Some(GuestState::Running), _) => "running",
         (Some(GuestState::Paused), _) => "paused",

@@ -8,7 +8,9 @@ use gantry_model::errors::FaultCode;
 use gantry_model::messages::{LocalGuest, LocalGuests};
 use serde_json::json;
 
-use super::guests::{TOLD_LATER, guests, named, refusal, without_master};
+use super::guests::{
+    MASTER_INFORMED_LATER, check_no_master, fault_error, fetch_guests, find_guest,
+};
 
 /// Start a guest on this machine without the master, with the parameters of its last start here
 ///
@@ -35,16 +37,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let local = guests(ctx, true).await?;
-    let guest = named(&local, &args.name)?;
+    let local = fetch_guests(ctx, true).await?;
+    let guest = find_guest(&local, &args.name)?;
     let job_command = format!("gantry instance startup {}", guest.name);
-    without_master(&local, args.force, &job_command)?;
+    check_no_master(&local, args.force, &job_command)?;
     if !guest.startable {
         let text = format!("node {} has no record of how to start {}", local.node, guest.name);
-        return Err(refusal(FaultCode::WrongState, text));
+        return Err(fault_error(FaultCode::WrongState, text));
     }
     if !args.yes_do_it {
-        let warning = risk(ctx, &local, &guest);
+        let warning = risk_warning(ctx, &local, &guest);
         if !confirm_typed(ctx, &warning, "instance", guest.name.as_str()).await? {
             return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
         }
@@ -55,10 +57,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn(note)?;
     }
     ctx.say(&format!("Instance {} was started on {}.", guest.name, local.node))?;
-    ctx.say(TOLD_LATER)
+    ctx.say(MASTER_INFORMED_LATER)
 }
 
-fn risk(ctx: &Context<'_>, local: &LocalGuests, guest: &LocalGuest) -> String {
+fn risk_warning(ctx: &Context<'_>, local: &LocalGuests, guest: &LocalGuest) -> String {
     let name = &guest.name;
     let node = &local.node;
     let epoch = guest.epoch;

@@ -6,7 +6,7 @@ use gantry_framework::parse::duration::parse_duration;
 use gantry_model::units::Millis;
 use serde_json::json;
 
-use super::guests::{TOLD_LATER, guests, named, without_master};
+use super::guests::{MASTER_INFORMED_LATER, check_no_master, fetch_guests, find_guest};
 
 /// Stop a guest on this machine without the master
 ///
@@ -31,10 +31,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let local = guests(ctx, true).await?;
-    let guest = named(&local, &args.name)?;
+    let local = fetch_guests(ctx, true).await?;
+    let guest = find_guest(&local, &args.name)?;
     let job_command = format!("gantry instance shutdown {}", guest.name);
-    without_master(&local, args.force, &job_command)?;
+    check_no_master(&local, args.force, &job_command)?;
     if args.timeout.0 > 0 {
         let name = &guest.name;
         let seconds = args.timeout.0 / 1000;
@@ -49,5 +49,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.warn(note)?;
     }
     ctx.say(&format!("Instance {} was stopped on {}.", guest.name, local.node))?;
-    ctx.say(TOLD_LATER)
+    ctx.say(MASTER_INFORMED_LATER)
 }

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 /// The source in the reason trail. The master uses it to count attempts to start an instance.
-const WATCHER: &str = "gnt:watcher";
+const REASON_SOURCE: &str = "gnt:watcher";
 
 /// Run one round of the watcher, for cron
 ///
@@ -85,10 +85,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     client.auto_archive(Some(args.job_age)).await?;
     write_status(ctx, args.status_file.clone()).await?;
-    let groups = groups(ctx, &info, &args).await?;
-    let mut ops = if is_paused { starts(ctx, &groups).await? } else { Vec::new() };
+    let groups = selected_groups(ctx, &info, &args).await?;
+    let mut ops = if is_paused { startup_ops(ctx, &groups).await? } else { Vec::new() };
     if !args.no_verify_disks {
-        ops.extend(activations(ctx, groups, !args.no_strict).await?);
+        ops.extend(disk_activation_ops(ctx, groups, !args.no_strict).await?);
     }
     submit_and_wait(ctx, ops).await.map(drop)
 }
@@ -103,7 +103,7 @@ async fn write_status(ctx: &mut Context<'_>, file: Option<PathBuf>) -> Result<()
     crate::state::save(&file, lines.collect::<String>().as_bytes())
 }
 
-async fn groups(
+async fn selected_groups(
     ctx: &mut Context<'_>,
     info: &ClusterInfo,
     args: &Args,
@@ -115,22 +115,22 @@ async fn groups(
 }
 
 #[derive(Deserialize)]
-struct Guest {
+struct WatchedInstance {
     name: InstanceName,
     status: Option<InstanceStatus>,
     #[serde(rename = "pnode.group")]
     group: GroupName,
 }
 
-impl View for Guest {
+impl View for WatchedInstance {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-async fn starts(
+async fn startup_ops(
     ctx: &mut Context<'_>,
     groups: &[GroupName],
 ) -> Result<Vec<OpRequest>, CommandError> {
-    let guests: Vec<Guest> = ctx.client().await?.list(&[]).await?;
+    let guests: Vec<WatchedInstance> = ctx.client().await?.list(&[]).await?;
     let down = guests.into_iter().filter(|guest| {
         guest.status == Some(InstanceStatus::ErrorDown) && groups.contains(&guest.group)
     });
@@ -138,7 +138,7 @@ async fn starts(
     Ok(down.map(|guest| guest.name).map(start).collect())
 }
 
-async fn activations(
+async fn disk_activation_ops(
     ctx: &mut Context<'_>,
     groups: Vec<GroupName>,
     is_strict: bool,
@@ -173,7 +173,7 @@ async fn submit_and_wait(
     let at_ns = (ctx.io.now)().0.saturating_mul(1000);
     let job = |mut op: OpRequest| {
         op.common.priority = Priority::Low.number();
-        op.common.reason.push(Reason { source: WATCHER.into(), text: "cron".into(), at_ns });
+        op.common.reason.push(Reason { source: REASON_SOURCE.into(), text: "cron".into(), at_ns });
         vec![op]
     };
     run_quietly(ctx, ops.into_iter().map(job).collect()).await

@@ -65,7 +65,7 @@ enum SelectionError {
 }
 
 /// Returns the disks that the options select, or the reason why one of them cannot be used.
-fn chosen(args: &Args, disks: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
+fn select_disks(args: &Args, disks: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
     let is_allowed = |disk: &MachineDisk| args.allow_removable || !disk.removable;
     if args.alldisks {
         let is_free = |disk: &MachineDisk| {
@@ -90,7 +90,7 @@ fn chosen(args: &Args, disks: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, Sele
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let machine = ctx.machine.clone();
-    let disks = chosen(&args, machine.disks().await?)
+    let disks = select_disks(&args, machine.disks().await?)
         .map_err(|error| CommandError::argument(error.to_string()))?;
     let with_data = disks.iter().filter_map(|disk| match &disk.used {
         DiskUse::Data(content) => Some(format!("{} ({content})", disk.path)),
@@ -119,7 +119,7 @@ mod tests {
         MachineDisk { path, size: MiB(4096), model, removable, used }
     }
 
-    fn all() -> Vec<MachineDisk> {
+    fn machine_disks() -> Vec<MachineDisk> {
         vec![
             disk("sda", false, DiskUse::Used("mounted at /".into())),
             disk("sdb", false, DiskUse::Empty),
@@ -129,7 +129,11 @@ mod tests {
         ]
     }
 
-    fn paths(alldisks: bool, names: &[&str], allow_removable: bool) -> Result<Vec<String>, String> {
+    fn selected_paths(
+        alldisks: bool,
+        names: &[&str],
+        allow_removable: bool,
+    ) -> Result<Vec<String>, String> {
         let args = Args {
             vg_name: "xenvg".into(),
             disks: names.iter().map(|&name| name.to_owned()).collect(),
@@ -138,16 +142,19 @@ mod tests {
             use_sfdisk: false,
             force: false,
         };
-        let disks = chosen(&args, all()).map_err(|error| error.to_string())?;
+        let disks = select_disks(&args, machine_disks()).map_err(|error| error.to_string())?;
         Ok(disks.into_iter().map(|disk| disk.path).collect())
     }
 
     // covers: S239 C254
     #[test]
     fn alldisks_selects_only_empty_disks() {
-        assert_eq!(paths(true, &[], false), Ok(vec!["/dev/sdb".into()]));
-        assert_eq!(paths(true, &[], true), Ok(vec!["/dev/sdb".into(), "/dev/sdd".into()]));
-        assert_eq!(paths(false, &["sdc", "/dev/sde"], false).map(|selected| selected.len()), Ok(2));
+        assert_eq!(selected_paths(true, &[], false), Ok(vec!["/dev/sdb".into()]));
+        assert_eq!(selected_paths(true, &[], true), Ok(vec!["/dev/sdb".into(), "/dev/sdd".into()]));
+        assert_eq!(
+            selected_paths(false, &["sdc", "/dev/sde"], false).map(|selected| selected.len()),
+            Ok(2)
+        );
     }
 
     // covers: S239 C254
@@ -158,7 +165,7 @@ mod tests {
             ("sdd", "disk /dev/sdd is removable; allow it with -r"),
             ("sdx", "there is no disk /dev/sdx on this machine"),
         ] {
-            assert_eq!(paths(false, &[name], false), Err(message.to_owned()));
+            assert_eq!(selected_paths(false, &[name], false), Err(message.to_owned()));
         }
     }
 }

@@ -93,7 +93,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // List all instances instead of querying by name, because one may have been removed meanwhile.
     let instances: Vec<InstanceNics> = client.list(&[]).await?;
     for network in NetworkDetails::from_table(&table)? {
-        let lines = [addresses(&network), groups(&network), users(&network, &instances)].concat();
+        let lines =
+            [address_lines(&network), group_lines(&network), instance_lines(&network, &instances)]
+                .concat();
         for line in &lines {
             ctx.say(line)?;
         }
@@ -101,7 +103,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     Ok(())
 }
 
-fn addresses(network: &NetworkDetails) -> Vec<String> {
+fn address_lines(network: &NetworkDetails) -> Vec<String> {
     let free = network.free_count;
     let size = free.saturating_add(network.reserved_count);
     let mut lines = vec![
@@ -134,7 +136,7 @@ fn addresses(network: &NetworkDetails) -> Vec<String> {
     lines
 }
 
-fn groups(network: &NetworkDetails) -> Vec<String> {
+fn group_lines(network: &NetworkDetails) -> Vec<String> {
     let groups = &network.connections;
     let title = if groups.is_empty() {
         "not connected to any node group"
@@ -147,7 +149,7 @@ fn groups(network: &NetworkDetails) -> Vec<String> {
     std::iter::once(format!("  {title}")).chain(lines).collect()
 }
 
-fn users(network: &NetworkDetails, instances: &[InstanceNics]) -> Vec<String> {
+fn instance_lines(network: &NetworkDetails, instances: &[InstanceNics]) -> Vec<String> {
     let line = |instance: &InstanceNics| {
         let nics = instance.ips.iter().zip(&instance.networks).enumerate();
         let nics = nics.filter(|(_, (_, id))| **id == Some(network.uuid));

@@ -99,8 +99,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.no_ssh_key_check || args.no_node_setup {
         ctx.warn("Note: ssh options are ignored, because nodes use certificates.")?;
     }
-    let (options, change) =
-        if args.readd { readd_terms(ctx, &args).await? } else { (terms(ctx, &args).await?, None) };
+    let (options, change) = if args.readd {
+        readd_options(ctx, &args).await?
+    } else {
+        (join_options(ctx, &args).await?, None)
+    };
     let readd = change.map(Box::new);
     let reason = ctx.reason();
     let name = args.node_name;
@@ -110,10 +113,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         TokenIssue { node_name: name.clone(), valid, terms: options, readd, priority, reason };
     let issued = ctx.client().await?.issue_token(&request).await;
     let issued = issued.map_err(|error| match error.fault().map(|fault| fault.code) {
-        Some(FaultCode::AlreadyExists) => already(&name),
-        Some(FaultCode::UnknownEntity) if args.readd => {
-            failed(format!("Node {name} not in the cluster - please retry without '--readd'"))
-        }
+        Some(FaultCode::AlreadyExists) => already_in_cluster_error(&name),
+        Some(FaultCode::UnknownEntity) if args.readd => message_error(format!(
+            "Node {name} not in the cluster - please retry without '--readd'"
+        )),
         _ => error.into(),
     })?;
     // Without an address, the node detects its own. Its name often resolves to 127.0.1.1 locally.
@@ -148,25 +151,27 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     Ok(())
 }
 
-fn failed(text: String) -> CommandError {
+fn message_error(text: String) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
 }
 
 /// Returns Ganeti's error for a node that is already in the cluster.
-fn already(name: &NodeName) -> CommandError {
-    failed(format!("Node {name} already in the cluster (as {name}) - please retry with '--readd'"))
+fn already_in_cluster_error(name: &NodeName) -> CommandError {
+    message_error(format!(
+        "Node {name} already in the cluster (as {name}) - please retry with '--readd'"
+    ))
 }
 
 /// Builds the join options and changes for a node that rejoins the cluster. The node keeps its
 /// addresses and all settings that are not given.
-async fn readd_terms(
+async fn readd_options(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(NodeTerms, Option<NodeChange>), CommandError> {
     let info = ctx.client().await?.cluster().await?;
     if info.master.name == args.node_name {
         let text = format!("Node {} is the master, cannot readd", args.node_name);
-        return Err(failed(text));
+        return Err(message_error(text));
     }
     if args.secondary_ip.is_some() {
         ctx.warn("Note: a node that joins again keeps its secondary IP.")?;
@@ -187,7 +192,7 @@ async fn readd_terms(
     Ok((NodeTerms { group: group.transpose()?, ..NodeTerms::default() }, Some(change)))
 }
 
-async fn terms(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, CommandError> {
+async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, CommandError> {
     let is_capable =
         |choice: Option<Choice>| choice.map_or(!args.witness, |choice| choice == Choice::Yes);
     let options = NodeTerms {

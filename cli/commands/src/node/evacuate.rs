@@ -67,10 +67,10 @@ pub(super) async fn primary_instances(
     ctx: &mut Context<'_>,
     node: &NodeName,
 ) -> Result<Vec<String>, CommandError> {
-    instances_in(ctx, node, EvacuationMode::PrimaryOnly).await
+    instances_to_evacuate(ctx, node, EvacuationMode::PrimaryOnly).await
 }
 
-async fn instances_in(
+async fn instances_to_evacuate(
     ctx: &mut Context<'_>,
     node: &NodeName,
     mode: EvacuationMode,
@@ -94,7 +94,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         EvacuationMode::All
     };
     let node = &args.node_name;
-    let names = instances_in(ctx, node, mode).await?;
+    let names = instances_to_evacuate(ctx, node, mode).await?;
     if !args.force && args.job.takes_effect() && !names.is_empty() {
         let question = format!("Relocate instance(s) {} from node {node}?", names.join(", "));
         ask(ctx, &question, &format!("Evacuate node {node}")).await?;

@@ -11,7 +11,7 @@ use gantry_model::opcodes::OobCommand;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
-use super::out_of_band::show;
+use super::out_of_band::print_reports;
 
 /// Show the hardware health of nodes
 ///
@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let reports = run_query(ctx, op, &options).await?;
-    show(ctx, &args.headers, &reports, health_lines)
+    print_reports(ctx, &args.headers, &reports, health_lines)
 }
 
 /// One line of the form `item=status` for each item.

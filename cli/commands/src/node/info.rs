@@ -70,7 +70,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut nodes = Vec::new();
     for node in NodeDetails::from_table(&table)? {
         let group = groups.iter().find(|group| group.name == node.group);
-        nodes.push(tree(&node, group));
+        nodes.push(node_info(&node, group));
     }
     ctx.print(&args.roman.of(Info::List(nodes)).to_text())
 }
@@ -92,7 +92,7 @@ fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
     parameters
 }
 
-fn tree(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
+fn node_info(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
     let list = |names: &[InstanceName]| Info::List(names.iter().map(Info::text).collect());
     let mut entries = vec![
         ("Node name", Info::text(&node.name)),

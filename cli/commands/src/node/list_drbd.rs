@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 const KEYS: [&str; 6] = ["node", "minor", "instance", "disk", "role", "peer"];
 
 /// The position of the minor in the logical id of a DRBD disk.
-const MINOR_AT: usize = 5;
+const MINOR_INDEX: usize = 5;
 
 /// List the DRBD devices of a node, as the configuration has them
 ///
@@ -65,7 +65,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             continue;
         };
         for (index, id) in instance.logical_ids.iter().enumerate() {
-            let minor = id.as_ref().and_then(|id| id.get(MINOR_AT));
+            let minor = id.as_ref().and_then(|id| id.get(MINOR_INDEX));
             rows.push(vec![
                 node.to_string(),
                 minor.map_or("None", String::as_str).to_owned(),

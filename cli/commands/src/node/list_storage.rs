@@ -36,7 +36,7 @@ fn cell(row: &[Value], idx: usize) -> Cell {
 }
 
 /// Formats a flag as Y or N, as in Ganeti.
-fn letter(row: &[Value], idx: usize) -> Cell {
+fn flag_cell(row: &[Value], idx: usize) -> Cell {
     let flag = row.get(idx).and_then(Value::as_bool);
     flag.map_or(Cell::Unavailable, |flag| Cell::Value(json!(if flag { "Y" } else { "N" })))
 }
@@ -48,7 +48,7 @@ const COLUMNS: &[Column<Row>] = &[
     column!("size", "Size", Unit, |row| cell(row, 3)),
     column!("used", "Used", Unit, |row| cell(row, 4)),
     column!("free", "Free", Unit, |row| cell(row, 5)),
-    column!("allocatable", "Allocatable", Text, |row| letter(row, 6)),
+    column!("allocatable", "Allocatable", Text, |row| flag_cell(row, 6)),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

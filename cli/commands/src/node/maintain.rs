@@ -26,7 +26,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 /// The prefix of the tag that names the node to which an instance returns.
-pub(crate) const HOME_TAG: &str = "gantry:home:";
+pub(crate) const HOME_TAG_PREFIX: &str = "gantry:home:";
 
 /// Prepare a node for maintenance, or bring its instances back afterwards
 ///
@@ -63,7 +63,7 @@ struct Move {
 const ASSUMED_BANDWIDTH: u64 = 100;
 
 #[derive(Deserialize)]
-struct Guest {
+struct InstanceSummary {
     name: InstanceName,
     #[serde(rename = "pnode")]
     primary: NodeName,
@@ -76,7 +76,7 @@ struct Guest {
     bandwidth: Option<u64>,
 }
 
-impl View for Guest {
+impl View for InstanceSummary {
     const RESOURCE: Resource = Resource::Instance;
 }
 
@@ -94,13 +94,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let error = CommandError::argument(format!("node {node} is the master"));
         return Err(error.hint("first run `gantry cluster master-failover` on another candidate"));
     }
-    let guests: Vec<Guest> = client.list(&[]).await?;
-    let instances: BTreeMap<InstanceName, Guest> =
+    let guests: Vec<InstanceSummary> = client.list(&[]).await?;
+    let instances: BTreeMap<InstanceName, InstanceSummary> =
         guests.into_iter().map(|guest| (guest.name.clone(), guest)).collect();
     let moves = if args.revert {
-        instances.values().filter_map(|guest| way_back(guest, &node)).collect()
+        instances.values().filter_map(|guest| plan_return(guest, &node)).collect()
     } else {
-        ways_out(ctx, &client, &node).await?
+        plan_evacuation(ctx, &client, &node).await?
     };
     // The allocator only checks capacity, so also check that each guest can actually be migrated.
     for op in
@@ -110,7 +110,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await;
         planned.map_err(|error| CommandError::from(error).hint("nothing was moved"))?;
     }
-    show(ctx, &moves, &instances)?;
+    print_moves(ctx, &moves, &instances)?;
     if args.plan {
         return ctx.say("Nothing was submitted.");
     }
@@ -126,7 +126,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         moves.iter().map(|planned_move| planned_move.instance.to_string()).collect();
     let jobs = moves
         .into_iter()
-        .map(|planned_move| job(ctx, planned_move, &instances, &node, args.revert))
+        .map(|planned_move| move_job(ctx, planned_move, &instances, &node, args.revert))
         .collect();
     let answers = if names.is_empty() { Vec::new() } else { client.submit(jobs).await? };
     end_many(ctx, names.into_iter().zip(answers).collect(), SubmitArgs::default(), true).await?;
@@ -145,7 +145,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-async fn ways_out(
+async fn plan_evacuation(
     ctx: &Context<'_>,
     client: &Client,
     node: &NodeName,
@@ -173,8 +173,8 @@ async fn ways_out(
     Ok(ops.filter_map(|request| to_move(request.op)).collect())
 }
 
-fn way_back(guest: &Guest, node: &NodeName) -> Option<Move> {
-    if !guest.tags.contains(&format!("{HOME_TAG}{node}")) {
+fn plan_return(guest: &InstanceSummary, node: &NodeName) -> Option<Move> {
+    if !guest.tags.contains(&format!("{HOME_TAG_PREFIX}{node}")) {
         return None;
     }
     let instance = guest.name.clone();
@@ -199,19 +199,19 @@ fn way_back(guest: &Guest, node: &NodeName) -> Option<Move> {
 
 /// Builds the job for one move. The home tag is set before the instance leaves and removed after it
 /// returns. An instance that already has a home tag keeps it.
-fn job(
+fn move_job(
     ctx: &Context<'_>,
     planned_move: Move,
-    instances: &BTreeMap<InstanceName, Guest>,
+    instances: &BTreeMap<InstanceName, InstanceSummary>,
     node: &NodeName,
     is_revert: bool,
 ) -> NewJob {
     let Move { instance, op, .. } = planned_move;
     let guest = instances.get(&instance);
     let has_home =
-        guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG)));
+        guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG_PREFIX)));
     let object = TagObject::Instance(instance);
-    let tags = vec![format!("{HOME_TAG}{node}")];
+    let tags = vec![format!("{HOME_TAG_PREFIX}{node}")];
     let ops = if is_revert {
         [op, Some(TagsDel { object, tags }.into())]
     } else {
@@ -224,10 +224,10 @@ fn job(
 
 /// Prints the moves with time estimates. Migrations from or to the same node run one after the
 /// other, each at its bandwidth limit.
-fn show(
+fn print_moves(
     ctx: &mut Context<'_>,
     moves: &[Move],
-    instances: &BTreeMap<InstanceName, Guest>,
+    instances: &BTreeMap<InstanceName, InstanceSummary>,
 ) -> Result<(), CommandError> {
     let mut rows = Vec::new();
     let mut documents = Vec::new();

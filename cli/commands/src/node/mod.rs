@@ -25,8 +25,8 @@ mod volumes;
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-pub(crate) use maintain::HOME_TAG;
-pub(crate) use out_of_band::show as show_power;
+pub(crate) use maintain::HOME_TAG_PREFIX;
+pub(crate) use out_of_band::print_reports as show_power;
 pub(crate) use power::delay_argument as power_delay;
 
 /// Commands on nodes.

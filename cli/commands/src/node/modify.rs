@@ -79,13 +79,13 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-const NOTHING: &str = "Please give at least one of the parameters.";
+const NO_CHANGES_MESSAGE: &str = "Please give at least one of the parameters.";
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.typed(Resource::Node, &[args.node_name.to_string()]);
     let op = opcode(&args)?;
     if op.changes_nothing() {
-        let failure = Failure::Sentence(NOTHING.to_owned());
+        let failure = Failure::Sentence(NO_CHANGES_MESSAGE.to_owned());
         return Err(CommandError::new(CommandErrorKind::Failed, failure));
     }
     let subject = format!("node {}", op.node_name);

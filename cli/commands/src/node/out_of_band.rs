@@ -11,7 +11,7 @@ use gantry_model::opcodes::{OobOutcome, OobReport};
 ///
 /// # Errors
 /// Returns `Failure::NothingFound` if a helper was unavailable or failed for any node.
-pub(crate) fn show(
+pub(crate) fn print_reports(
     ctx: &mut Context<'_>,
     headers: &HeaderArgs,
     reports: &[OobReport],

@@ -13,7 +13,7 @@ use gantry_model::opcodes::{NodeSetParams, OobCommand, OpRequest};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
-use super::out_of_band::show;
+use super::out_of_band::print_reports;
 
 /// What is done, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -95,7 +95,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let ops = opcodes(ctx, &args, command);
     let Some(end) = run_job(ctx, ops, args.submit).await? else { return Ok(()) };
     let reports = end.output::<OobCommand>()?.unwrap_or_default();
-    show(ctx, &args.headers, &reports, |answer| {
+    print_reports(ctx, &args.headers, &reports, |answer| {
         let text = match answer {
             Some(OobAnswer::Powered(true)) => "powered",
             Some(OobAnswer::Powered(false)) => "unpowered",

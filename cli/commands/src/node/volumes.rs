@@ -21,23 +21,23 @@ pub(crate) struct Args {
     on_nodes: OnNodesArgs,
 }
 
-fn text(row: &Row, idx: usize) -> Cell {
+fn text_cell(row: &Row, idx: usize) -> Cell {
     row.get(idx).cloned().map_or(Cell::Unavailable, Cell::Value)
 }
 
 /// Parses a size cell. The master sends all volume columns as strings.
-fn size(row: &Row, idx: usize) -> Cell {
+fn size_cell(row: &Row, idx: usize) -> Cell {
     let size = row.get(idx).and_then(Value::as_str).and_then(|size| size.parse::<u64>().ok());
     size.map_or(Cell::Unavailable, |size| Cell::Value(size.into()))
 }
 
 const COLUMNS: &[Column<Row>] = &[
-    column!("node", "Node", Text, |row| text(row, 0)),
-    column!("phys", "PhysDev", Text, |row| text(row, 1)),
-    column!("vg", "VG", Text, |row| text(row, 2)),
-    column!("name", "Name", Text, |row| text(row, 3)),
-    column!("size", "Size", Unit, |row| size(row, 4)),
-    column!("instance", "Instance", Text, |row| text(row, 5)),
+    column!("node", "Node", Text, |row| text_cell(row, 0)),
+    column!("phys", "PhysDev", Text, |row| text_cell(row, 1)),
+    column!("vg", "VG", Text, |row| text_cell(row, 2)),
+    column!("name", "Name", Text, |row| text_cell(row, 3)),
+    column!("size", "Size", Unit, |row| size_cell(row, 4)),
+    column!("instance", "Instance", Text, |row| text_cell(row, 5)),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -7,7 +7,7 @@ use gantry_framework::output::values::{entries, items, leaf};
 use gantry_model::config::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
 use serde_json::Value;
 
-use super::{ask, show, words};
+use super::{print_definitions, query_definitions, strings};
 
 /// Show for each OS definition whether it works on each node, and why not
 ///
@@ -22,11 +22,11 @@ pub(crate) struct Args {
 
 /// Describes whether an OS directory is valid. `directory` is a list of: path, validity, error
 /// message, variants, parameters, API versions, and whether the OS is trusted.
-fn validity(directory: &Value) -> String {
+fn describe_validity(directory: &Value) -> String {
     if directory[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&directory[2])) }
 }
 
-fn status(directory: &Value) -> String {
+fn describe_directory(directory: &Value) -> String {
     let list = |title: &str, values: Vec<String>| {
         if values.is_empty() {
             format!(" [no {title}]")
@@ -36,10 +36,10 @@ fn status(directory: &Value) -> String {
     };
     let supports =
         |version: u32| items(&directory[5]).iter().any(|api| api.as_u64() >= Some(version.into()));
-    let mut text = format!("{} (path: {})", validity(directory), leaf(&directory[0]));
-    text += &list("API versions", words(&directory[5]));
+    let mut text = format!("{} (path: {})", describe_validity(directory), leaf(&directory[0]));
+    text += &list("API versions", strings(&directory[5]));
     if supports(API_WITH_VARIANTS) {
-        text += &list("variants", words(&directory[3]));
+        text += &list("variants", strings(&directory[3]));
     }
     if supports(API_WITH_PARAMETERS) {
         text += &list(
@@ -50,7 +50,7 @@ fn status(directory: &Value) -> String {
     text + if directory[6] == true { " [trusted]" } else { " [untrusted]" }
 }
 
-fn diagnosis(os: &Value) -> Vec<String> {
+fn diagnosis_lines(os: &Value) -> Vec<String> {
     let nodes = || entries(&os["node_status"]);
     let is_valid_anywhere = nodes().any(|(_, directories)| directories[0][1] == true);
     let global = if !is_valid_anywhere {
@@ -63,18 +63,18 @@ fn diagnosis(os: &Value) -> Vec<String> {
     let marks = ["hidden", "blacklisted"].into_iter().filter(|mark| os[mark] == true);
     let marks = marks.map(|mark| format!(" [{mark}]")).collect::<Vec<_>>().concat();
     let mut lines = vec![format!("OS: {} [global status: {global}]{marks}", leaf(&os["name"]))];
-    let variants = words(&os["variants"]);
+    let variants = strings(&os["variants"]);
     if !variants.is_empty() {
         lines.push(format!("  Variants: [{}]", variants.join(", ")));
     }
     for (node, directories) in nodes() {
-        let first = items(directories).first().map_or("OS not found".into(), status);
+        let first = items(directories).first().map_or("OS not found".into(), describe_directory);
         lines.push(format!("  Node: {node}, status: {first}"));
         for shadowed in items(directories).iter().skip(1) {
             lines.push(format!(
                 "    [hidden] path: {}, status: {}",
                 leaf(&shadowed[0]),
-                validity(shadowed)
+                describe_validity(shadowed)
             ));
         }
     }
@@ -83,8 +83,8 @@ fn diagnosis(os: &Value) -> Vec<String> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let fields = ["name", "valid", "variants", "node_status", "hidden", "blacklisted"];
-    let systems = ask(ctx, &fields, args.priority).await?;
-    show(ctx, &systems, diagnosis)?;
+    let systems = query_definitions(ctx, &fields, args.priority).await?;
+    print_definitions(ctx, &systems, diagnosis_lines)?;
     match systems.iter().filter(|os| os["valid"] != true).count() {
         0 => Ok(()),
         n_failed => Err(CommandError::new(CommandErrorKind::Failed, Failure::Checks { n_failed })),

@@ -61,13 +61,14 @@ impl HiddenParameters {
     }
 }
 
-type Reader = fn(Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError>;
+type ParameterParser =
+    fn(Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError>;
 
 /// Parses an option's value. This is not a clap parser, because clap's errors would echo secrets.
 fn parse(
     kind: &str,
     given: Option<&str>,
-    read: Reader,
+    read: ParameterParser,
 ) -> Result<BTreeMap<String, String>, CommandError> {
     let pairs = given.map(key_values_argument).transpose().ok();
     pairs.and_then(|pairs| read(pairs.as_ref()).ok()).ok_or_else(|| {

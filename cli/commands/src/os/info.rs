@@ -7,7 +7,7 @@ use gantry_framework::output::values::{entries, items, leaf};
 use gantry_model::config::os::split_variant;
 use serde_json::Value;
 
-use super::{ask, show, words};
+use super::{print_definitions, query_definitions, strings};
 
 const FIELDS: [&str; 9] = [
     "name",
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-fn description(os: &Value) -> Vec<String> {
+fn description_lines(os: &Value) -> Vec<String> {
     let flag =
         |name: &str| format!("  - {name}: {}", if os[name] == true { "True" } else { "False" });
     let mut lines = vec![format!("{}:", leaf(&os["name"]))];
@@ -45,8 +45,8 @@ fn description(os: &Value) -> Vec<String> {
     if os["valid"] == true {
         let parameter =
             |parameter: &Value| format!("{}: {}", leaf(&parameter[0]), leaf(&parameter[1]));
-        list("API versions", words(&os["api_versions"]));
-        list("variants", words(&os["variants"]));
+        list("API versions", strings(&os["api_versions"]));
+        list("variants", strings(&os["variants"]));
         list("parameters", items(&os["parameters"]).iter().map(parameter).collect());
     }
     for (name, defaults) in entries(&os["osparams"]) {
@@ -58,7 +58,7 @@ fn description(os: &Value) -> Vec<String> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut systems = ask(ctx, &FIELDS, args.priority).await?;
+    let mut systems = query_definitions(ctx, &FIELDS, args.priority).await?;
     let has_name = |os: &Value, name: &String| os["name"] == split_variant(name).0;
     for name in args.names.iter().filter(|name| !systems.iter().any(|os| has_name(os, name))) {
         // As in Ganeti, this is not an error.
@@ -68,5 +68,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if systems.is_empty() && !args.names.is_empty() && !ctx.json() {
         return Ok(());
     }
-    show(ctx, &systems, description)
+    print_definitions(ctx, &systems, description_lines)
 }

@@ -6,7 +6,7 @@ use gantry_framework::options::PriorityArgs;
 use gantry_framework::output::values::leaf;
 use gantry_model::config::images::IMAGE_OS;
 
-use super::{ask, words};
+use super::{query_definitions, strings};
 
 /// List the operating systems that can be installed on all nodes, and the images
 ///
@@ -28,9 +28,9 @@ pub(crate) async fn names(
     priority: PriorityArgs,
 ) -> Result<Vec<String>, CommandError> {
     let mut names = Vec::new();
-    for os in ask(ctx, &["name", "variants"], priority).await? {
+    for os in query_definitions(ctx, &["name", "variants"], priority).await? {
         let name = leaf(&os["name"]);
-        let variants = words(&os["variants"]);
+        let variants = strings(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         if variants.is_empty() {
             names.push(name);

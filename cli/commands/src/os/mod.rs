@@ -36,12 +36,12 @@ impl OsCommand {
     }
 }
 
-fn words(value: &Value) -> Vec<String> {
+fn strings(value: &Value) -> Vec<String> {
     items(value).iter().map(leaf).collect()
 }
 
 /// Queries the OS definitions, and returns a JSON object with `fields` for each one.
-async fn ask(
+async fn query_definitions(
     ctx: &mut Context<'_>,
     fields: &[&str],
     priority: PriorityArgs,
@@ -54,7 +54,7 @@ async fn ask(
 }
 
 /// Prints the lines for each OS definition, or all definitions as JSON.
-fn show(
+fn print_definitions(
     ctx: &mut Context<'_>,
     systems: &[Value],
     lines: fn(&Value) -> Vec<String>,

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn new_key(path: Option<&Path>) -> io::Result<String> {
+fn generate_key(path: Option<&Path>) -> io::Result<String> {
     let mut bytes = [0; 32];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     let key = bytes.map(|byte| format!("{byte:02x}")).concat();
@@ -63,7 +63,7 @@ pub(super) fn add_key(
     let key = if path.exists() {
         read_secret(option, path)?
     } else {
-        new_key(takes_effect.then_some(path)).map_err(|error| {
+        generate_key(takes_effect.then_some(path)).map_err(|error| {
             CommandError::argument(format!("{option}: cannot write {}: {error}", path.display()))
         })?
     };

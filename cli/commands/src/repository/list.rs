@@ -19,13 +19,13 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-fn times(repository: &Repository) -> Cell {
+fn schedule_cell(repository: &Repository) -> Cell {
     let format_time = |minute: &u16| format!("{:02}:{:02}", minute / 60, minute % 60);
     let times: Vec<_> = repository.schedule.iter().map(format_time).collect();
     Cell::Value(if times.is_empty() { json!("none") } else { json!(times.join(",")) })
 }
 
-fn rules(repository: &Repository) -> Cell {
+fn retention_cell(repository: &Repository) -> Cell {
     let Retention { last, daily, weekly, monthly } = repository.keep;
     let counts = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
     let in_use = counts.into_iter().filter(|(_, count)| *count != 0);
@@ -36,9 +36,9 @@ fn rules(repository: &Repository) -> Cell {
 const COLUMNS: &[Column<Repository>] = &[
     column!("name", "Repository", Text, |row| Cell::Value(json!(row.name))),
     column!("place", "Place", Text, |row| Cell::Value(json!(row.place))),
-    column!("schedule", "Schedule", Text, times),
+    column!("schedule", "Schedule", Text, schedule_cell),
     column!("tag", "Tag", Text, |row| Cell::Value(json!(row.tag.as_deref().unwrap_or_default()))),
-    column!("keep", "Keep", Text, rules),
+    column!("keep", "Keep", Text, retention_cell),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -36,12 +36,12 @@ pub(crate) struct Args {
 
 /// How often to try to read a state together with the key that sealed it. The key changes at most
 /// once per departing node, so more attempts would only hide another problem.
-const ATTEMPTS: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let document = match &args.cluster_key {
-        Some(key_file) => with_key(ctx, key_file).await?,
-        None => state(ctx).await?,
+        Some(key_file) => export_with_key(ctx, key_file).await?,
+        None => read_state(ctx).await?,
     };
     save(&args.file, &document)?;
     let first_line = document.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -63,7 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Returns the state, and saves the key that decrypts its secrets to `key_file`.
-async fn with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u8>, CommandError> {
+async fn export_with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u8>, CommandError> {
     let file = ctx.state_dir().join("cluster.key");
     let read = || {
         std::fs::read(&file).map_err(|error| {
@@ -72,9 +72,9 @@ async fn with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u8>, Com
                 .hint("run this as root on a master candidate, or leave out --cluster-key")
         })
     };
-    for _ in 0..ATTEMPTS {
+    for _ in 0..ATTEMPTS_MAX {
         let key = read()?;
-        let document = state(ctx).await?;
+        let document = read_state(ctx).await?;
         // Try again if the key was replaced while the state was being read.
         if read()? == key {
             save(key_file, &key)?;
@@ -86,7 +86,7 @@ async fn with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u8>, Com
 }
 
 /// Returns the configuration without its secrets, from an exported file or from the cluster.
-pub(super) async fn configuration(
+pub(super) async fn load_configuration(
     ctx: &mut Context<'_>,
     file: Option<&Path>,
 ) -> Result<serde_json::Value, CommandError> {
@@ -94,12 +94,12 @@ pub(super) async fn configuration(
         Some(file) => std::fs::read(file).map_err(|error| {
             CommandError::argument(format!("cannot read {}: {error}", file.display()))
         })?,
-        None => state(ctx).await?,
+        None => read_state(ctx).await?,
     };
     Ok(ctx.machine.configuration(&document)?)
 }
 
-async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
+async fn read_state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
     let document = match ctx.client().await {
         Ok(client) => client.export_state().await.map_err(|error| {
             let hint = "if no master is available, stop the daemon of a master candidate and run \
@@ -123,14 +123,14 @@ async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
 }
 
 pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
-    write(path, bytes).map_err(|error| {
+    write_atomically(path, bytes).map_err(|error| {
         let text = format!("Cannot write {}: {error}", path.display());
         CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
     })
 }
 
 /// Writes a file atomically, so that a full disk does not destroy an older copy.
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let temporary = PathBuf::from(name);

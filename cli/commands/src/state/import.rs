@@ -10,7 +10,7 @@ use gantry_model::names::NodeName;
 use serde_json::json;
 
 use crate::installation::unit::print_start_hint;
-use crate::state::{LOOK_FIRST, NEW_KEY};
+use crate::state::{CHECK_INSTANCES_NOTE, NEW_KEY_NOTE};
 
 /// Make this machine the first node of a cluster from a saved state
 ///
@@ -57,8 +57,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         imported.node_name, imported.cluster_name
     ))?;
     print_start_hint(ctx, &state_dir)?;
-    ctx.say(LOOK_FIRST)?;
-    ctx.say(NEW_KEY)?;
+    ctx.say(CHECK_INSTANCES_NOTE)?;
+    ctx.say(NEW_KEY_NOTE)?;
     if !imported.others.is_empty() {
         let names: Vec<&str> = imported.others.iter().map(NodeName::as_str).collect();
         ctx.say(&format!(
@@ -70,7 +70,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "Warning: if these nodes still run the cluster, this state replaces theirs as soon as \
              they reach this daemon, and all changes since the export are lost.",
         )?;
-        ctx.say(super::MORE_CANDIDATES)?;
+        ctx.say(super::MORE_CANDIDATES_NOTE)?;
     }
     Ok(())
 }

@@ -11,17 +11,17 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
 /// What the operator must check before instances are started on a recovered cluster.
-const LOOK_FIRST: &str = "Instances are not started automatically until you run `gantry cluster \
+const CHECK_INSTANCES_NOTE: &str = "Instances are not started automatically until you run `gantry cluster \
                           watcher continue`. First start the daemons of all nodes and look at \
                           `gantry instance list`: a recently moved instance may be running on a \
                           different node than recorded (ERROR_wrongnode). Job numbers jump ahead, \
                           so that no number of a lost job is used again.";
 
-const MORE_CANDIDATES: &str =
+const MORE_CANDIDATES_NOTE: &str =
     "Then make other nodes master candidates: gantry node modify --master-candidate yes NAME";
 
 /// Tells the operator that old copies of the cluster key become outdated.
-const NEW_KEY: &str = "The first start creates a new cluster key. Back it up again: the old copy \
+const NEW_KEY_NOTE: &str = "The first start creates a new cluster key. Back it up again: the old copy \
                        cannot decrypt later exports";
 
 /// Commands on the state of the cluster as a whole.

@@ -8,7 +8,7 @@ use gantry_framework::output::time::format_time;
 use serde_json::json;
 
 use crate::installation::unit::print_start_hint;
-use crate::state::{LOOK_FIRST, NEW_KEY};
+use crate::state::{CHECK_INSTANCES_NOTE, NEW_KEY_NOTE};
 
 /// Continue with this node alone after voting nodes or log entries are lost
 ///
@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let state_dir = ctx.state_dir();
     let machine = ctx.machine.clone();
     let local = machine.kept_state(state_dir.clone()).await?;
-    for line in lines(ctx, &local) {
+    for line in summary_lines(ctx, &local) {
         ctx.say(&line)?;
     }
     let question = "To accept this loss, type the name of the cluster: ";
@@ -55,12 +55,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.say(&format!("Node {} is now the only voting node.", local.node_name))?;
     ctx.say(&format!("Its old log was moved to {}", old_log.display()))?;
     print_start_hint(ctx, &state_dir)?;
-    ctx.say(LOOK_FIRST)?;
-    ctx.say(NEW_KEY)?;
-    ctx.say(super::MORE_CANDIDATES)
+    ctx.say(CHECK_INSTANCES_NOTE)?;
+    ctx.say(NEW_KEY_NOTE)?;
+    ctx.say(super::MORE_CANDIDATES_NOTE)
 }
 
-fn lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
+fn summary_lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
     let at = format_time(local.at, &(ctx.io.time_zone)());
     let others: Vec<&str> = local
         .voters

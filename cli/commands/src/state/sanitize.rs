@@ -11,10 +11,10 @@ use gantry_framework::output::values::{entries, items};
 use gantry_model::names::ClusterName;
 use serde_json::{Value, json};
 
-use super::export::{configuration, save};
+use super::export::{load_configuration, save};
 
 /// The objects whose keys are names. All other keys are field names.
-const BY_NAME: [&str; 6] =
+const KEYED_BY_NAME: [&str; 6] =
     ["/groups", "/nodes", "/instances", "/networks", OS_PARAMETERS, OS_HVPARAMS];
 const OS_PARAMETERS: &str = "/cluster/settings/os/parameters";
 const OS_HVPARAMS: &str = "/cluster/settings/os/hvparams";
@@ -58,7 +58,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let config = sanitized(configuration(ctx, args.path.as_deref()).await?, &args);
+    let config = sanitize(load_configuration(ctx, args.path.as_deref()).await?, &args);
     if args.file.as_os_str() != "-" {
         ctx.set_document(json!({ "file": args.file }));
         return save(&args.file, format!("{config:#}\n").as_bytes());
@@ -70,25 +70,29 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.say(&format!("{config:#}"))
 }
 
-fn sanitized(mut config: Value, args: &Args) -> Value {
+fn sanitize(mut config: Value, args: &Args) -> Value {
     let is_enabled = |choice| choice == Choice::Yes && !args.no_randomization;
     let mut replacements =
         Replacements { replaces_ips: is_enabled(args.sanitize_ips), ..Replacements::default() };
     let domain = format!(".{}", args.base_domain);
     let instances = || entries(&config["instances"]).map(|(_, instance)| instance);
     if is_enabled(args.sanitize_names) {
-        replacements.number("cluster", &domain, config["cluster"]["name"].as_str());
+        replacements.add_names("cluster", &domain, config["cluster"]["name"].as_str());
         let kinds = [("node", &*domain), ("instance", &domain), ("group", ""), ("network", "")];
         for (kind, suffix) in kinds {
             let names = entries(&config[format!("{kind}s")]).map(|(name, _)| name.as_str());
             // Keep "default": every cluster has such a group, and it is also a parameter value.
-            replacements.number(kind, suffix, names.filter(|name| *name != "default"));
+            replacements.add_names(kind, suffix, names.filter(|name| *name != "default"));
         }
         let owners = entries(&config["disks"]).filter_map(|(_, disk)| disk["owner"].as_str());
-        replacements.number("former", &domain, owners);
+        replacements.add_names("former", &domain, owners);
         let addresses = entries(&config["nodes"]).filter_map(|(_, node)| node["address"].as_str());
         let hosts = addresses.map(gantry_model::config::host_of);
-        replacements.number("host", &domain, hosts.filter(|host| host.parse::<IpAddr>().is_err()));
+        replacements.add_names(
+            "host",
+            &domain,
+            hosts.filter(|host| host.parse::<IpAddr>().is_err()),
+        );
     }
     if is_enabled(args.sanitize_os_names) {
         let settings = &config["cluster"]["settings"]["os"];
@@ -99,9 +103,13 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
             [OS_PARAMETERS, OS_HVPARAMS].into_iter().filter_map(|path| config.pointer(path));
         let systems = used.chain(keyed.flat_map(entries).map(|(name, _)| name.as_str()));
         let systems = systems.filter_map(|os| os.trim_start_matches("image:").split('+').next());
-        replacements.number("os", "", systems);
+        replacements.add_names("os", "", systems);
         let images = items(&config["cluster"]["images"]);
-        replacements.number("image", "", images.iter().filter_map(|image| image["name"].as_str()));
+        replacements.add_names(
+            "image",
+            "",
+            images.iter().filter_map(|image| image["name"].as_str()),
+        );
     }
     if is_enabled(args.sanitize_lvs) {
         let disks = instances().flat_map(|instance| items(&instance["disks"]));
@@ -109,15 +117,16 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
             disks.flat_map(|disk| entries(&disk["location"])).map(|(_, location)| location);
         let volumes = locations.filter(|location| location.get("group").is_some());
         let names = volumes.flat_map(|volume| [&volume["name"], &volume["meta_name"]]);
-        replacements.number("volume", "", names.filter_map(Value::as_str));
+        replacements.add_names("volume", "", names.filter_map(Value::as_str));
     }
     // The certificate contains the cluster's name.
     config["cluster"]["ca_certificate"] = json!("");
     replacements.apply(&mut config);
-    for path in BY_NAME {
+    for path in KEYED_BY_NAME {
         if let Some(Value::Object(objects)) = config.pointer_mut(path) {
             let renamed = std::mem::take(objects).into_iter();
-            objects.extend(renamed.map(|(name, object)| (replacements.text(&name), object)));
+            objects
+                .extend(renamed.map(|(name, object)| (replacements.replace_text(&name), object)));
         }
     }
     config
@@ -127,14 +136,19 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
 #[derive(Default)]
 struct Replacements {
     words: BTreeMap<String, String>,
-    short: BTreeMap<String, String>,
+    short_names: BTreeMap<String, String>,
     replaces_ips: bool,
     /// A number for each /24 or /112 subnet. The host part is kept, so neighbours stay neighbours.
     subnets: BTreeMap<IpAddr, u16>,
 }
 
 impl Replacements {
-    fn number<'a>(&mut self, kind: &str, suffix: &str, names: impl IntoIterator<Item = &'a str>) {
+    fn add_names<'a>(
+        &mut self,
+        kind: &str,
+        suffix: &str,
+        names: impl IntoIterator<Item = &'a str>,
+    ) {
         let mut number = 0;
         for name in names.into_iter().filter(|name| !name.is_empty()) {
             if self.words.contains_key(name) {
@@ -144,14 +158,14 @@ impl Replacements {
             self.words.insert(name.to_owned(), format!("{kind}{number}{suffix}"));
             // Also replace the host name without its domain.
             if let Some((short, _)) = name.split_once('.').filter(|_| !suffix.is_empty()) {
-                self.short.entry(short.to_owned()).or_insert(format!("{kind}{number}"));
+                self.short_names.entry(short.to_owned()).or_insert(format!("{kind}{number}"));
             }
         }
     }
 
     fn apply(&mut self, value: &mut Value) {
         match value {
-            Value::String(text) => *text = self.text(text),
+            Value::String(text) => *text = self.replace_text(text),
             Value::Array(items) => items.iter_mut().for_each(|item| self.apply(item)),
             Value::Object(fields) => fields.values_mut().for_each(|field| self.apply(field)),
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
@@ -160,7 +174,7 @@ impl Replacements {
 
     /// Replaces names and addresses in a text. At each word start, the longest match that ends at a
     /// word boundary wins.
-    fn text(&mut self, mut rest: &str) -> String {
+    fn replace_text(&mut self, mut rest: &str) -> String {
         let mut output = String::new();
         while let Some(first) = rest.chars().next() {
             let breaks = rest
@@ -168,7 +182,8 @@ impl Replacements {
                 .filter(|(index, character)| *index > 0 && !character.is_alphanumeric());
             let ends = breaks.map(|(index, _)| index).chain([rest.len()]);
             let ends: Vec<usize> = ends.take_while(|end| *end <= NAME_BYTES_MAX).collect();
-            let found = ends.iter().rev().find_map(|&end| Some((end, self.word(&rest[..end])?)));
+            let found =
+                ends.iter().rev().find_map(|&end| Some((end, self.replace_word(&rest[..end])?)));
             let (end, word) = found.unwrap_or_else(|| {
                 let end = ends.first().filter(|_| first.is_alphanumeric());
                 let end = end.copied().unwrap_or(first.len_utf8());
@@ -180,12 +195,12 @@ impl Replacements {
         output
     }
 
-    fn word(&mut self, word: &str) -> Option<String> {
-        let known = self.words.get(word).or(self.short.get(word)).cloned();
-        known.or_else(|| self.address(word.parse().ok()?))
+    fn replace_word(&mut self, word: &str) -> Option<String> {
+        let known = self.words.get(word).or(self.short_names.get(word)).cloned();
+        known.or_else(|| self.replace_address(word.parse().ok()?))
     }
 
-    fn address(&mut self, ip: IpAddr) -> Option<String> {
+    fn replace_address(&mut self, ip: IpAddr) -> Option<String> {
         if !self.replaces_ips || ip.is_loopback() || ip.is_unspecified() {
             return None;
         }
@@ -212,7 +227,7 @@ mod tests {
     #[test]
     fn names_and_addresses_are_replaced_inside_other_texts() {
         let mut replacements = Replacements { replaces_ips: true, ..Replacements::default() };
-        replacements.number("node", ".example.com", ["a-1.corp", "b.corp"]);
+        replacements.add_names("node", ".example.com", ["a-1.corp", "b.corp"]);
         for (old, expected) in [
             ("/srv/b.corp/disk", "/srv/node2.example.com/disk"),
             ("home:a-1.corp", "home:node1.example.com"),
@@ -226,7 +241,7 @@ mod tests {
             ("aa:00:00:12:34:56", "aa:00:00:12:34:56"),
             ("127.0.0.1", "127.0.0.1"),
         ] {
-            assert_eq!(replacements.text(old), expected);
+            assert_eq!(replacements.replace_text(old), expected);
         }
     }
 }

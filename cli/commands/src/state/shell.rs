@@ -13,7 +13,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceRemove, NodeRemove, OpRequest, SHUTDOWN_TIMEOUT};
 use serde_json::Value;
 
-use super::export::configuration;
+use super::export::load_configuration;
 
 const HELP: &str = "\
 ls [PATH]     list the entries; directories end with /
@@ -43,7 +43,7 @@ struct Shell {
     config: Value,
     is_file: bool,
     /// The components of the current directory.
-    here: Vec<String>,
+    current_dir: Vec<String>,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -51,14 +51,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut has_failed = false;
     loop {
         if ctx.io.stdin_is_terminal {
-            ctx.prompt(&format!("(/{}) ", shell.here.join("/")))?;
+            ctx.prompt(&format!("(/{}) ", shell.current_dir.join("/")))?;
         }
         let Some(line) = answer(ctx).await else { break };
         let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
         if matches!(verb, "quit" | "exit") {
             break;
         }
-        if let Err(error) = shell.carry_out(ctx, verb, argument.trim()).await {
+        if let Err(error) = shell.execute(ctx, verb, argument.trim()).await {
             has_failed = true;
             for line in &error_lines(&error, false) {
                 ctx.warn(line)?;
@@ -75,12 +75,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 impl Shell {
     async fn load(ctx: &mut Context<'_>, file: Option<&Path>) -> Result<Self, CommandError> {
-        let config = configuration(ctx, file).await?;
-        Ok(Self { config, is_file: file.is_some(), here: Vec::new() })
+        let config = load_configuration(ctx, file).await?;
+        Ok(Self { config, is_file: file.is_some(), current_dir: Vec::new() })
     }
 
-    fn find(&self, path: &str) -> Result<(Vec<String>, &Value), CommandError> {
-        let mut parts = if path.starts_with('/') { Vec::new() } else { self.here.clone() };
+    fn resolve(&self, path: &str) -> Result<(Vec<String>, &Value), CommandError> {
+        let mut parts = if path.starts_with('/') { Vec::new() } else { self.current_dir.clone() };
         for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
             match part {
                 ".." => drop(parts.pop()),
@@ -95,7 +95,7 @@ impl Shell {
         found.ok_or_else(missing).map(|found| (parts.clone(), found))
     }
 
-    async fn carry_out(
+    async fn execute(
         &mut self,
         ctx: &mut Context<'_>,
         verb: &str,
@@ -105,10 +105,10 @@ impl Shell {
         match verb {
             "" => Ok(()),
             "help" | "?" => ctx.say(HELP),
-            "pwd" => ctx.say(&format!("/{}", self.here.join("/"))),
-            "cat" => ctx.say(&format!("{:#}", self.find(path)?.1)),
+            "pwd" => ctx.say(&format!("/{}", self.current_dir.join("/"))),
+            "cat" => ctx.say(&format!("{:#}", self.resolve(path)?.1)),
             "ls" => {
-                let (_, directory) = self.find(path)?;
+                let (_, directory) = self.resolve(path)?;
                 let numbered = directory.as_array().into_iter().flatten().enumerate();
                 let named = entries(directory).map(|(name, value)| (name.clone(), value));
                 let numbered = numbered.map(|(index, value)| (index.to_string(), value));
@@ -117,9 +117,9 @@ impl Shell {
                 }
                 Ok(())
             }
-            "cd" => match self.find(if path.is_empty() { "/" } else { path })? {
+            "cd" => match self.resolve(if path.is_empty() { "/" } else { path })? {
                 (parts, found) if is_directory(found) => {
-                    self.here = parts;
+                    self.current_dir = parts;
                     Ok(())
                 }
                 _ => Err(CommandError::argument(format!("{path} is not a directory"))),
@@ -141,7 +141,7 @@ impl Shell {
     }
 
     async fn remove(&mut self, ctx: &mut Context<'_>, path: &str) -> Result<(), CommandError> {
-        let (parts, _) = self.find(path)?;
+        let (parts, _) = self.resolve(path)?;
         let not_removable = || CommandError::argument("only instances and nodes can be removed");
         let [kind, name] = parts.as_slice() else { return Err(not_removable()) };
         let (op, question): (OpRequest, _) = match kind.as_str() {
@@ -165,7 +165,7 @@ impl Shell {
             return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
         }
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
-        *self = Self { here: vec![kind.clone()], ..Self::load(ctx, None).await? };
+        *self = Self { current_dir: vec![kind.clone()], ..Self::load(ctx, None).await? };
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Args {
 }
 
 /// Describes a provider directory, which is a list of: path, validity, error message, parameters.
-fn status(directory: &Value) -> String {
+fn describe_directory(directory: &Value) -> String {
     let names: Vec<_> = items(&directory[3]).iter().map(|parameter| leaf(&parameter[0])).collect();
     let parameters = if names.is_empty() {
         "no parameters".to_owned()
@@ -33,11 +33,12 @@ fn status(directory: &Value) -> String {
     format!("{state} (path: {}) [{parameters}]", leaf(&directory[0]))
 }
 
-fn diagnosis(row: &Value) -> Vec<String> {
+fn diagnosis_lines(row: &Value) -> Vec<String> {
     let mut lines = vec![format!("Provider: {}", leaf(&row[0])), "---".to_owned()];
     for (node, directories) in entries(&row[1]) {
-        let status =
-            items(directories).first().map_or("ExtStorage provider not found".into(), status);
+        let status = items(directories)
+            .first()
+            .map_or("ExtStorage provider not found".into(), describe_directory);
         lines.push(format!("  Node: {node}, status: {status}"));
     }
     lines.push("  --".to_owned());
@@ -49,5 +50,5 @@ fn diagnosis(row: &Value) -> Vec<String> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    show_providers(ctx, Vec::new(), args.priority, diagnosis).await
+    show_providers(ctx, Vec::new(), args.priority, diagnosis_lines).await
 }

@@ -20,7 +20,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-fn details(row: &Value) -> Vec<String> {
+fn detail_lines(row: &Value) -> Vec<String> {
     let valid = entries(&row[2]).filter(|(_, is_valid)| *is_valid == true);
     let groups: Vec<_> = valid.map(|(group, _)| format!("      {group}")).collect();
     let mut lines = vec![format!("{}:", leaf(&row[0]))];
@@ -39,5 +39,5 @@ fn details(row: &Value) -> Vec<String> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    show_providers(ctx, args.names, args.priority, details).await
+    show_providers(ctx, args.names, args.priority, detail_lines).await
 }

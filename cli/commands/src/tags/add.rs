@@ -6,7 +6,7 @@ use gantry_framework::jobs::run_one;
 use gantry_model::opcodes::TagsSet;
 use gantry_model::tags::TagObject;
 
-use super::{TagsArgs, typed};
+use super::{TagsArgs, record_typed_name};
 
 /// Adds the tags to the object.
 ///
@@ -17,11 +17,11 @@ pub(crate) async fn add(
     object: TagObject,
     mut args: TagsArgs,
 ) -> Result<(), CommandError> {
-    let tags = args.all(ctx).await?;
+    let tags = args.collect_tags(ctx).await?;
     if tags.is_empty() {
         return Err(CommandError::argument("No tags to be added"));
     }
-    typed(ctx, &object);
+    record_typed_name(ctx, &object);
     let request = ctx.request(TagsSet { object, tags }, &args.job.op());
     run_one(ctx, request, args.job.submit).await?;
     Ok(())

@@ -6,21 +6,21 @@ use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
 use serde_json::json;
 
-use super::typed;
+use super::record_typed_name;
 
 /// Prints the object's tags, one per line.
 ///
 /// # Errors
 /// Fails if the object does not exist or the query fails.
 pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<(), CommandError> {
-    typed(ctx, object);
+    record_typed_name(ctx, object);
     let client = ctx.client().await?;
     let mut tags: Vec<String> = match object {
         TagObject::Cluster => client.cluster().await?.cluster.tags,
-        TagObject::Node(name) => column(ctx, Resource::Node, name.as_str()).await?,
-        TagObject::Instance(name) => column(ctx, Resource::Instance, name.as_str()).await?,
-        TagObject::Nodegroup(name) => column(ctx, Resource::Group, name.as_str()).await?,
-        TagObject::Network(name) => column(ctx, Resource::Network, name.as_str()).await?,
+        TagObject::Node(name) => query_tags(ctx, Resource::Node, name.as_str()).await?,
+        TagObject::Instance(name) => query_tags(ctx, Resource::Instance, name.as_str()).await?,
+        TagObject::Nodegroup(name) => query_tags(ctx, Resource::Group, name.as_str()).await?,
+        TagObject::Network(name) => query_tags(ctx, Resource::Network, name.as_str()).await?,
     };
     tags.sort();
     if ctx.json() {
@@ -33,7 +33,7 @@ pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<()
     Ok(())
 }
 
-async fn column(
+async fn query_tags(
     ctx: &mut Context<'_>,
     resource: Resource,
     name: &str,

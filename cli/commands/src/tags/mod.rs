@@ -37,7 +37,7 @@ pub(crate) struct TagsArgs {
 
 impl TagsArgs {
     /// Returns the tags from the command line and from the `--from` file.
-    async fn all(&mut self, ctx: &mut Context<'_>) -> Result<Vec<String>, CommandError> {
+    async fn collect_tags(&mut self, ctx: &mut Context<'_>) -> Result<Vec<String>, CommandError> {
         let mut tags = std::mem::take(&mut self.tags);
         if let Some(path) = &self.from {
             tags.extend(read_list(ctx, path).await?);
@@ -75,7 +75,7 @@ async fn read_list(ctx: &mut Context<'_>, path: &Path) -> Result<Vec<String>, Co
 }
 
 /// Records the object's name, so that an error can suggest similar names if it does not exist.
-fn typed(ctx: &mut Context<'_>, object: &TagObject) {
+fn record_typed_name(ctx: &mut Context<'_>, object: &TagObject) {
     match object {
         TagObject::Node(name) => ctx.typed(Resource::Node, &[name.to_string()]),
         TagObject::Instance(name) => ctx.typed(Resource::Instance, &[name.to_string()]),

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 /// How long completion waits for object names. A local daemon needs a few milliseconds. A higher
 /// value makes the shell seem to hang; a lower one loses names on a busy machine.
-const PATIENCE: Duration = Duration::from_millis(300);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A pseudo value name for arguments that only accept unfinished jobs.
 const UNFINISHED: &str = "UNFINISHED_JOB";
@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 /// The possible completions at the cursor.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Expected {
+struct Completions {
     /// Candidates that are known without asking the daemon.
     words: Vec<String>,
     /// The value name of the objects to query, such as `INSTANCE`.
@@ -50,7 +50,7 @@ struct Expected {
     /// The command's noun, such as `instance`.
     noun: String,
     /// The part of the current word that precedes the value, such as `--node=`.
-    before: String,
+    prefix: String,
 }
 
 pub(crate) async fn run(
@@ -66,21 +66,21 @@ pub(crate) async fn run(
         None => (words, ""),
     };
     let program = Program::of_path(program.as_ref());
-    let expected = expected(program, command_of(program), previous, current);
+    let expected = find_completions(program, command_of(program), previous, current);
     let mut candidates = expected.words;
     if let Some(objects) = &expected.objects {
         let names = async {
             let client = ctx.client().await.ok()?;
-            names_of(&client, objects, &expected.noun).await
+            query_names(&client, objects, &expected.noun).await
         };
         // Ignore errors, which would only disturb the user's prompt.
-        let names = tokio::time::timeout(PATIENCE, names).await;
+        let names = tokio::time::timeout(QUERY_TIMEOUT, names).await;
         let names = names.ok().flatten().unwrap_or_default();
-        let value = current.strip_prefix(&expected.before).unwrap_or(current);
-        let listed = listed_before(objects, value);
+        let value = current.strip_prefix(&expected.prefix).unwrap_or(current);
+        let listed = list_prefix(objects, value);
         candidates.extend(names.iter().map(|name| format!("{listed}{name}")));
     }
-    let candidates = candidates.into_iter().map(|value| format!("{}{value}", expected.before));
+    let candidates = candidates.into_iter().map(|value| format!("{}{value}", expected.prefix));
     let candidates: Vec<String> = candidates.filter(|word| word.starts_with(current)).collect();
     if !ctx.json() {
         let text: String = candidates.iter().map(|word| format!("{word}\n")).collect();
@@ -92,7 +92,7 @@ pub(crate) async fn run(
 
 /// Returns the completed part of a field list: `name,` in `name,st`, including the leading `+` that
 /// extends the default fields.
-fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
+fn list_prefix<'a>(objects: &str, value: &'a str) -> &'a str {
     let sign_len = usize::from(value.starts_with('+'));
     match objects {
         "FIELDS" => &value[..value.rfind(',').map_or(sign_len, |index| index + 1)],
@@ -101,7 +101,12 @@ fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
 }
 
 /// Works out from the clap definitions what can follow the `previous` words.
-fn expected(program: Program, definition: Command, previous: &[String], current: &str) -> Expected {
+fn find_completions(
+    program: Program,
+    definition: Command,
+    previous: &[String],
+    current: &str,
+) -> Completions {
     let mut root = definition.disable_help_subcommand(true);
     root.build();
     let mut command = &root;
@@ -131,19 +136,19 @@ fn expected(program: Program, definition: Command, previous: &[String], current:
         } else if word == "--" {
             only_positionals = true;
         } else {
-            wants_value = option(command, word).filter(|_| !word.contains('='));
+            wants_value = find_option(command, word).filter(|_| !word.contains('='));
         }
     }
-    let mut expected = Expected { noun, ..Expected::default() };
+    let mut expected = Completions { noun, ..Completions::default() };
     let verb = command.get_name();
     if let Some(arg) = wants_value {
-        expected.take_values(arg, verb, current);
+        expected.add_values(arg, verb, current);
     } else if let Some((name, value)) =
         current.split_once('=').filter(|_| current.starts_with("--"))
     {
-        if let Some(arg) = option(command, name) {
-            expected.before = format!("{name}=");
-            expected.take_values(arg, verb, value);
+        if let Some(arg) = find_option(command, name) {
+            expected.prefix = format!("{name}=");
+            expected.add_values(arg, verb, value);
         }
     } else if current.starts_with('-') && !only_positionals {
         let options = command.get_arguments().filter(|arg| !arg.is_hide_set());
@@ -157,9 +162,9 @@ fn expected(program: Program, definition: Command, previous: &[String], current:
             |arg: &&Arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1);
         let next = positionals.get(n_positionals).copied();
         if let Some(arg) = next.or_else(|| positionals.last().copied().filter(is_repeatable)) {
-            expected.take_values(arg, verb, current);
-            let flags = previous.iter().filter(|word| option(command, word).is_none());
-            let selected = flags.rev().find_map(|flag| values::selected_by(flag));
+            expected.add_values(arg, verb, current);
+            let flags = previous.iter().filter(|word| find_option(command, word).is_none());
+            let selected = flags.rev().find_map(|flag| values::positional_value_name(flag));
             let unfinished = matches!(verb, "cancel" | "change-priority").then_some(UNFINISHED);
             expected.objects = selected.or(unfinished).map(str::to_owned).or(expected.objects);
         }
@@ -168,7 +173,7 @@ fn expected(program: Program, definition: Command, previous: &[String], current:
 }
 
 /// Returns the option that `word` names, if that option takes a value.
-fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let takes_value = |arg: &&Arg| matches!(arg.get_action(), ArgAction::Set | ArgAction::Append);
     let mut options = command.get_arguments().filter(takes_value);
     match word.strip_prefix("--") {
@@ -184,8 +189,8 @@ fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     }
 }
 
-impl Expected {
-    fn take_values(&mut self, arg: &Arg, verb: &str, typed: &str) {
+impl Completions {
+    fn add_values(&mut self, arg: &Arg, verb: &str, typed: &str) {
         self.words.extend(values::candidates(verb, arg.get_long().unwrap_or_default(), typed));
         let values = arg.get_possible_values();
         if !values.is_empty() {
@@ -210,7 +215,7 @@ impl View for JobProgress {
 
 /// Queries the names of the objects that `value_name` stands for. Returns `None` if it does not
 /// stand for objects, or if the query fails.
-async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
+async fn query_names(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
     let column = |resource, field: &'static str| async move {
         client.column::<Value>(resource, field, &[]).await.ok()
     };
@@ -265,23 +270,23 @@ fn add_names(value: Value, names: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::app::command_of;
+    use crate::app::build_command;
 
-    fn at(line: &str) -> Expected {
+    fn complete_line(line: &str) -> Completions {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (program, words) = words.split_first().expect("a program");
         let (current, previous) = words.split_last().expect("a word, perhaps empty");
         let program = Program::of_path(program.as_ref());
-        expected(program, command_of(program), previous, current)
+        find_completions(program, build_command(program), previous, current)
     }
 
     // covers: C217
     #[test]
     fn commands_come_first() {
-        let words = at("gantry ").words;
+        let words = complete_line("gantry ").words;
         assert!(words.contains(&"instance".to_owned()) && !words.contains(&"complete".to_owned()));
-        assert!(at("gnt-instance ").words.contains(&"startup".to_owned()));
-        assert!(at("gantry instance ").words.contains(&"startup".to_owned()));
+        assert!(complete_line("gnt-instance ").words.contains(&"startup".to_owned()));
+        assert!(complete_line("gantry instance ").words.contains(&"startup".to_owned()));
     }
 
     // covers: C217
@@ -297,7 +302,7 @@ mod tests {
             ("gantry debug actors --node ", "NODE", "debug"),
             ("gantry local start ", "GUEST", "local"),
         ] {
-            let expected = at(line);
+            let expected = complete_line(line);
             assert_eq!(expected.objects.as_deref(), Some(objects), "{line}");
             assert_eq!(expected.noun, noun, "{line}");
         }
@@ -309,19 +314,21 @@ mod tests {
         for (value, before) in
             [("na", ""), ("name,st", "name,"), ("name,", "name,"), ("+na", "+"), ("+a,b", "+a,")]
         {
-            assert_eq!(listed_before("FIELDS", value), before, "{value}");
+            assert_eq!(list_prefix("FIELDS", value), before, "{value}");
         }
-        assert_eq!(listed_before("INSTANCE", "web,1"), "");
+        assert_eq!(list_prefix("INSTANCE", "web,1"), "");
     }
 
     // covers: C217
     #[test]
     fn options_their_values_and_positionals_are_told_apart() {
-        assert!(at("gnt-instance startup --").words.contains(&"--submit".to_owned()));
-        assert_eq!(at("gnt-instance startup --reason because --").objects, None);
-        let after = at("gnt-instance startup --reason because ");
+        assert!(complete_line("gnt-instance startup --").words.contains(&"--submit".to_owned()));
+        assert_eq!(complete_line("gnt-instance startup --reason because --").objects, None);
+        let after = complete_line("gnt-instance startup --reason because ");
         assert_eq!(after.objects.as_deref(), Some("INSTANCE"));
-        assert!(at("gnt-instance startup --priority ").words.contains(&"high".to_owned()));
-        assert_eq!(at("gnt-instance remove web1 ").objects, None, "it takes one name");
+        assert!(
+            complete_line("gnt-instance startup --priority ").words.contains(&"high".to_owned())
+        );
+        assert_eq!(complete_line("gnt-instance remove web1 ").objects, None, "it takes one name");
     }
 }

@@ -10,7 +10,7 @@ use gantry_framework::program::Program;
 use serde_json::json;
 
 use crate::installation::contents::{Content, File, files};
-use crate::installation::disk::{check_writable, create_dir, failed, put, remove};
+use crate::installation::disk::{check_writable, create_dir, file_error, remove, write_atomically};
 use crate::installation::layout::{Directory, Layout, LayoutArgs};
 use crate::installation::record::Record;
 
@@ -36,14 +36,14 @@ pub(crate) fn run(
         CommandError::argument("the path of this program is unknown, so it cannot be copied")
     })?;
     let state_dir = ctx.state_dir();
-    let state_dir = std::path::absolute(&state_dir).map_err(failed("find", &state_dir))?;
+    let state_dir = std::path::absolute(&state_dir).map_err(file_error("find", &state_dir))?;
     let layout = Layout::new(&args.layout)?;
     let files = files(&layout, &state_dir, command_of)?;
     let old = Record::read(&layout)?;
     let is_upgrade = old.is_some();
     let old = old.unwrap_or_default();
-    std::fs::File::open(&program).map_err(failed("read", &program))?;
-    check_free(&layout, &files, &old, &program)?;
+    std::fs::File::open(&program).map_err(file_error("read", &program))?;
+    check_no_conflicts(&layout, &files, &old, &program)?;
     let new = Record {
         files: files.iter().map(|file| file.path.clone()).collect(),
         directories: missing_directories(&layout)?.union(&old.directories).cloned().collect(),
@@ -55,7 +55,7 @@ pub(crate) fn run(
     }
     combined.write(&layout)?;
     for file in &files {
-        put(&layout.on_disk(&file.path), &file.content, &program)?;
+        write_atomically(&layout.on_disk(&file.path), &file.content, &program)?;
     }
     for path in old.files.difference(&new.files) {
         remove(&layout.on_disk(path))?;
@@ -63,7 +63,7 @@ pub(crate) fn run(
     new.write(&layout)?;
     let paths: Vec<String> = new.files.iter().map(|path| path.display().to_string()).collect();
     ctx.set_document(json!({"upgraded": is_upgrade, "files": paths}));
-    for line in report(&layout, is_upgrade) {
+    for line in summary_lines(&layout, is_upgrade) {
         ctx.say(&line)?;
     }
     Ok(())
@@ -71,13 +71,13 @@ pub(crate) fn run(
 
 /// Refuses to replace files that `gantry install` did not create. The running executable is exempt
 /// if it is already at its destination.
-fn check_free(
+fn check_no_conflicts(
     layout: &Layout,
     files: &[File],
     old: &Record,
     program: &Path,
 ) -> Result<(), CommandError> {
-    let program = program.canonicalize().map_err(failed("find", program))?;
+    let program = program.canonicalize().map_err(file_error("find", program))?;
     let new = files.iter().filter(|file| !old.files.contains(&file.path));
     let mut conflicts = new.filter_map(|file| {
         let path = layout.on_disk(&file.path);
@@ -111,7 +111,7 @@ fn missing_directories(layout: &Layout) -> Result<BTreeSet<PathBuf>, CommandErro
 }
 
 /// Returns the closing message: what was installed, and the next steps.
-fn report(layout: &Layout, is_upgrade: bool) -> Vec<String> {
+fn summary_lines(layout: &Layout, is_upgrade: bool) -> Vec<String> {
     let version = env!("CARGO_PKG_VERSION");
     let prefix = layout.on_disk(layout.prefix());
     let done = format!("Gantry {version} is installed in {}.", prefix.display());
@@ -125,7 +125,7 @@ fn report(layout: &Layout, is_upgrade: bool) -> Vec<String> {
             "  systemctl daemon-reload && systemctl restart gantry".to_owned(),
         ];
     }
-    let unit = if layout.has_known_units() {
+    let unit = if layout.is_in_unit_search_path() {
         "gantry".to_owned()
     } else {
         layout.unit().display().to_string()

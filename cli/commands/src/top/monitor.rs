@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// Interval between polls. Polling is cheap, because the master answers from memory if nothing has
 /// happened. A longer interval makes the display feel slow.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A kind of event, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     time: Option<Millis>,
 }
 
-fn kind_of(event: &Event) -> Kind {
+fn event_kind(event: &Event) -> Kind {
     match event.what {
         Happening::Job { .. } => Kind::Job,
         Happening::Change { .. } => Kind::Change,
@@ -58,13 +58,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let started = Instant::now();
     let zone = (ctx.io.time_zone)();
     while args.time.is_none_or(|time| started.elapsed() < Duration::from(time)) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let batch = client.events(Some(cursor)).await?;
         if batch.is_cut {
             ctx.warn("Note: too much has happened at once; older events are left out.")?;
         }
         let is_selected =
-            |event: &&Event| args.kinds.is_empty() || args.kinds.contains(&kind_of(event));
+            |event: &&Event| args.kinds.is_empty() || args.kinds.contains(&event_kind(event));
         for event in batch.events.iter().filter(is_selected) {
             let lines =
                 if as_json { vec![json!(event).to_string()] } else { event_lines(event, &zone) };

@@ -102,19 +102,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let verb = if failing.len() == 1 { "fails" } else { "fail" };
     ctx.say(&format!("If {} {verb} now:", listed(failing.iter().map(NodeName::as_str))))?;
-    for line in &report(&forecast) {
+    for line in &format_report(&forecast) {
         ctx.say(line)?;
     }
     Ok(())
 }
 
-fn seconds(time: Millis) -> String {
+fn format_seconds(time: Millis) -> String {
     format!("{} s", time.0.div_ceil(1000))
 }
 
-fn row(instance: &Stopped) -> Vec<String> {
+fn stopped_row(instance: &Stopped) -> Vec<String> {
     let time = match (&instance.new_node, instance.after) {
-        (Some(_), Some(after)) => seconds(after),
+        (Some(_), Some(after)) => format_seconds(after),
         (Some(_), None) => "until you fail it over".to_owned(),
         (None, _) => "until its node is back".to_owned(),
     };
@@ -122,12 +122,15 @@ fn row(instance: &Stopped) -> Vec<String> {
     vec![instance.name.to_string(), instance.node.to_string(), time, new_node.to_owned()]
 }
 
-fn report(forecast: &Forecast) -> Vec<String> {
+fn format_report(forecast: &Forecast) -> Vec<String> {
     let Forecast { master, election, stopped, unprotected } = forecast;
     let mut lines = vec![match (master, election) {
         (Some(master), None) => format!("{master} remains the master."),
         (Some(master), Some(time)) => {
-            format!("Another node, such as {master}, is the master after {}.", seconds(*time))
+            format!(
+                "Another node, such as {master}, is the master after {}.",
+                format_seconds(*time)
+            )
         }
         (None, _) => {
             "The cluster has no master, because half or more of the voting nodes are gone. \
@@ -148,7 +151,12 @@ fn report(forecast: &Forecast) -> Vec<String> {
     lines.push(format!("{n_stopped} instance(s) stop, and {n_automatic} restart automatically."));
     lines.push(String::new());
     let columns = ["Instance", "Node", "Down", "Then on"].map(Column::left);
-    lines.extend(format_table(&columns, &Vec::from_iter(stopped.iter().map(row)), true, None));
+    lines.extend(format_table(
+        &columns,
+        &Vec::from_iter(stopped.iter().map(stopped_row)),
+        true,
+        None,
+    ));
     let mut by_obstacle: BTreeMap<&Obstacle, Vec<&str>> = BTreeMap::new();
     for instance in stopped {
         if let Some(obstacle) = &instance.obstacle {

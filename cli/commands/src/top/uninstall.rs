@@ -11,7 +11,7 @@ use crate::installation::layout::{Layout, LayoutArgs};
 use crate::installation::record::Record;
 
 /// The symlink that makes systemd start the daemon at boot.
-const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants/gantry.service";
+const ENABLED_SYMLINK: &str = "/etc/systemd/system/multi-user.target.wants/gantry.service";
 
 /// Remove the files that `gantry install` created
 ///
@@ -31,7 +31,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
         ctx.set_document(json!({"files": []}));
         return ctx.say(&format!("Nothing was installed in {prefix} by `gantry install`."));
     };
-    let enabled = std::fs::read_link(layout.on_disk(Path::new(ENABLED)));
+    let enabled = std::fs::read_link(layout.on_disk(Path::new(ENABLED_SYMLINK)));
     if enabled.is_ok_and(|unit| unit == layout.unit()) {
         return Err(CommandError::argument("the service gantry is enabled")
             .hint("stop the daemon with `systemctl disable --now gantry`; guests keep running"));

@@ -4,7 +4,7 @@ use gantry_framework::machine::MachineErrorKind;
 use gantry_model::config::MasterIpChoice;
 use gantry_model::opcodes::{OpCode, OpRequest};
 
-use crate::harness::{Session, compare};
+use crate::harness::{Session, check_snapshot};
 
 // covers: C14 C15 C16 C19 C218
 #[tokio::test(start_paused = true)]
@@ -79,17 +79,17 @@ async fn init() {
                 -B memory=2G,vcpus=2 c1";
     let output = session.run(line).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    compare("cluster-init-args", &unusual(&session.machine.last()).await);
+    check_snapshot("cluster-init-args", &non_default_values(&session.machine.last_call()).await);
 }
 
 /// Returns the values in the debug-printed `InitArgs` that differ from the defaults, one per line.
-async fn unusual(printed_args: &str) -> String {
+async fn non_default_values(printed_args: &str) -> String {
     let session = Session::new();
     let output = session.run("gnt-cluster init cluster.example").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    let mut defaults = values(&session.machine.last());
+    let mut defaults = flatten_debug_output(&session.machine.last_call());
     let mut text = String::new();
-    for value in values(printed_args) {
+    for value in flatten_debug_output(printed_args) {
         match defaults.iter().position(|other| *other == value) {
             Some(index) => drop(defaults.remove(index)),
             None => text += &format!("{value}\n"),
@@ -99,7 +99,7 @@ async fn unusual(printed_args: &str) -> String {
 }
 
 /// Flattens pretty-printed `Debug` output into `outer.inner.field: value` entries.
-fn values(printed: &str) -> Vec<String> {
+fn flatten_debug_output(printed: &str) -> Vec<String> {
     let mut names: Vec<&str> = Vec::new();
     let mut values = Vec::new();
     for line in printed.lines() {
@@ -138,15 +138,15 @@ spindle-use=1/max:cpu-count=32,disk-count=16,disk-size=4T,memory-size=64G,nic-co
 spindle-use=8 --ipolicy-std-specs cpu-count=2,memory-size=512 c1";
     let output = session.run(line).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    let values = unusual(&session.machine.last()).await;
-    compare("cluster-init-settings", &format!("{}{values}", output.stderr));
+    let values = non_default_values(&session.machine.last_call()).await;
+    check_snapshot("cluster-init-settings", &format!("{}{values}", output.stderr));
     // The instance policy can also be set with one --specs-* option per limit.
     let line = "gnt-cluster init --node-name n1 --specs-cpu-count min=1,max=4,std=2 \
                 --specs-mem-size min=256,max=8G,std=512 --specs-disk-size max=2T \
                 --specs-disk-count min=0 --specs-nic-count min=0,std=0 c1";
     let output = session.run(line).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    compare("cluster-init-specs", &unusual(&session.machine.last()).await);
+    check_snapshot("cluster-init-specs", &non_default_values(&session.machine.last_call()).await);
 }
 
 // covers: C200

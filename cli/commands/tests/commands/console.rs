@@ -5,37 +5,41 @@ use crate::harness::Session;
 // covers: C62
 #[tokio::test(start_paused = true)]
 async fn terminal_input_goes_to_the_guest_until_the_escape_key() {
-    let session = Session::typing("ls\r\u{1d}never sent");
-    session.cluster.console_says(0, "login: ", false);
+    let session = Session::with_terminal_input("ls\r\u{1d}never sent");
+    session.cluster.push_console_output(0, "login: ", false);
     let output = session.run("gnt-instance console web1").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(output.stdout, "login: ");
-    assert_eq!(session.cluster.typed(), "ls\r");
+    assert_eq!(session.cluster.console_input(), "ls\r");
     assert!(
         output.stderr.contains("Ctrl-]") && output.stderr.contains("Disconnected"),
         "{}",
         output.stderr
     );
-    assert_eq!(*session.raw.lock().expect("not poisoned"), (1, 1), "raw mode entered and left");
+    assert_eq!(
+        *session.raw_mode_counts.lock().expect("not poisoned"),
+        (1, 1),
+        "raw mode entered and left"
+    );
 }
 
 // covers: C62
 #[tokio::test(start_paused = true)]
 async fn without_a_terminal_output_continues_after_end_of_input() {
     let session = Session { stdin: b"poweroff\n".to_vec(), ..Session::new() };
-    session.cluster.console_says(0, "# ", false);
-    session.cluster.console_says(2, "bye\r\n", true);
+    session.cluster.push_console_output(0, "# ", false);
+    session.cluster.push_console_output(2, "bye\r\n", true);
     let output = session.run("gnt-instance console web1").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
     assert_eq!(output.stdout, "# bye\r\n");
-    assert_eq!(*session.raw.lock().expect("not poisoned"), (0, 0));
+    assert_eq!(*session.raw_mode_counts.lock().expect("not poisoned"), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn lost_output_is_reported() {
     let session = Session::new();
-    session.cluster.console_says(0, "begin", false);
-    session.cluster.console_says(4101, "end", true);
+    session.cluster.push_console_output(0, "begin", false);
+    session.cluster.push_console_output(4101, "end", true);
     let output = session.run("gnt-instance console web1").await;
     assert_eq!(output.stdout, "beginend");
     assert!(output.stderr.contains("4096 bytes"), "{}", output.stderr);

@@ -4,12 +4,12 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use clap::error::ErrorKind;
-use gantry_commands::{Program, command_of};
+use gantry_commands::{Program, build_command};
 
-use crate::harness::words;
+use crate::harness::split_words;
 
 /// Extracts the command lines from the indented code blocks of a page and joins continuation lines.
-fn commands(page: &str) -> Vec<String> {
+fn extract_commands(page: &str) -> Vec<String> {
     let joined = page.replace("\\\n", " ");
     let code = joined.lines().filter_map(|line| line.strip_prefix("    "));
     let code = code.map(|line| {
@@ -28,11 +28,11 @@ fn every_command_in_the_documentation_parses() {
     let mut failures = Vec::new();
     for path in pages {
         let page = std::fs::read_to_string(&path).expect("text");
-        for line in commands(&page) {
+        for line in extract_commands(&page) {
             n_commands += 1;
-            let words = words(&line);
+            let words = split_words(&line);
             let program = Program::of_path(OsStr::new(&words[0]));
-            match command_of(program).try_get_matches_from(&words) {
+            match build_command(program).try_get_matches_from(&words) {
                 Err(error) if error.kind() != ErrorKind::DisplayHelp => {
                     failures.push(format!("{}: {line}: {error}", path.display()));
                 }

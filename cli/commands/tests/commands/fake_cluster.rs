@@ -32,11 +32,11 @@ use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
 use serde_json::{Value, json};
 
 use crate::fake_inside::{
-    actors, at_the_desk, cancel, certificates, flight, links, piece_of_state,
+    actors, answer_local_request, cancel, certificates, flight_records, links, state_chunk,
 };
-use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without};
+use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without_fields};
 use crate::harness::NOW;
-use crate::power::machines;
+use crate::power::oob_result;
 
 /// A handle to the fake cluster. Clones share its state.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub(crate) struct FakeCluster(Arc<Mutex<State>>);
 
 /// An injected failure that affects every message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum InjectedFailure {
     /// The daemon runs another version and does not understand the message.
     OtherVersion,
     /// The cluster has no master.
@@ -55,7 +55,7 @@ pub(crate) enum Trouble {
     Lost,
 }
 
-impl Trouble {
+impl InjectedFailure {
     fn answer(self, envelope: &Envelope) -> Result<Bytes, AskError> {
         let message = envelope.message.to_string();
         match self {
@@ -80,7 +80,7 @@ impl Trouble {
 
 #[derive(Default)]
 struct State {
-    trouble: Option<Trouble>,
+    failure: Option<InjectedFailure>,
     /// The opcode that selected each job's script, by job ID.
     submitted: BTreeMap<u64, OpRequest>,
     /// All opcodes of all jobs.
@@ -89,26 +89,26 @@ struct State {
     changes: BTreeMap<u64, VecDeque<JobChange>>,
     /// Pending console output. If the last chunk does not close the console, further reads block.
     console: VecDeque<ConsoleChunk>,
-    typed: Vec<u8>,
+    console_input: Vec<u8>,
     queue_is_full: bool,
     /// Whether the local node can reach a master.
     has_master: bool,
     /// The last request for a join token.
-    token: Option<TokenIssue>,
+    token_request: Option<TokenIssue>,
     /// Whether a command tried to connect.
-    is_wanted: bool,
+    was_contacted: bool,
     jobs_succeed: bool,
     /// `Some` if the cluster is the unbalanced one in [`crate::fake_uneven`]. Counts the
     /// `QueryCluster` requests.
-    uneven: Option<usize>,
+    unbalanced_queries: Option<usize>,
     unknown_fields: &'static [&'static str],
 }
 
-fn name(text: &str) -> InstanceName {
+fn instance_name(text: &str) -> InstanceName {
     InstanceName::new(text).expect("valid")
 }
 
-fn search(request: &SearchTags) -> Result<Bytes, AskError> {
+fn search_tags(request: &SearchTags) -> Result<Bytes, AskError> {
     let tags = [("/cluster", "env:test"), ("/instances/web1", "owner:user2")];
     let matching = tags.into_iter().filter(|(_, tag)| request.pattern.is_in(tag));
     let matching = matching.map(|(path, tag)| FoundTag { path: path.into(), tag: tag.into() });
@@ -120,7 +120,7 @@ pub(crate) fn reply<M: Message>(reply: &M::Reply) -> Result<Bytes, AskError> {
     Ok(encode(reply).expect("encodes").into())
 }
 
-fn change(status: JobStatus, log: &[(LogKind, &str)], first_serial: u64) -> JobChange {
+fn job_change(status: JobStatus, log: &[(LogKind, &str)], first_serial: u64) -> JobChange {
     let lines = (first_serial..).zip(log).map(|(serial, (kind, text))| LogLine {
         serial,
         at: Timestamp(NOW.0 + serial * 1_000_000),
@@ -132,26 +132,29 @@ fn change(status: JobStatus, log: &[(LogKind, &str)], first_serial: u64) -> JobC
 }
 
 /// A job that failed its prerequisite check.
-fn refused(fault: Fault) -> JobChange {
-    failed(Fault { prerequisite: true, ..fault })
+fn prerequisite_failure(fault: Fault) -> JobChange {
+    failed_job(Fault { prerequisite: true, ..fault })
 }
 
-fn failed(fault: Fault) -> JobChange {
-    JobChange { fault: Some(fault), ..change(JobStatus::Error, &[], 1) }
+fn failed_job(fault: Fault) -> JobChange {
+    JobChange { fault: Some(fault), ..job_change(JobStatus::Error, &[], 1) }
 }
 
 fn success() -> JobChange {
-    JobChange { results: vec![json!(null)], ..change(JobStatus::Success, &[], 1) }
+    JobChange { results: vec![json!(null)], ..job_change(JobStatus::Success, &[], 1) }
 }
 
-fn answers(result: Value) -> JobChange {
+fn success_with(result: Value) -> JobChange {
     JobChange { results: vec![result], ..success() }
 }
 
 /// The scripted updates of a job that runs `op`.
 fn script(op: &OpRequest) -> VecDeque<JobChange> {
     let unknown = |kind: &str, name: &str| {
-        refused(Fault::new(FaultCode::UnknownEntity, format!("{kind} '{name}' not known")))
+        prerequisite_failure(Fault::new(
+            FaultCode::UnknownEntity,
+            format!("{kind} '{name}' not known"),
+        ))
     };
     let changes = match &op.op {
         OpCode::InstanceCreate(InstanceCreate { pnode: Some(node), .. })
@@ -160,8 +163,8 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             vec![unknown("Node", node.as_str())]
         }
         OpCode::InstanceCreate(_) => vec![
-            change(JobStatus::Running, &[(LogKind::Message, "* disk 0, size 64M")], 1),
-            change(
+            job_change(JobStatus::Running, &[(LogKind::Message, "* disk 0, size 64M")], 1),
+            job_change(
                 JobStatus::Running,
                 &[
                     (LogKind::Message, "* creating instance disks..."),
@@ -172,30 +175,37 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             ),
             success(),
         ],
-        OpCode::InstanceStartup(op) if op.instance_name == name("db1") => {
-            vec![refused(Fault::new(FaultCode::WrongState, "node node2.example is offline"))]
+        OpCode::InstanceStartup(op) if op.instance_name == instance_name("db1") => {
+            vec![prerequisite_failure(Fault::new(
+                FaultCode::WrongState,
+                "node node2.example is offline",
+            ))]
         }
-        OpCode::InstanceShutdown(op) if op.instance_name == name("db1") => {
-            vec![change(JobStatus::Canceled, &[], 1)]
+        OpCode::InstanceShutdown(op) if op.instance_name == instance_name("db1") => {
+            vec![job_change(JobStatus::Canceled, &[], 1)]
         }
         OpCode::TestDelay(op) if op.interruptible => vec![
-            change(JobStatus::Running, &[(LogKind::DelayTest, "/tmp/gantry-delay-1/sock")], 1),
-            change(JobStatus::Running, &[(LogKind::Info, "Interrupted, time spent waiting: 1")], 2),
+            job_change(JobStatus::Running, &[(LogKind::DelayTest, "/tmp/gantry-delay-1/sock")], 1),
+            job_change(
+                JobStatus::Running,
+                &[(LogKind::Info, "Interrupted, time spent waiting: 1")],
+                2,
+            ),
             success(),
         ],
         OpCode::InstanceReboot(_) => {
             let fault = Fault::new(FaultCode::EnvironmentError, "no such file: /usr/bin/qemu")
                 .within("start instance web1");
-            vec![failed(fault)]
+            vec![failed_job(fault)]
         }
         OpCode::TestDelay(_) if op.common.priority == 10 => {
             let waiting = JobChange {
                 waits_for: Some(WaitReason::Locks {
                     blocker: Some("lock node/x, held by job 3".to_owned()),
                 }),
-                ..change(JobStatus::Waiting, &[], 1)
+                ..job_change(JobStatus::Waiting, &[], 1)
             };
-            let queued = change(JobStatus::Queued, &[], 1);
+            let queued = job_change(JobStatus::Queued, &[], 1);
             [vec![queued; 3], vec![waiting; 3], vec![success()]].concat()
         }
         OpCode::TestDelay(op) if op.duration.0.0 == 9_000_000 => {
@@ -203,14 +213,17 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             return VecDeque::new();
         }
         OpCode::NodeRemove(_) => {
-            vec![refused(Fault::new(FaultCode::WrongState, "instance db1 lives on it"))]
+            vec![prerequisite_failure(Fault::new(
+                FaultCode::WrongState,
+                "instance db1 lives on it",
+            ))]
         }
         OpCode::NodeSetParams(_) => {
-            vec![answers(json!([["drained", "True"], ["vm_capable", "False"]]))]
+            vec![success_with(json!([["drained", "True"], ["vm_capable", "False"]]))]
         }
-        OpCode::OobCommand(op) => vec![answers(machines(op))],
+        OpCode::OobCommand(op) => vec![success_with(oob_result(op))],
         OpCode::OsDiagnose(op) if op.output_fields == ["name", "variants"] => {
-            vec![answers(serde_json::json!([["debian", ["12", "13"]]]))]
+            vec![success_with(serde_json::json!([["debian", ["12", "13"]]]))]
         }
         _ => vec![success()],
     };
@@ -225,8 +238,8 @@ impl FakeCluster {
     pub(crate) fn client(&self) -> Client {
         let cluster = self.clone();
         let transport = InProcess::new("fake", move |envelope| {
-            let answer = cluster.uneven_answer(&envelope).or_else(|| cluster.answer(&envelope));
-            let delay = cluster.pause_before(&envelope);
+            let answer = cluster.unbalanced_answer(&envelope).or_else(|| cluster.answer(&envelope));
+            let delay = cluster.reply_delay(&envelope);
             async move {
                 tokio::time::sleep(delay).await;
                 match answer {
@@ -249,36 +262,36 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").opcodes.clone()
     }
 
-    pub(crate) fn token(&self) -> Option<TokenIssue> {
-        self.0.lock().expect("not poisoned").token.clone()
+    pub(crate) fn token_request(&self) -> Option<TokenIssue> {
+        self.0.lock().expect("not poisoned").token_request.clone()
     }
 
     /// Makes all further messages fail with `failure`.
-    pub(crate) fn trouble(&self, failure: Trouble) {
-        self.0.lock().expect("not poisoned").trouble = Some(failure);
+    pub(crate) fn inject_failure(&self, failure: InjectedFailure) {
+        self.0.lock().expect("not poisoned").failure = Some(failure);
     }
 
     /// Whether a command tried to connect.
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.0.lock().expect("not poisoned").is_wanted
+    pub(crate) fn was_contacted(&self) -> bool {
+        self.0.lock().expect("not poisoned").was_contacted
     }
 
-    pub(crate) fn is_wanted_now(&self) {
-        self.0.lock().expect("not poisoned").is_wanted = true;
+    pub(crate) fn mark_contacted(&self) {
+        self.0.lock().expect("not poisoned").was_contacted = true;
     }
 
     /// Makes all further jobs succeed, even if their script fails them.
-    pub(crate) fn jobs_succeed(&self) {
+    pub(crate) fn make_jobs_succeed(&self) {
         self.0.lock().expect("not poisoned").jobs_succeed = true;
     }
 
     /// Switches to the unbalanced cluster in [`crate::fake_uneven`].
-    pub(crate) fn is_uneven(&self) {
-        self.0.lock().expect("not poisoned").uneven = Some(0);
+    pub(crate) fn make_unbalanced(&self) {
+        self.0.lock().expect("not poisoned").unbalanced_queries = Some(0);
     }
 
     /// Hides these node and instance fields, like an older master that does not know them.
-    pub(crate) fn lacks_fields(&self, fields: &'static [&'static str]) {
+    pub(crate) fn hide_fields(&self, fields: &'static [&'static str]) {
         self.0.lock().expect("not poisoned").unknown_fields = fields;
     }
 
@@ -287,24 +300,25 @@ impl FakeCluster {
     }
 
     /// Makes the master reachable from the local node.
-    pub(crate) fn has_master(&self) {
+    pub(crate) fn make_master_reachable(&self) {
         self.0.lock().expect("not poisoned").has_master = true;
     }
 
     /// Queues output on the console of web1. `closed` closes the console after this chunk.
-    pub(crate) fn console_says(&self, offset: u64, text: &str, closed: bool) {
+    pub(crate) fn push_console_output(&self, offset: u64, text: &str, closed: bool) {
         let chunk = ConsoleChunk { offset, bytes: text.as_bytes().to_vec(), closed };
         self.0.lock().expect("not poisoned").console.push_back(chunk);
     }
 
     /// The input that the console has received.
-    pub(crate) fn typed(&self) -> String {
-        String::from_utf8(self.0.lock().expect("not poisoned").typed.clone()).expect("UTF-8")
+    pub(crate) fn console_input(&self) -> String {
+        String::from_utf8(self.0.lock().expect("not poisoned").console_input.clone())
+            .expect("UTF-8")
     }
 
     /// How long to delay the reply. Only `WaitJob` is delayed, and only once a `TestDelay` of 2.5
     /// seconds has been submitted, which stands in for a slow job.
-    fn pause_before(&self, envelope: &Envelope) -> Duration {
+    fn reply_delay(&self, envelope: &Envelope) -> Duration {
         let state = self.0.lock().expect("not poisoned");
         let is_slow = |request: &OpRequest| match &request.op {
             OpCode::TestDelay(op) => op.duration.0.0 == 2_500,
@@ -318,9 +332,9 @@ impl FakeCluster {
         }
     }
 
-    fn uneven_answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
+    fn unbalanced_answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
         let mut state = self.0.lock().expect("not poisoned");
-        crate::fake_uneven::answer(envelope, state.uneven.as_mut()?)
+        crate::fake_uneven::answer(envelope, state.unbalanced_queries.as_mut()?)
     }
 
     /// Returns `None` if the request is never answered.
@@ -328,12 +342,12 @@ impl FakeCluster {
         let mut state = self.0.lock().expect("not poisoned");
         let body = &envelope.body;
         let path = envelope.to.as_str();
-        if let Some(failure) = state.trouble {
+        if let Some(failure) = state.failure {
             return Some(failure.answer(envelope));
         }
         if envelope.to == local_path() {
-            let State { has_master, console, typed, .. } = &mut *state;
-            return at_the_desk(envelope, *has_master, console, typed);
+            let State { has_master, console, console_input, .. } = &mut *state;
+            return answer_local_request(envelope, *has_master, console, console_input);
         }
         Some(match envelope.message.as_str() {
             SubmitJobs::WIRE_NAME => state.submit(&decode(body).expect("decodes")),
@@ -359,7 +373,7 @@ impl FakeCluster {
                 let from = None;
                 let request =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
-                reply::<QueryFields>(&table_of(&request, state.unknown_fields).map(|table| {
+                reply::<QueryFields>(&query_table(&request, state.unknown_fields).map(|table| {
                     Fields { fields: table.fields, unknown_fields: table.unknown_fields }
                 }))
             }
@@ -374,20 +388,20 @@ impl FakeCluster {
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),
-            SearchTags::WIRE_NAME => search(&decode(body).expect("decodes")),
+            SearchTags::WIRE_NAME => search_tags(&decode(body).expect("decodes")),
             QueryActors::WIRE_NAME => reply::<QueryActors>(&Ok(actors(path))),
-            QueryFlight::WIRE_NAME => flight(&decode(body).expect("decodes")),
+            QueryFlight::WIRE_NAME => flight_records(&decode(body).expect("decodes")),
             QueryLinks::WIRE_NAME => reply::<QueryLinks>(&Ok(links())),
-            ExportState::WIRE_NAME => piece_of_state(&decode(body).expect("decodes")),
+            ExportState::WIRE_NAME => state_chunk(&decode(body).expect("decodes")),
             TokenIssue::WIRE_NAME => {
                 let request: TokenIssue = decode(body).expect("decodes");
-                reply::<TokenIssue>(&issue(&mut state, &request))
+                reply::<TokenIssue>(&issue_token(&mut state, &request))
             }
             ReadConsole::WIRE_NAME if path == format!("/instance/{WEB1}") => {
                 return state.console.pop_front().map(|chunk| reply::<ReadConsole>(&Ok(chunk)));
             }
             WriteConsole::WIRE_NAME => {
-                state.typed.extend(decode::<WriteConsole>(body).expect("decodes").bytes);
+                state.console_input.extend(decode::<WriteConsole>(body).expect("decodes").bytes);
                 reply::<WriteConsole>(&Ok(()))
             }
             ReadConsole::WIRE_NAME => {
@@ -489,7 +503,7 @@ impl State {
 
     fn wait(&mut self, request: &WaitJob) -> Option<Result<Bytes, AskError>> {
         if request.job == JobId(7) {
-            let done = change(JobStatus::Success, &[(LogKind::Message, "done long ago")], 1);
+            let done = job_change(JobStatus::Success, &[(LogKind::Message, "done long ago")], 1);
             return Some(reply::<WaitJob>(&Ok(done)));
         }
         let Some(changes) = self.changes.get_mut(&request.job.0) else {
@@ -501,21 +515,21 @@ impl State {
 
     fn jobs(&self, request: &QueryJobs) -> Result<Bytes, AskError> {
         let query_job = |job: &JobId| match self.submitted.get(&job.0) {
-            Some(input) => Ok(record(*job, input)),
+            Some(input) => Ok(job_record(*job, input)),
             None => Err(Fault::new(FaultCode::UnknownEntity, format!("job {job} does not exist"))),
         };
         reply::<QueryJobs>(&request.jobs.iter().map(query_job).collect())
     }
 
     fn table(&self, request: &QueryTable) -> Result<Bytes, AskError> {
-        reply::<QueryTable>(&table_of(request, self.unknown_fields))
+        reply::<QueryTable>(&query_table(request, self.unknown_fields))
     }
 }
 
-fn table_of(request: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
+fn query_table(request: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
     match request.resource {
-        Resource::Instance => select(&without(instances(), unknown), request, "instance"),
-        Resource::Node => select(&without(nodes(), unknown), request, "node"),
+        Resource::Instance => select(&without_fields(instances(), unknown), request, "instance"),
+        Resource::Node => select(&without_fields(nodes(), unknown), request, "node"),
         Resource::Job => {
             let value =
                 |values: Vec<Value>| values.into_iter().map(Cell::Value).collect::<Vec<Cell>>();
@@ -563,25 +577,25 @@ fn table_of(request: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
             ];
             select(&fields, request, "job")
         }
-        _ => crate::fake_model::of_engine(request),
+        _ => crate::fake_model::query_engine_table(request),
     }
 }
 
 /// Issues a join token. Adding node1 fails because it is already a member, and re-adding node7
 /// fails because it is unknown.
-fn issue(state: &mut State, request: &TokenIssue) -> Result<TokenIssued, Fault> {
+fn issue_token(state: &mut State, request: &TokenIssue) -> Result<TokenIssued, Fault> {
     match (request.node_name.as_str(), &request.readd) {
         ("node7.example", Some(_)) => return Err(Fault::new(FaultCode::UnknownEntity, "no node")),
         ("node1.example", None) => return Err(Fault::new(FaultCode::AlreadyExists, "a node")),
         _ => {}
     }
-    state.token = Some(request.clone());
+    state.token_request = Some(request.clone());
     let expires = Timestamp(NOW.0 + request.valid.0 * 1000);
     let token = "gantry-join-1.0123456789abcdef".to_owned();
     Ok(TokenIssued { token, expires, address: None, replaces: false })
 }
 
-fn record(id: JobId, input: &OpRequest) -> JobRecord {
+fn job_record(id: JobId, input: &OpRequest) -> JobRecord {
     let at = |micros: u64| Some(Timestamp(NOW.0 + micros));
     JobRecord {
         id,
@@ -590,7 +604,7 @@ fn record(id: JobId, input: &OpRequest) -> JobRecord {
             status: JobStatus::Success,
             result: Some(json!({"nodes": ["node1.example"]})),
             fault: None,
-            log: change(JobStatus::Success, &[(LogKind::Info, "waited")], 1).log,
+            log: job_change(JobStatus::Success, &[(LogKind::Info, "waited")], 1).log,
             start: at(1_959_545),
             exec: at(2_000_000),
             end: at(3_625_796),

@@ -33,7 +33,7 @@ pub(crate) fn certificates() -> Result<Bytes, AskError> {
 }
 
 /// Two flight recorder entries of `/cluster`, the only actor.
-pub(crate) fn flight(request: &QueryFlight) -> Result<Bytes, AskError> {
+pub(crate) fn flight_records(request: &QueryFlight) -> Result<Bytes, AskError> {
     if let Some(path) = request.path.as_ref().filter(|path| *path != "/cluster") {
         let text = format!("no actor exists at {path} on this node");
         return reply::<QueryFlight>(&Err(Fault::new(FaultCode::UnknownEntity, text)));
@@ -105,7 +105,7 @@ fn local_guests(has_master: bool) -> LocalGuests {
 }
 
 /// The reply to a local start or stop. A stop without `force` times out and kills the guest.
-fn acted(body: &[u8]) -> Result<Vec<String>, Fault> {
+fn start_or_stop_locally(body: &[u8]) -> Result<Vec<String>, Fault> {
     if let Ok(StopLocally { force: false, .. }) = decode(body) {
         return Ok(vec!["it did not shut down in time and was killed".to_owned()]);
     }
@@ -113,7 +113,7 @@ fn acted(body: &[u8]) -> Result<Vec<String>, Fault> {
 }
 
 /// Answers requests to the local node. Returns `None` if the request is never answered.
-pub(crate) fn at_the_desk(
+pub(crate) fn answer_local_request(
     envelope: &Envelope,
     has_master: bool,
     console: &mut VecDeque<ConsoleChunk>,
@@ -128,13 +128,15 @@ pub(crate) fn at_the_desk(
             typed.extend(request.write.bytes);
             reply::<WriteLocalConsole>(&Ok(()))
         }
-        StopLocally::WIRE_NAME | StartLocally::WIRE_NAME => reply::<StopLocally>(&acted(body)),
+        StopLocally::WIRE_NAME | StartLocally::WIRE_NAME => {
+            reply::<StopLocally>(&start_or_stop_locally(body))
+        }
         other => panic!("{other} is not a node-local request"),
     })
 }
 
 /// Serves the exported state in two chunks.
-pub(crate) fn piece_of_state(request: &ExportState) -> Result<Bytes, AskError> {
+pub(crate) fn state_chunk(request: &ExportState) -> Result<Bytes, AskError> {
     let document = b"gantry state 1: cluster cluster.example, entry 4711\n...";
     let begin = usize::try_from(request.offset).expect("a small number");
     let end = if begin == 0 { 20 } else { document.len() };

@@ -27,18 +27,18 @@ use uuid::Uuid;
 /// Records every call. If `fail` is set, the next recorded call fails with that kind of error.
 #[derive(Default)]
 pub(crate) struct FakeMachine {
-    pub(crate) asked: Mutex<Vec<String>>,
+    pub(crate) calls: Mutex<Vec<String>>,
     pub(crate) logged: Mutex<String>,
     pub(crate) fail: Mutex<Option<MachineErrorKind>>,
 }
 
 impl FakeMachine {
-    fn note<T: Send + 'static>(
+    fn record_call<T: Send + 'static>(
         &self,
         call: String,
         value: T,
     ) -> BoxFuture<'static, Result<T, MachineError>> {
-        self.asked.lock().expect("not poisoned").push(call);
+        self.calls.lock().expect("not poisoned").push(call);
         let result = match self.fail.lock().expect("not poisoned").take() {
             None => Ok(value),
             Some(kind) => Err(MachineError {
@@ -51,12 +51,12 @@ impl FakeMachine {
         std::future::ready(result).boxed()
     }
 
-    pub(crate) fn last(&self) -> String {
-        self.asked.lock().expect("not poisoned").last().cloned().unwrap_or_default()
+    pub(crate) fn last_call(&self) -> String {
+        self.calls.lock().expect("not poisoned").last().cloned().unwrap_or_default()
     }
 }
 
-fn cluster() -> ClusterUuid {
+fn cluster_uuid() -> ClusterUuid {
     ClusterUuid(Uuid::from_u128(0xc1))
 }
 
@@ -73,7 +73,7 @@ impl Tools for FakeMachine {
         let stopped = Vec::new();
         let unprotected = Vec::new();
         let forecast = Forecast { master: None, election: None, stopped, unprotected };
-        self.note(format!("{:?}", scenario.failing), forecast)
+        self.record_call(format!("{:?}", scenario.failing), forecast)
     }
 
     fn run_watcher_hooks(&self, _state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
@@ -85,11 +85,11 @@ impl Tools for FakeMachine {
         words: Vec<String>,
         _time: std::time::Duration,
     ) -> BoxFuture<'_, Result<String, MachineError>> {
-        self.note(words.join(" "), String::new())
+        self.record_call(words.join(" "), String::new())
     }
 
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
-        self.note(name.to_owned(), true)
+        self.record_call(name.to_owned(), true)
     }
 
     fn create_user(
@@ -97,11 +97,11 @@ impl Tools for FakeMachine {
         name: &'static str,
         group: &'static str,
     ) -> BoxFuture<'_, Result<bool, MachineError>> {
-        self.note(format!("{name} in {group}"), true)
+        self.record_call(format!("{name} in {group}"), true)
     }
 
     fn run_gateway(&self, _: Client, args: GatewayArgs) -> BoxFuture<'_, Result<(), MachineError>> {
-        self.note(format!("{args:#?}"), ())
+        self.record_call(format!("{args:#?}"), ())
     }
 
     fn change_gateway_user(
@@ -111,7 +111,7 @@ impl Tools for FakeMachine {
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError> {
         let user = user.map(|user| (user.password, user.rights));
-        let result = self.note(format!("{directory:?} {name} {user:?}"), name == "ann");
+        let result = self.record_call(format!("{directory:?} {name} {user:?}"), name == "ann");
         result.now_or_never().expect("the future is ready")
     }
 
@@ -148,14 +148,14 @@ impl Tools for FakeMachine {
             (10, _) => Ok(json!({ "asked": confd.address })),
             _ => Ok(json!(["192.0.2.1"])),
         };
-        self.note(
+        self.record_call(
             format!("{} {:?} {:?} {kind} {query}", confd.address, confd.key, confd.key_file),
             answer,
         )
     }
 
     fn collect(&self, _: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
-        self.note(name.clone(), json!({ "name": name }))
+        self.record_call(name.clone(), json!({ "name": name }))
     }
 
     fn virtual_cluster<'a>(
@@ -164,20 +164,20 @@ impl Tools for FakeMachine {
         n_nodes: usize,
         _print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
-        self.note(format!("{n_nodes} nodes in {directory:?}"), ())
+        self.record_call(format!("{n_nodes} nodes in {directory:?}"), ())
     }
 }
 
 impl Machine for FakeMachine {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>> {
-        self.note(format!("{args:#?}"), ())
+        self.record_call(format!("{args:#?}"), ())
     }
 
     fn extract(
         &self,
         args: ExtractArgs,
     ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>> {
-        self.note(format!("{args:#?}"), (BackupId(1), Vec::new()))
+        self.record_call(format!("{args:#?}"), (BackupId(1), Vec::new()))
     }
 
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {
@@ -185,23 +185,23 @@ impl Machine for FakeMachine {
         let address = "192.0.2.1:1811".to_owned();
         let master_ip = args.master_ip.and_then(MasterIpChoice::ip);
         let initialised = Initialised {
-            cluster: cluster(),
+            cluster: cluster_uuid(),
             node_name,
             address,
             master_ip,
             link: "br0".into(),
             has_link: true,
         };
-        self.note(format!("{args:#?}"), initialised)
+        self.record_call(format!("{args:#?}"), initialised)
     }
 
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
         let node_name = NodeName::new("node2.example").expect("valid");
         let address = "192.0.2.2:1811".to_owned();
-        self.note(
+        self.record_call(
             format!("{args:#?}"),
             Joined {
-                cluster: cluster(),
+                cluster: cluster_uuid(),
                 cluster_name: "cluster.example".parse().expect("a name"),
                 node_name,
                 address,
@@ -222,17 +222,17 @@ impl Machine for FakeMachine {
             n_unfinished: 1,
             has_cluster_key: !state_dir.ends_with("keyless"),
         };
-        self.note(format!("kept state of {}", state_dir.display()), summary)
+        self.record_call(format!("kept state of {}", state_dir.display()), summary)
     }
 
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>> {
         let document = b"gantry state 1: cluster cluster.example, entry 4711\n...".to_vec();
-        self.note(format!("read state of {}", state_dir.display()), document)
+        self.record_call(format!("read state of {}", state_dir.display()), document)
     }
 
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
         let old_log_dir = state_dir.join("log-before-recovery-1");
-        self.note(format!("recover {}", state_dir.display()), old_log_dir)
+        self.record_call(format!("recover {}", state_dir.display()), old_log_dir)
     }
 
     fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>> {
@@ -243,7 +243,7 @@ impl Machine for FakeMachine {
             address: "192.0.2.1:1811".to_owned(),
             others: vec![name("node2.example"), name("node3.example")],
         };
-        self.note(format!("{args:#?}"), imported)
+        self.record_call(format!("{args:#?}"), imported)
     }
 
     fn doctor<'a>(
@@ -264,7 +264,7 @@ impl Machine for FakeMachine {
             let start = "`systemctl start gantry`";
             report(finding("daemon", Verdict::Failed, "not running", Some(start)));
         }
-        self.note(format!("doctor {}", state_dir.display()), ())
+        self.record_call(format!("doctor {}", state_dir.display()), ())
     }
 
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
@@ -280,7 +280,7 @@ impl Machine for FakeMachine {
             disk("sdb", DiskUse::Empty),
             disk("sdc", DiskUse::Data("ext4".to_owned())),
         ];
-        self.note("disks".to_owned(), disks)
+        self.record_call("disks".to_owned(), disks)
     }
 
     fn create_volume_group(
@@ -288,7 +288,7 @@ impl Machine for FakeMachine {
         name: String,
         disks: Vec<String>,
     ) -> BoxFuture<'_, Result<(), MachineError>> {
-        self.note(format!("volume group {name} on {disks:?}"), ())
+        self.record_call(format!("volume group {name} on {disks:?}"), ())
     }
 
     fn installed_unit(&self) -> Option<String> {
@@ -310,6 +310,6 @@ impl Machine for FakeMachine {
         print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         print("3 nodes run");
-        self.note(format!("{args:#?}"), ())
+        self.record_call(format!("{args:#?}"), ())
     }
 }

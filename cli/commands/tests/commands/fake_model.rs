@@ -40,7 +40,7 @@ fn state() -> ClusterState {
     state
 }
 
-pub(crate) fn of_engine(request: &QueryTable) -> Result<Table, Fault> {
+pub(crate) fn query_engine_table(request: &QueryTable) -> Result<Table, Fault> {
     let QueryTable { resource, fields, names, filter, .. } = request;
     let query = Asked { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
     let observed = Picture::default();

@@ -28,7 +28,7 @@ fn values<const N: usize>(values: [Value; N]) -> Vec<Cell> {
 }
 
 /// A per-NIC column. Only the first of the three instances has a NIC.
-fn one(value: Value) -> Vec<Cell> {
+fn nic_column(value: Value) -> Vec<Cell> {
     values([json!([value]), json!([]), json!([])])
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn select(
     let filter_ref = filter.as_ref();
     let by_name = Asked { resource: *resource, fields: &[], names, filter: filter_ref, from: None };
     let by_name = by_name.rows_by_name();
-    let rows = rows(fields, by_name.as_deref().unwrap_or(names), kind_name)?;
+    let rows = find_rows(fields, by_name.as_deref().unwrap_or(names), kind_name)?;
     let all_names: Vec<String> = fields.iter().map(|field| field.0.to_owned()).collect();
     let selected = if selected.is_empty() { &all_names } else { selected };
     let field_by_name = |name: &str| fields.iter().find(|field| field.0 == name);
@@ -99,7 +99,7 @@ pub(crate) fn select(
 
 /// Looks up rows by name; no names means all rows. `Ok` is a row index. A job that does not exist
 /// yields `Err` with its ID instead of failing the query.
-fn rows(
+fn find_rows(
     fields: &[Field],
     names: &[String],
     kind_name: &str,
@@ -133,13 +133,13 @@ fn rows(
 }
 
 /// Removes the `unknown` fields from a table.
-pub(crate) fn without(mut fields: Vec<Field>, unknown: &[&str]) -> Vec<Field> {
+pub(crate) fn without_fields(mut fields: Vec<Field>, unknown: &[&str]) -> Vec<Field> {
     fields.retain(|field| !unknown.contains(&field.0));
     fields
 }
 
 pub(crate) fn instances() -> Vec<Field> {
-    let parts = [instance_state(), instance_parts(), instance_parameters(), instance_extras()];
+    let parts = [instance_state(), instance_devices(), instance_parameters(), instance_extras()];
     parts.into_iter().flatten().collect()
 }
 
@@ -196,7 +196,7 @@ fn instance_state() -> Vec<Field> {
     ]
 }
 
-fn instance_parts() -> Vec<Field> {
+fn instance_devices() -> Vec<Field> {
     vec![
         (
             "disk_template",
@@ -239,11 +239,11 @@ fn instance_parts() -> Vec<Field> {
                 json!([null, null]),
             ]),
         ),
-        ("nic.ips", "NIC_IPs", FieldKind::Other, one(json!("192.0.2.7"))),
-        ("nic.modes", "NIC_modes", FieldKind::Other, one(json!("bridged"))),
-        ("nic.links", "NIC_links", FieldKind::Other, one(json!("br0"))),
-        ("nic.vlans", "NIC_VLANs", FieldKind::Other, one(json!(""))),
-        ("nic.names", "NIC_Names", FieldKind::Other, one(json!(null))),
+        ("nic.ips", "NIC_IPs", FieldKind::Other, nic_column(json!("192.0.2.7"))),
+        ("nic.modes", "NIC_modes", FieldKind::Other, nic_column(json!("bridged"))),
+        ("nic.links", "NIC_links", FieldKind::Other, nic_column(json!("br0"))),
+        ("nic.vlans", "NIC_VLANs", FieldKind::Other, nic_column(json!(""))),
+        ("nic.names", "NIC_Names", FieldKind::Other, nic_column(json!(null))),
         ("nic.uuids", "NIC_UUIDs", FieldKind::Other, values([json!(["n0"]), json!([]), json!([])])),
         (
             "pnode.group",
@@ -348,9 +348,9 @@ fn instance_extras() -> Vec<Field> {
             FieldKind::Other,
             values([json!([null]), json!([]), json!([null, null])]),
         ),
-        ("nic.networks", "NIC_networks", FieldKind::Other, one(json!(null))),
-        ("nic.networks.names", "NIC_networks_names", FieldKind::Other, one(json!(null))),
-        ("custom_nicparams", "CustomNicParameters", FieldKind::Other, one(json!({}))),
+        ("nic.networks", "NIC_networks", FieldKind::Other, nic_column(json!(null))),
+        ("nic.networks.names", "NIC_networks_names", FieldKind::Other, nic_column(json!(null))),
+        ("custom_nicparams", "CustomNicParameters", FieldKind::Other, nic_column(json!({}))),
         ("snapshots", "Snapshots", FieldKind::Other, none()),
         ("snapshot.details", "Snapshot_details", FieldKind::Other, none()),
         ("be/maxmem", "ConfigMaxMem", FieldKind::Unit, values([1536, 128, 128].map(Value::from))),

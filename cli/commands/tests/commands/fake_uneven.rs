@@ -15,7 +15,7 @@ use crate::fake_cluster::reply;
 use crate::fake_tables::cluster;
 
 /// The instance whose migration is rejected.
-const REFUSED: &str = "web1";
+const UNMOVABLE_INSTANCE: &str = "web1";
 
 fn nodes() -> Vec<Value> {
     let node = |name: &str, is_master: bool, memory_free: u64| {
@@ -76,7 +76,7 @@ pub(crate) fn answer(
         PlanJob::WIRE_NAME => {
             let request: PlanJob = decode(&envelope.body).expect("decodes");
             let OpCode::InstanceMigrate(op) = &request.job.ops[0].op else { return None };
-            let is_rejected = op.instance_name.as_str() == REFUSED;
+            let is_rejected = op.instance_name.as_str() == UNMOVABLE_INSTANCE;
             let fault = Fault::new(FaultCode::WrongState, "bridge br7 does not exist there");
             is_rejected.then(|| reply::<PlanJob>(&Err(fault)))
         }

@@ -34,9 +34,9 @@ async fn a_typed_password_can_be_corrected_and_must_be_repeated() {
         ("password\rpasswort\r", false),
         ("\u{e4}\u{e4}\u{e4}\u{e4}\r\u{e4}\u{e4}\u{e4}\u{e4}\r", false),
     ] {
-        let session = Session::typing(keys);
+        let session = Session::with_terminal_input(keys);
         assert_eq!(session.run("gantry gateway add-user bob").await.code.0 == 0, is_set);
-        assert_eq!(session.machine.last().contains("\"password\""), is_set);
+        assert_eq!(session.machine.last_call().contains("\"password\""), is_set);
     }
 }
 
@@ -45,6 +45,6 @@ async fn daemon_util_stops_only_the_gateway_for_the_daemons_that_it_replaces() {
     let session = Session::new();
     for (name, unit) in [("ganeti-mond", "gantry-gateway"), ("ganeti-noded", "gantry")] {
         assert_eq!(session.run(&format!("daemon-util stop {name}")).await.code.0, 0);
-        assert_eq!(session.machine.last(), format!("/bin/systemctl stop {unit}"));
+        assert_eq!(session.machine.last_call(), format!("/bin/systemctl stop {unit}"));
     }
 }

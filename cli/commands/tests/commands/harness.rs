@@ -23,9 +23,9 @@ pub(crate) const NOW: Timestamp = Timestamp(1_795_330_800_000_000);
 
 /// An output buffer that a command writes to and the test reads.
 #[derive(Clone, Default)]
-pub(crate) struct Written(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Written {
+impl io::Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().expect("not poisoned").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -36,7 +36,7 @@ impl io::Write for Written {
     }
 }
 
-impl Written {
+impl SharedBuffer {
     pub(crate) fn text(&self) -> String {
         String::from_utf8(self.0.lock().expect("not poisoned").clone()).expect("UTF-8")
     }
@@ -45,16 +45,16 @@ impl Written {
 /// The output and exit code of a command.
 #[derive(Debug)]
 #[must_use = "compare it with a snapshot or check the exit code"]
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     pub(crate) stdout: String,
     pub(crate) stderr: String,
     pub(crate) code: ExitCode,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Formats the result for a snapshot: the command line, stdout, the non-empty lines of stderr
     /// prefixed with `!`, and the exit code unless it is 0.
-    pub(crate) fn shown(&self, line: &str) -> String {
+    pub(crate) fn to_snapshot(&self, line: &str) -> String {
         let mut text = format!("$ {line}\n{}", self.stdout);
         for message in self.stderr.lines().filter(|message| !message.is_empty()) {
             writeln!(text, "! {message}").expect("a string");
@@ -76,7 +76,7 @@ pub(crate) struct Session {
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) interrupted: bool,
     /// How many times the terminal entered raw mode, and how many times it was restored.
-    pub(crate) raw: Arc<Mutex<(u32, u32)>>,
+    pub(crate) raw_mode_counts: Arc<Mutex<(u32, u32)>>,
 }
 
 /// A terminal that counts how often it enters and leaves raw mode.
@@ -100,15 +100,15 @@ impl Drop for CountingGuard {
 ///
 /// Any `--endpoint` is unreachable, and three state directories fail: `/nowhere` has no cluster,
 /// the daemon of `/silent` has never run, and the daemon of `/closed` denies access.
-struct ToFake(FakeCluster);
+struct FakeConnector(FakeCluster);
 
-impl Connect for ToFake {
+impl Connect for FakeConnector {
     fn connect(
         &self,
         state_dir: PathBuf,
         endpoint: Option<String>,
     ) -> BoxFuture<'_, Result<Client, ClientError>> {
-        self.0.is_wanted_now();
+        self.0.mark_contacted();
         let result = match endpoint {
             Some(address) => Err(ClientError::NoDaemon { address, reason: "no answer".to_owned() }),
             None if state_dir == Path::new("/silent") => {
@@ -137,35 +137,43 @@ impl Session {
             stderr_is_terminal: false,
             env: BTreeMap::new(),
             interrupted: false,
-            raw: Arc::default(),
+            raw_mode_counts: Arc::default(),
         }
     }
 
     /// A session whose stdin is a terminal on which the user types `text`.
-    pub(crate) fn typing(text: &str) -> Self {
+    pub(crate) fn with_terminal_input(text: &str) -> Self {
         Self { stdin: text.as_bytes().to_vec(), stdin_is_terminal: true, ..Self::new() }
     }
 
-    pub(crate) async fn run(&self, line: &str) -> Ran {
-        self.run_with(line, Box::new(io::sink())).await
+    pub(crate) async fn run(&self, line: &str) -> CommandOutput {
+        self.run_with_stdout(line, Box::new(io::sink())).await
     }
 
     /// Runs a command line with a custom stdout. The bytes that it accepts are also in the result.
-    pub(crate) async fn run_with(&self, line: &str, stdout: Box<dyn io::Write + Send>) -> Ran {
-        self.run_to(words(line).into_iter().map(Into::into).collect(), stdout).await
+    pub(crate) async fn run_with_stdout(
+        &self,
+        line: &str,
+        stdout: Box<dyn io::Write + Send>,
+    ) -> CommandOutput {
+        self.execute(split_words(line).into_iter().map(Into::into).collect(), stdout).await
     }
 
     /// Runs arguments that a command line cannot express, such as invalid UTF-8.
-    pub(crate) async fn run_args(&self, args: Vec<OsString>) -> Ran {
-        self.run_to(args, Box::new(io::sink())).await
+    pub(crate) async fn run_args(&self, args: Vec<OsString>) -> CommandOutput {
+        self.execute(args, Box::new(io::sink())).await
     }
 
-    async fn run_to(&self, args: Vec<OsString>, stdout: Box<dyn io::Write + Send>) -> Ran {
-        let captured_stdout = Written::default();
-        let stderr = Written::default();
+    async fn execute(
+        &self,
+        args: Vec<OsString>,
+        stdout: Box<dyn io::Write + Send>,
+    ) -> CommandOutput {
+        let captured_stdout = SharedBuffer::default();
+        let stderr = SharedBuffer::default();
         let stdin: Box<dyn AsyncRead + Send + Unpin> = if self.stdin_is_terminal {
             // A terminal does not reach end of file when the user stops typing.
-            Box::new(Typed { bytes: self.stdin.clone(), at: 0 })
+            Box::new(TerminalInput { bytes: self.stdin.clone(), position: 0 })
         } else {
             Box::new(io::Cursor::new(self.stdin.clone()))
         };
@@ -188,7 +196,7 @@ impl Session {
             now: Arc::new(|| NOW),
             // Not UTC, so that a missing time zone conversion fails the tests.
             time_zone: || TimeZone::fixed(jiff::tz::offset(1)),
-            terminal: Arc::new(CountingTerminal(self.raw.clone())),
+            terminal: Arc::new(CountingTerminal(self.raw_mode_counts.clone())),
             interrupt,
             notice: {
                 let stderr = stderr.clone();
@@ -199,24 +207,24 @@ impl Session {
             },
             start_logging: Arc::new(|_| {}),
         };
-        let connect = Arc::new(ToFake(self.cluster.clone()));
+        let connect = Arc::new(FakeConnector(self.cluster.clone()));
         let code = run(args, &mut io, self.machine.clone(), connect).await;
-        Ran { stdout: captured_stdout.text(), stderr: stderr.text(), code }
+        CommandOutput { stdout: captured_stdout.text(), stderr: stderr.text(), code }
     }
 
     /// Runs the command lines in order and compares their combined output with the snapshot `name`.
     pub(crate) async fn check(&self, name: &str, lines: &[&str]) {
         let mut text = String::new();
         for line in lines {
-            text.push_str(&self.run(line).await.shown(line));
+            text.push_str(&self.run(line).await.to_snapshot(line));
         }
-        compare(name, &text);
+        check_snapshot(name, &text);
     }
 }
 
 /// Writes to both writers. Only `second` can fail.
 struct Tee {
-    first: Written,
+    first: SharedBuffer,
     second: Box<dyn io::Write + Send>,
 }
 
@@ -232,30 +240,30 @@ impl io::Write for Tee {
 }
 
 /// Terminal input that yields the typed bytes and then blocks forever.
-struct Typed {
+struct TerminalInput {
     bytes: Vec<u8>,
-    at: usize,
+    position: usize,
 }
 
-impl AsyncRead for Typed {
+impl AsyncRead for TerminalInput {
     fn poll_read(
         mut self: std::pin::Pin<&mut Self>,
         _cx: &mut std::task::Context<'_>,
         buf: &mut tokio::io::ReadBuf<'_>,
     ) -> std::task::Poll<io::Result<()>> {
-        let rest = &self.bytes[self.at..];
+        let rest = &self.bytes[self.position..];
         if rest.is_empty() {
             return std::task::Poll::Pending;
         }
         let n_read = rest.len().min(buf.remaining());
         buf.put_slice(&rest[..n_read]);
-        self.at += n_read;
+        self.position += n_read;
         std::task::Poll::Ready(Ok(()))
     }
 }
 
 /// Compares `text` with `snapshots/NAME.snap`.
-pub(crate) fn compare(name: &str, text: &str) {
+pub(crate) fn check_snapshot(name: &str, text: &str) {
     insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
         // insta ignores trailing whitespace, but scripts do not.
         insta::assert_snapshot!(name, format!("{text}[end]"));
@@ -263,7 +271,7 @@ pub(crate) fn compare(name: &str, text: &str) {
 }
 
 /// Splits a command line at spaces, except inside single quotes.
-pub(crate) fn words(line: &str) -> Vec<String> {
+pub(crate) fn split_words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;
     for c in line.chars() {

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Command;
-use gantry_commands::{LINKS, Program, command_of};
+use gantry_commands::{LINKS, Program, build_command};
 use gantry_model::opcodes::OpCode;
 
-use crate::harness::{Session, compare};
-use crate::samples::{all_commands, example_of};
+use crate::harness::{Session, check_snapshot};
+use crate::samples::{all_commands, help_example};
 
 /// Width of the help text if stdout is not a terminal.
 const COLUMNS: usize = 100;
 
 fn gantry() -> Command {
-    command_of(Program::Gantry)
+    build_command(Program::Gantry)
 }
 
 /// The commands that have no subcommands.
-fn leaves(gantry: &Command) -> Vec<(Vec<String>, &Command)> {
+fn leaf_commands(gantry: &Command) -> Vec<(Vec<String>, &Command)> {
     let commands = all_commands(gantry).into_iter();
     commands.filter(|(_, command)| !command.has_subcommands()).collect()
 }
@@ -37,8 +37,8 @@ fn every_description_is_imperative_without_a_full_stop() {
 #[test]
 fn every_command_has_an_example_that_parses() {
     let gantry = gantry();
-    for (path, command) in leaves(&gantry) {
-        let example = example_of(command).unwrap_or_else(|| panic!("{path:?} has no example"));
+    for (path, command) in leaf_commands(&gantry) {
+        let example = help_example(command).unwrap_or_else(|| panic!("{path:?} has no example"));
         let parsed = gantry.clone().try_get_matches_from(&example);
         assert!(parsed.is_ok(), "{example:?}: {}", parsed.expect_err("checked"));
         assert!(example[1..].starts_with(&path), "{example:?}");
@@ -47,7 +47,7 @@ fn every_command_has_an_example_that_parses() {
 
 #[test]
 fn every_option_has_a_help_text_without_a_full_stop() {
-    for (path, command) in leaves(&gantry()) {
+    for (path, command) in leaf_commands(&gantry()) {
         for option in command.get_arguments() {
             let help = option.get_help().map(ToString::to_string).unwrap_or_default();
             let id = option.get_id();
@@ -62,7 +62,11 @@ fn every_tool_is_an_alias_of_a_command() {
     let gantry = gantry();
     for (link, words) in LINKS.iter().filter_map(|link| Some((link, link.command()?))) {
         let command = words.iter().try_fold(&gantry, |parent, word| parent.find_subcommand(word));
-        assert_eq!(command.and_then(Command::get_about), command_of(*link).get_about(), "{link:?}");
+        assert_eq!(
+            command.and_then(Command::get_about),
+            build_command(*link).get_about(),
+            "{link:?}"
+        );
         assert!(command.is_some(), "{link:?}");
     }
 }
@@ -79,7 +83,7 @@ fn every_link_has_the_commands_of_its_noun() {
                 .map(|subcommand| subcommand.get_name().to_owned())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(names(&command_of(link)), names(noun_command), "{noun}");
+        assert_eq!(names(&build_command(link)), names(noun_command), "{noun}");
     }
 }
 
@@ -123,7 +127,7 @@ fn every_opcode_has_a_command() {
 
 /// Shortens a help text for the snapshot. Drops the options that all commands have, blank lines,
 /// and the descriptions of options that are already in `seen`.
-fn condensed(help: &str, seen: &mut BTreeSet<String>) -> String {
+fn condense_help(help: &str, seen: &mut BTreeSet<String>) -> String {
     let (specific, _global) =
         help.split_once("\nGlobal options:\n").expect("every command has them");
     let mut blocks: Vec<String> = Vec::new();
@@ -181,10 +185,10 @@ async fn help_of_every_command() {
         let belongs_to_noun = path.len() > 1 || command.has_subcommands();
         let file = if belongs_to_noun { &path[0] } else { "gantry" };
         let (text, seen) = files.entry(file.to_owned()).or_default();
-        *text += &format!("$ gantry {} --help\n{}\n", path.join(" "), condensed(&help, seen));
+        *text += &format!("$ gantry {} --help\n{}\n", path.join(" "), condense_help(&help, seen));
     }
     for (name, (text, _)) in files {
-        compare(&format!("help-{name}"), &text);
+        check_snapshot(&format!("help-{name}"), &text);
     }
     let session = Session::new();
     assert_eq!(session.run("gantry --help").await.stdout, root_help);
@@ -206,7 +210,7 @@ async fn a_missing_subcommand_prints_the_list_of_subcommands() {
     for link in LINKS.iter().filter(|link| !link.is_tool()) {
         let bare = session.run(link.name()).await;
         assert_eq!((bare.code.0, bare.stderr.as_str()), (1, ""), "{link:?}");
-        for subcommand in command_of(*link).get_subcommands() {
+        for subcommand in build_command(*link).get_subcommands() {
             assert!(bare.stdout.contains(&format!("\n {} ", subcommand.get_name())), "{link:?}");
         }
         let unknown = session.run(&format!("{} lst", link.name())).await;

@@ -4,24 +4,24 @@ use std::fs::{create_dir_all, read, read_link, read_to_string, write};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Ran, Session, compare};
+use crate::harness::{CommandOutput, Session, check_snapshot};
 
 /// The list of installed files, relative to the root.
 const RECORD: &str = "usr/local/share/gantry/installed-files";
 
 /// A temporary file system root. The directory does not exist at first.
 struct Root {
-    _place: tempfile::TempDir,
+    _temp_dir: tempfile::TempDir,
     path: PathBuf,
 }
 
 impl Root {
     fn new() -> Self {
         let temp_dir = tempfile::tempdir().expect("temporary directory");
-        Self { path: temp_dir.path().join("root"), _place: temp_dir }
+        Self { path: temp_dir.path().join("root"), _temp_dir: temp_dir }
     }
 
-    async fn run(&self, command: &str) -> Ran {
+    async fn run(&self, command: &str) -> CommandOutput {
         Session::new().run(&format!("gantry {command} --root {}", self.path.display())).await
     }
 
@@ -76,7 +76,7 @@ async fn install_copies_the_program_and_creates_links() {
 async fn systemd_unit_matches_snapshot() {
     let root = Root::installed().await;
     let unit = root.path.join("usr/local/lib/systemd/system/gantry.service");
-    compare("unit", &read_to_string(unit).expect("there"));
+    check_snapshot("unit", &read_to_string(unit).expect("there"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -105,11 +105,11 @@ async fn info() {
         "gnt-instance info --json web2",
     ];
     let session = Session::new();
-    session.cluster.lacks_fields(&["nic.networks.names"]);
+    session.cluster.hide_fields(&["nic.networks.names"]);
     session.check("instance-info", &lines).await;
 }
 
-fn created(session: &Session) -> InstanceCreate {
+fn last_create_op(session: &Session) -> InstanceCreate {
     match session.cluster.submitted().pop().map(|request| request.op) {
         Some(OpCode::InstanceCreate(op)) => op,
         other => panic!("{other:?}"),
@@ -138,7 +138,7 @@ async fn add_passes_its_options_to_the_opcode() {
                 --reason why web3";
     let output = session.run(line).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    let op = created(&session);
+    let op = last_create_op(&session);
     assert_eq!(op.instance_name.as_str(), "web3");
     assert_eq!(op.pnode.as_ref().map(|node| node.as_str()), Some("node1.example"));
     let disks: Vec<_> =
@@ -169,7 +169,7 @@ async fn add_sends_the_secondary_node_only_for_mirrored_templates() {
         let output =
             session.run(&format!("gnt-instance add -t {template} -s 1G -n {nodes} w3")).await;
         assert_eq!(output.code.0, 0, "{}", output.stderr);
-        let op = created(&session);
+        let op = last_create_op(&session);
         assert_eq!(op.snode.as_ref().map(|node| node.as_str()), expected);
     }
 }
@@ -179,7 +179,7 @@ async fn add_defaults_to_the_clusters_first_template() {
     let session = Session::new();
     let output = session.run("gnt-instance add -s 1G web3").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    assert_eq!(created(&session).disk_template, DiskTemplate::File);
+    assert_eq!(last_create_op(&session).disk_template, DiskTemplate::File);
 }
 
 // covers: C74 C75 C76 C214 C213
@@ -304,7 +304,7 @@ async fn reinstall() {
     assert_eq!(op.osparams.get("os-image").map(String::as_str), Some("/srv/new.raw"));
     let OpCode::InstanceReinstall(op) = &submitted[3].op else { panic!("no reinstall") };
     assert_eq!(op.osparams_secret.names().collect::<Vec<_>>(), ["a"]);
-    let interactive = Session::typing("?\nn\n");
+    let interactive = Session::with_terminal_input("?\nn\n");
     interactive.check("instance-reinstall-asked", &["gnt-instance reinstall -o debian web1"]).await;
 }
 
@@ -312,7 +312,7 @@ async fn reinstall() {
 #[tokio::test(start_paused = true)]
 async fn reinstall_selects_the_os_by_number() {
     for (typed, os) in [("7\n1\n", Some("debian+13")), ("x\n", None)] {
-        let session = Session::typing(typed);
+        let session = Session::with_terminal_input(typed);
         let output = session.run("gnt-instance reinstall -f --select-os web1").await;
         assert_eq!(output.code.0, u8::from(os.is_none()), "{}", output.stderr);
         let selected =
@@ -368,7 +368,7 @@ async fn starting_several_instances_asks_for_confirmation() {
     for (answer, n_submitted, code) in
         [("y\n", 2, 0), ("n\n", 0, 1), ("\n", 0, 1), ("?\ny\n", 2, 0), ("what\nn\n", 0, 1)]
     {
-        let session = Session::typing(answer);
+        let session = Session::with_terminal_input(answer);
         let output = session.run("gnt-instance startup web1 web2").await;
         assert_eq!(output.code.0, code, "{answer:?}: {}", output.stderr);
         assert_eq!(session.cluster.submitted().len(), n_submitted, "{answer:?}");
@@ -380,7 +380,7 @@ async fn starting_several_instances_asks_for_confirmation() {
 async fn remove() {
     let lines = ["gnt-instance remove web1", "gnt-instance remove -f web1"];
     Session::new().check("instance-remove", &lines).await;
-    let interactive = Session::typing("?\nn\n");
+    let interactive = Session::with_terminal_input("?\nn\n");
     interactive.check("instance-remove-asked", &["gnt-instance remove web1"]).await;
     assert_eq!(interactive.cluster.submitted(), []);
 }
@@ -401,7 +401,7 @@ async fn failover_and_migrate() {
         "gnt-instance migrate -f --non-live --migration-mode live web1",
     ];
     Session::new().check("instance-moves", &lines).await;
-    let interactive = Session::typing("y\nn\n");
+    let interactive = Session::with_terminal_input("y\nn\n");
     let line = ["gnt-instance failover --ignore-consistency web1"];
     interactive.check("instance-failover-asked", &line).await;
     assert_eq!(interactive.cluster.submitted(), []);

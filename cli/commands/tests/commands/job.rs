@@ -89,8 +89,10 @@ async fn cancel() {
 // covers: C89 C216
 #[tokio::test(start_paused = true)]
 async fn cancel_by_status_asks_for_confirmation() {
-    Session::typing("n\n").check("job-cancel-no", &["gnt-job cancel --pending"]).await;
-    Session::typing("y\n").check("job-cancel-yes", &["gnt-job cancel --pending"]).await;
+    Session::with_terminal_input("n\n").check("job-cancel-no", &["gnt-job cancel --pending"]).await;
+    Session::with_terminal_input("y\n")
+        .check("job-cancel-yes", &["gnt-job cancel --pending"])
+        .await;
 }
 
 // covers: C93 Q31

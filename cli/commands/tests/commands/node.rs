@@ -18,7 +18,7 @@ async fn list_and_info() {
         "gnt-node list --json -o name,mfree",
     ];
     let session = Session::new();
-    session.cluster.lacks_fields(&["sinst_list"]);
+    session.cluster.hide_fields(&["sinst_list"]);
     session.check("node-list", &lines).await;
 }
 
@@ -45,7 +45,7 @@ async fn add_passes_the_join_options_to_the_token_request() {
         "gnt-node add node1.example",
     ];
     session.check("node-add-terms", &lines).await;
-    let request = session.cluster.token().expect("a token was requested");
+    let request = session.cluster.token_request().expect("a token was requested");
     let reasons: Vec<_> =
         request.reason.iter().map(|reason| (&*reason.source, &*reason.text)).collect();
     assert_eq!(reasons, [("gnt:user", "room"), ("gnt:client:gnt-node", "add")]);
@@ -68,7 +68,7 @@ async fn readd_requests_a_token_for_an_existing_node() {
         "gnt-node add --readd --vm-capable yes -s 192.0.2.7 node2.example",
     ];
     session.check("node-readd", &lines).await;
-    let request = session.cluster.token().expect("a token was requested");
+    let request = session.cluster.token_request().expect("a token was requested");
     let change = request.readd.expect("the node is re-added");
     assert_eq!(*change, NodeChange { vm_capable: Some(true), ..NodeChange::default() });
 }

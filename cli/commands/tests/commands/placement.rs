@@ -98,7 +98,7 @@ async fn every_tool_supports_json() {
 }
 
 /// Runs `gantry placement hbal --json` and returns the parsed output.
-async fn balanced(options: &str) -> Value {
+async fn run_hbal_json(options: &str) -> Value {
     let line = format!("gantry placement hbal -t {MIXED} --json {options}");
     let output = Session::new().run(line.trim_end()).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
@@ -107,8 +107,8 @@ async fn balanced(options: &str) -> Value {
 
 #[tokio::test]
 async fn default_algorithm_copies_less_than_hbal_and_scores_no_worse() {
-    let default = balanced("").await;
-    let hbal = balanced("--algorithm hbal").await;
+    let default = run_hbal_json("").await;
+    let hbal = run_hbal_json("--algorithm hbal").await;
     let number = |document: &Value, key: &str| document[key].as_f64().expect("a number");
     assert!(number(&default, "score") <= number(&hbal, "score") + 1e-8);
     assert!(number(&default, "copied_mib") < number(&hbal, "copied_mib"), "{default}");
@@ -118,7 +118,7 @@ async fn default_algorithm_copies_less_than_hbal_and_scores_no_worse() {
 #[tokio::test]
 async fn the_same_seed_and_steps_give_the_same_moves() {
     let options = "--seed 7 --max-steps 500";
-    assert_eq!(balanced(options).await, balanced(options).await);
+    assert_eq!(run_hbal_json(options).await, run_hbal_json(options).await);
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn an_interrupted_search_returns_the_best_moves_so_far() {
 }
 
 /// Runs `hbal` on a copy of [`PLAIN`] that `corrupt` has modified, and returns the error output.
-async fn refused(corrupt: impl Fn(&str) -> Vec<u8>) -> String {
+async fn hbal_error(corrupt: impl Fn(&str) -> Vec<u8>) -> String {
     let text = std::fs::read_to_string(PLAIN).expect("a file");
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), corrupt(&text)).expect("writable");
@@ -149,13 +149,13 @@ async fn an_invalid_file_is_rejected_with_the_line_number() {
         }
     };
     let cases = [
-        (refused(|text| text.as_bytes()[..700].to_vec()).await, "line 14: invalid format"),
-        (refused(replaced("n0000|", "n0000\u{0}|")).await, "line"),
-        (refused(replaced("|1024|", "|nan|")).await, "line 3: "),
-        (refused(replaced("|1024|", "|99999999999999999999|")).await, "line 3: "),
-        (refused(replaced("\nn0001|", "\nn0000|")).await, "line 4: "),
-        (refused(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not valid UTF-8"),
-        (refused(|_| Vec::new()).await, "line 1: "),
+        (hbal_error(|text| text.as_bytes()[..700].to_vec()).await, "line 14: invalid format"),
+        (hbal_error(replaced("n0000|", "n0000\u{0}|")).await, "line"),
+        (hbal_error(replaced("|1024|", "|nan|")).await, "line 3: "),
+        (hbal_error(replaced("|1024|", "|99999999999999999999|")).await, "line 3: "),
+        (hbal_error(replaced("\nn0001|", "\nn0000|")).await, "line 4: "),
+        (hbal_error(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not valid UTF-8"),
+        (hbal_error(|_| Vec::new()).await, "line 1: "),
     ];
     for (stderr, part) in cases {
         assert!(stderr.starts_with("Error: ") && stderr.contains(part), "{part}: {stderr}");
@@ -183,7 +183,7 @@ async fn svg_shows_every_node_and_every_move() {
 #[tokio::test(start_paused = true)]
 async fn exec_runs_only_accepted_moves_and_restarts_no_guest() {
     let session = Session::new();
-    session.cluster.is_uneven();
+    session.cluster.make_unbalanced();
     let output = session.run("gantry placement hbal -L -X").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
     let reason = "web1 stays where it is: bridge br7 does not exist there";

@@ -9,7 +9,7 @@ use crate::harness::Session;
 
 /// The result of an out-of-band command for the named nodes, or for node1 and node2 if none is
 /// named. node2 has no OOB helper, and the helper of node3 fails.
-pub(crate) fn machines(op: &OobCommand) -> Value {
+pub(crate) fn oob_result(op: &OobCommand) -> Value {
     let helper_output = match op.command {
         OobAction::PowerStatus => "{\"powered\": true}",
         OobAction::Health => "[[\"temp\", \"OK\"], [\"disk0\", \"CRITICAL\"]]",

@@ -2,8 +2,8 @@
 //!
 //! `values.rs` checks that every option reports invalid values in this format.
 
-use crate::harness::{Session, compare, words};
-use crate::refusal::{sentence, without_headers};
+use crate::harness::{Session, check_snapshot, split_words};
+use crate::refusal::{error_message, without_headers};
 
 // covers: C200 C202 C203 C204 C205
 const NAMES_AND_NUMBERS: &[&str] = &[
@@ -160,12 +160,12 @@ async fn error_messages_match_snapshot() {
     let groups = [NAMES_AND_NUMBERS, DISKS, INTERFACES, PARAMETERS, SETTINGS, LISTS];
     for line in groups.concat() {
         let output = session.run(line).await;
-        sentence(&output).unwrap_or_else(|problem| panic!("{line}: {problem}: {output:?}"));
+        error_message(&output).unwrap_or_else(|problem| panic!("{line}: {problem}: {output:?}"));
         text += &format!("$ {line}\n{}", without_headers(&output));
     }
-    compare("refused", &text);
+    check_snapshot("refused", &text);
     assert!(session.cluster.submitted().is_empty(), "{:?}", session.cluster.submitted());
-    assert!(session.machine.asked.lock().expect("not poisoned").is_empty());
+    assert!(session.machine.calls.lock().expect("not poisoned").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +174,8 @@ async fn a_very_long_value_does_not_hide_the_error() {
     for command in ["gnt-node add --valid", "gnt-node add", "gnt-instance startup", "gnt-job wait"]
     {
         let output = Session::new().run(&format!("{command} {long}")).await;
-        let message = sentence(&output).unwrap_or_else(|problem| panic!("{command}: {problem}"));
+        let message =
+            error_message(&output).unwrap_or_else(|problem| panic!("{command}: {problem}"));
         assert!(message.contains("7777"), "{command}: {message}");
     }
 }
@@ -185,13 +186,13 @@ async fn unimplemented_options_are_rejected() {
     for option in ["--forthcoming", "--commit"] {
         let session = Session::new();
         let output = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
-        let message =
-            sentence(&output).unwrap_or_else(|problem| panic!("{option}: {problem}: {output:?}"));
+        let message = error_message(&output)
+            .unwrap_or_else(|problem| panic!("{option}: {problem}: {output:?}"));
         assert!(
             message.contains(" is not available yet: it needs support for "),
             "{option}: {message}"
         );
-        assert_eq!(words(option)[0][..8], message[..8], "{message}");
+        assert_eq!(split_words(option)[0][..8], message[..8], "{message}");
         assert!(session.cluster.submitted().is_empty());
     }
 }
@@ -203,5 +204,5 @@ async fn defaults_from_the_environment() {
     session.env.insert("GNT_INSTANCE_LIST".into(), "-o 'name,colour".into());
     let output = session.run("gnt-instance list").await;
     let message = "error: GNT_INSTANCE_LIST cannot be read as options: a quote is not closed";
-    assert_eq!(sentence(&output), Ok(message));
+    assert_eq!(error_message(&output), Ok(message));
 }

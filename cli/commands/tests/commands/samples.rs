@@ -8,12 +8,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Command;
-use gantry_commands::{LINKS, Program, command_of};
+use gantry_commands::{LINKS, Program, build_command};
 
-use crate::harness::{Ran, Session, words};
+use crate::harness::{CommandOutput, Session, split_words};
 
 /// Options that skip confirmation prompts.
-const ANSWERS: [&str; 2] = ["force", "yes-do-it"];
+const CONFIRM_OPTIONS: [&str; 2] = ["force", "yes-do-it"];
 
 /// Commands that always fail, because the fake cluster has no certificates.
 pub(crate) const FAILS: [&str; 2] =
@@ -35,7 +35,7 @@ const FAILS_LATE: [(&str, &str); 9] = [
 ];
 
 /// Whether the command got as far as it can against the fake cluster.
-pub(crate) fn got_through(sample: &Sample, output: &Ran) -> bool {
+pub(crate) fn ran_as_expected(sample: &Sample, output: &CommandOutput) -> bool {
     match FAILS_LATE.iter().find(|(name, _)| *name == sample.name()) {
         Some((_, message)) => output.code.0 == 1 && output.stderr.contains(message),
         None => output.code.0 == 0,
@@ -43,7 +43,7 @@ pub(crate) fn got_through(sample: &Sample, output: &Ran) -> bool {
 }
 
 /// Timeout for a command on the paused test clock. Longer than any timeout within a command.
-const COMMAND_TIME_MAX: Duration = Duration::from_secs(3600);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A command and a valid command line for it.
 pub(crate) struct Sample {
@@ -67,16 +67,16 @@ pub(crate) fn all_commands(command: &Command) -> Vec<(Vec<String>, &Command)> {
 }
 
 /// Returns the example from a command's help, split into words.
-pub(crate) fn example_of(command: &Command) -> Option<Vec<String>> {
+pub(crate) fn help_example(command: &Command) -> Option<Vec<String>> {
     let long = command.get_long_about()?.to_string();
     let example = long.lines().rev().find_map(|line| line.strip_prefix("Example: "))?;
-    Some(words(example))
+    Some(split_words(example))
 }
 
 /// Returns samples for all commands except the hidden ones, which only shells call, and `hscan`,
 /// which contacts other clusters over the network.
 pub(crate) fn samples() -> Vec<Sample> {
-    let gantry = command_of(Program::Gantry);
+    let gantry = build_command(Program::Gantry);
     let commands = all_commands(&gantry).into_iter();
     let commands = commands.filter(|(path, command)| {
         !command.has_subcommands() && !command.is_hide_set() && !path.contains(&"hscan".to_owned())
@@ -85,7 +85,7 @@ pub(crate) fn samples() -> Vec<Sample> {
 }
 
 fn sample(path: &[String], command: &Command) -> Sample {
-    let example = example_of(command).unwrap_or_else(|| panic!("{path:?} has no example"));
+    let example = help_example(command).unwrap_or_else(|| panic!("{path:?} has no example"));
     let (names, arguments) = example.split_at(1 + path.len());
     let link = format!("gnt-{}", path[0]);
     let mut words = if LINKS.iter().any(|program| program.name() == link) {
@@ -95,14 +95,16 @@ fn sample(path: &[String], command: &Command) -> Sample {
     };
     let n_names = words.len();
     let has_option = |name: &str| command.get_arguments().any(|arg| arg.get_long() == Some(name));
-    words.extend(ANSWERS.iter().filter(|name| has_option(name)).map(|name| format!("--{name}")));
-    words.extend(arguments.iter().map(|word| harmless(word)));
+    words.extend(
+        CONFIRM_OPTIONS.iter().filter(|name| has_option(name)).map(|name| format!("--{name}")),
+    );
+    words.extend(arguments.iter().map(|word| redirect_path(word)));
     Sample { command: command.clone(), words, n_names }
 }
 
 /// Redirects an absolute path into the test's temporary directory, and a file name to the file in
 /// `tests/examples`.
-fn harmless(word: &str) -> String {
+fn redirect_path(word: &str) -> String {
     let path = Path::new(word);
     let example = format!("tests/examples/{word}");
     match path.file_name().and_then(|name| name.to_str()) {
@@ -121,7 +123,7 @@ impl Sample {
     }
 
     /// Returns the command line with `extra` arguments added.
-    pub(crate) fn with(&self, extra: &[&str]) -> Vec<OsString> {
+    pub(crate) fn with_args(&self, extra: &[&str]) -> Vec<OsString> {
         let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         // Everything after a shell command belongs to that command, so insert before it.
         let has_trailing_args =
@@ -133,16 +135,16 @@ impl Sample {
 }
 
 /// A session in which every job succeeds and the console closes by itself.
-pub(crate) fn obliging() -> Session {
+pub(crate) fn succeeding_session() -> Session {
     let session = Session::new();
-    session.cluster.jobs_succeed();
-    session.cluster.console_says(0, "bye", false);
-    session.cluster.console_says(3, "", true);
+    session.cluster.make_jobs_succeed();
+    session.cluster.push_console_output(0, "bye", false);
+    session.cluster.push_console_output(3, "", true);
     session
 }
 
 /// Runs a command line after replacing `{dir}` with a temporary directory.
-pub(crate) async fn run_in_dir(session: &Session, words: Vec<OsString>) -> Ran {
+pub(crate) async fn run_in_dir(session: &Session, words: Vec<OsString>) -> CommandOutput {
     let private = std::fs::Permissions::from_mode(0o700);
     let dir = tempfile::Builder::new().permissions(private).tempdir().expect("a directory");
     let path = dir.path().display().to_string();
@@ -152,6 +154,6 @@ pub(crate) async fn run_in_dir(session: &Session, words: Vec<OsString>) -> Ran {
     };
     let words: Vec<OsString> = words.into_iter().map(with_dir).collect();
     let run = session.run_args(words.clone());
-    let output = tokio::time::timeout(COMMAND_TIME_MAX, run).await;
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, run).await;
     output.unwrap_or_else(|_| panic!("{words:?} timed out"))
 }

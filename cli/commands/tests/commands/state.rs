@@ -20,7 +20,7 @@ async fn export_writes_a_file_that_only_the_owner_can_read() {
         assert_eq!(mode & 0o777, 0o600);
         assert!(std::fs::read(&path).expect("reads").starts_with(b"gantry state 1: "));
     }
-    assert_eq!(session.machine.last(), "read state of /silent");
+    assert_eq!(session.machine.last_call(), "read state of /silent");
     let nowhere = session.run("gantry state export /nowhere/at/all").await;
     assert_eq!(nowhere.code.0, 1);
     assert!(nowhere.stderr.contains("Cannot write /nowhere/at/all"), "{}", nowhere.stderr);
@@ -46,10 +46,10 @@ async fn recover_warns_of_data_loss_and_asks_for_the_cluster_name() {
     ];
     Session::new().check("state-recover", &lines).await;
     for (typed, code) in [("cluster.example\n", 0), ("yes\n", 1), ("\n", 1)] {
-        let session = Session::typing(typed);
+        let session = Session::with_terminal_input(typed);
         let output = session.run("gantry state recover").await;
         assert_eq!(output.code.0, code, "{typed:?}: {}", output.stderr);
-        let is_done = session.machine.last().starts_with("recover ");
+        let is_done = session.machine.last_call().starts_with("recover ");
         assert_eq!(is_done, code == 0, "{typed:?}");
     }
 }

@@ -49,7 +49,7 @@ async fn add_and_remove_tags() {
     Session::new().check("tags-change", &lines).await;
 }
 
-fn added(session: &Session) -> TagsSet {
+fn last_tags_set_op(session: &Session) -> TagsSet {
     match session.cluster.submitted().pop().map(|request| request.op) {
         Some(OpCode::TagsSet(op)) => op,
         other => panic!("{other:?}"),
@@ -62,7 +62,7 @@ async fn tags_are_read_from_stdin() {
     let session = Session { stdin: b" x:1 \ny\n".to_vec(), ..Session::new() };
     let output = session.run("gnt-cluster add-tags --from - first").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    let op = added(&session);
+    let op = last_tags_set_op(&session);
     assert_eq!(
         (op.object, op.tags),
         (TagObject::Cluster, ["first", "x:1", "y"].map(Into::into).into())
@@ -78,5 +78,5 @@ async fn tags_are_read_from_a_file() {
     let line = format!("gnt-instance add-tags web1 --from {}", file.path().display());
     let output = session.run(&line).await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    assert_eq!(added(&session).tags, ["x", "y"]);
+    assert_eq!(last_tags_set_op(&session).tags, ["x", "y"]);
 }

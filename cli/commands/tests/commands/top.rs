@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::harness::{Session, compare};
+use crate::harness::{Session, check_snapshot};
 
 #[tokio::test(start_paused = true)]
 async fn machine_commands() {
@@ -14,8 +14,8 @@ async fn machine_commands() {
         "gantry daemon --listen 127.0.0.1:5000 -d",
     ];
     session.check("top", &lines).await;
-    let calls = session.machine.asked.lock().expect("not poisoned").join("\n");
-    compare("top-args", &format!("{calls}\n"));
+    let calls = session.machine.calls.lock().expect("not poisoned").join("\n");
+    check_snapshot("top-args", &format!("{calls}\n"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -23,14 +23,14 @@ async fn join_reads_the_token_from_stdin() {
     let session = Session { stdin: b"gantry-join-1.00\n".to_vec(), ..Session::new() };
     let output = session.run("gantry join --address n2:1811 -").await;
     assert_eq!(output.code.0, 0, "{}", output.stderr);
-    assert!(session.machine.last().contains("token: \"gantry-join-1.00\""));
+    assert!(session.machine.last_call().contains("token: \"gantry-join-1.00\""));
 }
 
 #[tokio::test(start_paused = true)]
 async fn state_dir_precedence_is_option_then_environment_then_default() {
     let mut session = Session::new();
     let state_dir = |session: &Session| {
-        let calls = session.machine.last();
+        let calls = session.machine.last_call();
         let line = calls.lines().find(|line| line.contains("state_dir")).unwrap_or_default();
         line.trim().to_owned()
     };
@@ -83,7 +83,7 @@ async fn completion_uses_the_current_names_in_the_cluster() {
         "gantry complete --state-dir /nowhere -- gnt-instance startup w",
     ];
     let session = Session::new();
-    session.cluster.lacks_fields(&["nic.networks", "nic.networks.names"]);
+    session.cluster.hide_fields(&["nic.networks", "nic.networks.names"]);
     session.check("complete", &lines).await;
 }
 
@@ -104,7 +104,7 @@ impl io::Write for ClosedPipe {
 #[tokio::test(start_paused = true)]
 async fn a_closed_pipe_ends_a_command_silently() {
     for line in ["gnt-instance list", "gnt-instance list --json", "gnt-instance --help"] {
-        let output = Session::new().run_with(line, Box::new(ClosedPipe)).await;
+        let output = Session::new().run_with_stdout(line, Box::new(ClosedPipe)).await;
         assert_eq!((output.code.0, output.stderr.as_str()), (1, ""), "{line}");
     }
 }

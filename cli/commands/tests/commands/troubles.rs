@@ -5,31 +5,32 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use crate::fake_cluster::Trouble;
-use crate::harness::{Ran, Session, compare};
-use crate::refusal::sentence;
-use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
+use crate::fake_cluster::InjectedFailure;
+use crate::harness::{CommandOutput, Session, check_snapshot};
+use crate::refusal::error_message;
+use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
 
 /// An injected failure (`Ok`) or an unusable state directory (`Err`), with the exit code and the
 /// start of stderr that a command that needs the cluster must produce.
-const TROUBLES: [(Result<Trouble, &str>, u8, &str); 7] = [
+const FAILURES: [(Result<InjectedFailure, &str>, u8, &str); 7] = [
     (Err("/nowhere"), 5, "Failure: this host is not part of a cluster: "),
     (Err("/silent"), 1, "Cannot communicate with the master daemon."),
     (Err("/closed"), 1, "It seems you don't have permissions to connect to the master daemon."),
-    (Ok(Trouble::OtherVersion), 1, "Failure: nothing was done: "),
-    (Ok(Trouble::NoMaster), 11, "This is not the master node: "),
-    (Ok(Trouble::Forbidden), 1, "Failure: no permission: "),
-    (Ok(Trouble::Lost), 1, "Timeout while talking to the master daemon."),
+    (Ok(InjectedFailure::OtherVersion), 1, "Failure: nothing was done: "),
+    (Ok(InjectedFailure::NoMaster), 11, "This is not the master node: "),
+    (Ok(InjectedFailure::Forbidden), 1, "Failure: no permission: "),
+    (Ok(InjectedFailure::Lost), 1, "Timeout while talking to the master daemon."),
 ];
 
 /// Maximum number of lines in an error, including its hints.
 const LINES_MAX: usize = 6;
 
 /// Commands that can work without a daemon by reading the state directory.
-const ALONE: [&str; 3] = ["gantry state export", "gantry state sanitize", "gantry state shell"];
+const WORK_WITHOUT_DAEMON: [&str; 3] =
+    ["gantry state export", "gantry state sanitize", "gantry state shell"];
 
 /// Commands that only connect and then pass the client to the `Machine`.
-const HANDED_OVER: [&str; 2] = ["gantry gateway run", "gantry gateway collect"];
+const CONNECT_ONLY: [&str; 2] = ["gantry gateway run", "gantry gateway collect"];
 
 /// The command that cron also runs on machines that belong to no cluster.
 const CRON: &str = "gantry local watcher";
@@ -37,14 +38,17 @@ const CRON: &str = "gantry local watcher";
 /// The command that prints nothing and exits with 1 on any failure, as in Ganeti.
 const QUIET: &str = "gnt-cluster master-ping";
 
-async fn run_in(failure: Result<Trouble, &str>, sample: &Sample) -> (Session, Ran) {
-    let session = obliging();
+async fn run_with_failure(
+    failure: Result<InjectedFailure, &str>,
+    sample: &Sample,
+) -> (Session, CommandOutput) {
+    let session = succeeding_session();
     let words = match failure {
         Ok(failure) => {
-            session.cluster.trouble(failure);
-            sample.with(&[])
+            session.cluster.inject_failure(failure);
+            sample.with_args(&[])
         }
-        Err(state_dir) => sample.with(&["--state-dir", state_dir]),
+        Err(state_dir) => sample.with_args(&["--state-dir", state_dir]),
     };
     let output = run_in_dir(&session, words).await;
     (session, output)
@@ -55,15 +59,17 @@ async fn run_in(failure: Result<Trouble, &str>, sample: &Sample) -> (Session, Ra
 async fn every_command_reports_cluster_failures() {
     let mut problems = Vec::new();
     for sample in samples() {
-        for (failure, code, prefix) in TROUBLES {
-            let (session, output) = run_in(failure, &sample).await;
-            if !session.cluster.is_wanted() {
-                assert!(got_through(&sample, &output), "{}: {}", sample.name(), output.stderr);
+        for (failure, code, prefix) in FAILURES {
+            let (session, output) = run_with_failure(failure, &sample).await;
+            if !session.cluster.was_contacted() {
+                assert!(ran_as_expected(&sample, &output), "{}: {}", sample.name(), output.stderr);
                 break;
             }
             let is_as_expected = match sample.name().as_str() {
-                name if ALONE.contains(&name) && failure.is_err() => output.code.0 == 0,
-                name if HANDED_OVER.contains(&name) && failure.is_ok() => output.code.0 == 0,
+                name if WORK_WITHOUT_DAEMON.contains(&name) && failure.is_err() => {
+                    output.code.0 == 0
+                }
+                name if CONNECT_ONLY.contains(&name) && failure.is_ok() => output.code.0 == 0,
                 CRON if matches!(failure, Err("/nowhere")) => output.code.0 == 0,
                 QUIET => output.code.0 == 1 && output.stderr.is_empty(),
                 _ => {
@@ -86,9 +92,9 @@ async fn every_command_reports_cluster_failures() {
 async fn every_example_works() {
     let mut problems = Vec::new();
     for sample in samples() {
-        let output = run_in_dir(&obliging(), sample.with(&[])).await;
+        let output = run_in_dir(&succeeding_session(), sample.with_args(&[])).await;
         let fails = FAILS.contains(&sample.name().as_str());
-        if !(if fails { output.code.0 == 1 } else { got_through(&sample, &output) }) {
+        if !(if fails { output.code.0 == 1 } else { ran_as_expected(&sample, &output) }) {
             problems.push(format!("{:?}: {}", sample.words, output.stderr));
         }
     }
@@ -100,32 +106,32 @@ async fn every_example_works() {
 async fn output_matches_snapshot() {
     let mut text = String::new();
     let all_samples = samples();
-    let list_cases = TROUBLES.map(|(failure, ..)| ("gnt-instance list", failure));
+    let list_cases = FAILURES.map(|(failure, ..)| ("gnt-instance list", failure));
     // If the connection is lost during a submission, it is unknown whether the job exists.
-    let submit_case = ("gnt-instance remove", Ok(Trouble::Lost));
+    let submit_case = ("gnt-instance remove", Ok(InjectedFailure::Lost));
     for (name, failure) in list_cases.into_iter().chain([submit_case]) {
         let sample = all_samples.iter().find(|sample| sample.name() == name).expect("a command");
-        let (_, output) = run_in(failure, sample).await;
-        text.push_str(&output.shown(&format!("{name}, {failure:?}")));
+        let (_, output) = run_with_failure(failure, sample).await;
+        text.push_str(&output.to_snapshot(&format!("{name}, {failure:?}")));
     }
     let session = Session::new();
     for line in [
         "gnt-instance list --endpoint 192.0.2.9:1811",
         "gnt-instance list --state-dir /nowhere --json",
     ] {
-        text.push_str(&session.run(line).await.shown(line));
+        text.push_str(&session.run(line).await.to_snapshot(line));
     }
-    compare("troubles", &text);
+    check_snapshot("troubles", &text);
 }
 
 // covers: C200
 #[tokio::test(start_paused = true)]
 async fn json_output_describes_the_error() {
     for sample in samples() {
-        let session = obliging();
-        let words = sample.with(&["--json", "--state-dir", "/silent"]);
+        let session = succeeding_session();
+        let words = sample.with_args(&["--json", "--state-dir", "/silent"]);
         let output = run_in_dir(&session, words).await;
-        let needs_no_daemon = output.code.0 == 0 || !session.cluster.is_wanted();
+        let needs_no_daemon = output.code.0 == 0 || !session.cluster.was_contacted();
         if needs_no_daemon || sample.name() == QUIET || sample.name().ends_with(" console") {
             continue;
         }
@@ -138,12 +144,12 @@ async fn json_output_describes_the_error() {
 }
 
 /// Runs an invalid command line, checks that it had no effect, and returns the error message.
-async fn refused(sample: &Sample, words: Vec<OsString>) -> String {
-    let session = obliging();
+async fn usage_error(sample: &Sample, words: Vec<OsString>) -> String {
+    let session = succeeding_session();
     let output = run_in_dir(&session, words).await;
-    assert!(!session.cluster.is_wanted(), "{}", sample.name());
-    assert!(session.machine.asked.lock().expect("not poisoned").is_empty(), "{}", sample.name());
-    let message = sentence(&output)
+    assert!(!session.cluster.was_contacted(), "{}", sample.name());
+    assert!(session.machine.calls.lock().expect("not poisoned").is_empty(), "{}", sample.name());
+    let message = error_message(&output)
         .unwrap_or_else(|problem| panic!("{}: {problem}: {output:?}", sample.name()));
     message.to_owned()
 }
@@ -152,7 +158,7 @@ async fn refused(sample: &Sample, words: Vec<OsString>) -> String {
 #[tokio::test(start_paused = true)]
 async fn the_error_names_an_unknown_option() {
     for sample in samples() {
-        let message = refused(&sample, sample.with(&["--colour"])).await;
+        let message = usage_error(&sample, sample.with_args(&["--colour"])).await;
         assert_eq!(message, "error: unexpected argument '--colour' found", "{}", sample.name());
     }
 }
@@ -167,7 +173,7 @@ async fn an_extra_argument_is_rejected() {
             continue;
         }
         let n_extra = sample.command.get_positionals().count() + 1;
-        let message = refused(&sample, sample.with(&vec!["7"; n_extra])).await;
+        let message = usage_error(&sample, sample.with_args(&vec!["7"; n_extra])).await;
         let verb = sample.command.get_name();
         assert!(message.starts_with(&format!("Error: Command {verb} expects ")), "{message}");
     }
@@ -177,10 +183,10 @@ async fn an_extra_argument_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn the_error_names_the_option_with_invalid_utf8() {
     for sample in samples() {
-        let mut words = sample.with(&["--reason", "VALUE"]);
+        let mut words = sample.with_args(&["--reason", "VALUE"]);
         let value = words.iter_mut().rfind(|word| *word == "VALUE").expect("was added");
         *value = OsString::from_vec(b"x\xff".to_vec());
-        let message = refused(&sample, words).await;
+        let message = usage_error(&sample, words).await;
         assert_eq!(message, "error: --reason \"x\\xFF\" is not valid UTF-8", "{}", sample.name());
     }
 }

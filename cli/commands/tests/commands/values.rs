@@ -11,31 +11,31 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command};
-use gantry_commands::{Program, command_of};
+use gantry_commands::{Program, build_command};
 use gantry_model::config::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeParams};
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
-use crate::refusal::sentence;
-use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
+use crate::refusal::error_message;
+use crate::samples::{FAILS, Sample, ran_as_expected, run_in_dir, samples, succeeding_session};
 
 /// Not a valid name, amount, address or keyword.
 const NONSENSE: &str = "no such!";
 
 /// Invalid amounts: negative, with an unknown unit, and too large for any integer type.
-const NO_AMOUNTS: [&str; 3] = ["-1", "7q", "1000000000000000000000000000000"];
+const INVALID_AMOUNTS: [&str; 3] = ["-1", "7q", "1000000000000000000000000000000"];
 
 /// Longer than any valid name, path or number, but short enough to parse quickly.
 const LONG_BYTES: usize = 5000;
 
 /// An option or positional argument that takes a value.
-struct Place<'a> {
+struct ValueSlot<'a> {
     sample: &'a Sample,
     arg: Arg,
     /// Templates for the value. `{}` marks where the invalid value goes.
-    forms: Vec<String>,
+    templates: Vec<String>,
 }
 
-impl Place<'_> {
+impl ValueSlot<'_> {
     /// The name of the value in the help text.
     fn value_name(&self) -> String {
         let names = self.arg.get_value_names().unwrap_or_default();
@@ -47,7 +47,7 @@ impl Place<'_> {
     }
 
     /// Whether clap accepts any text and leaves validation to the command.
-    fn takes_any_text(&self) -> bool {
+    fn accepts_any_text(&self) -> bool {
         let kind = self.arg.get_value_parser().type_id();
         [TypeId::of::<String>(), TypeId::of::<OsString>(), TypeId::of::<PathBuf>()]
             .iter()
@@ -55,27 +55,27 @@ impl Place<'_> {
     }
 
     /// Whether the argument's clap parser accepts `value`.
-    fn takes(&self, value: &str) -> bool {
+    fn accepts(&self, value: &str) -> bool {
         let arg = Arg::new("value").value_parser(self.arg.get_value_parser().clone());
         let command = Command::new("one").no_binary_name(true).arg(arg.allow_hyphen_values(true));
         command.try_get_matches_from([value]).is_ok()
     }
 
     /// The template for the whole value. Paths go under /proc, where nothing can be created.
-    fn form(&self) -> String {
+    fn default_template(&self) -> String {
         let is_path = self.arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
         if is_path { "/proc/nowhere/{}".to_owned() } else { "{}".to_owned() }
     }
 
     /// Returns the sample command line with `value` for this argument.
-    fn with(&self, value: &str) -> Vec<OsString> {
+    fn with_value(&self, value: &str) -> Vec<OsString> {
         match self.arg.get_long() {
-            Some(long) => self.sample.with(&[&format!("--{long}"), value]),
+            Some(long) => self.sample.with_args(&[&format!("--{long}"), value]),
             None if matches!(self.arg.get_action(), ArgAction::Append) => {
-                self.sample.with(&[value])
+                self.sample.with_args(&[value])
             }
             None => {
-                let root = command_of(Program::of_path(self.sample.words[0].as_ref()));
+                let root = build_command(Program::of_path(self.sample.words[0].as_ref()));
                 let mut matches =
                     root.try_get_matches_from(&self.sample.words).expect("an example");
                 while let Some((_, sub_matches)) = matches.remove_subcommand() {
@@ -86,7 +86,7 @@ impl Place<'_> {
                     .and_then(|mut values| values.next());
                 let index =
                     self.sample.words.iter().rposition(|word| Some(word.as_ref()) == sample_value);
-                let mut words = self.sample.with(&[]);
+                let mut words = self.sample.with_args(&[]);
                 match index {
                     Some(index) => words[index] = value.into(),
                     None => words.push(value.into()),
@@ -121,7 +121,7 @@ impl Place<'_> {
 }
 
 /// Returns a value template for each key of a key-value option.
-fn keys_of(option: &str) -> Vec<String> {
+fn key_templates(option: &str) -> Vec<String> {
     let keys = |prefix: &str, names: &mut dyn Iterator<Item = &'static str>| -> Vec<String> {
         names.map(|name| format!("{prefix}{name}={{}}")).collect()
     };
@@ -169,8 +169,8 @@ fn keys_of(option: &str) -> Vec<String> {
 
 /// Returns every argument that takes a value. Arguments that commands share appear only once. The
 /// placement tools are skipped because they have their own error messages.
-fn places(samples: &[Sample]) -> Vec<Place<'_>> {
-    let gantry = command_of(Program::Gantry);
+fn value_slots(samples: &[Sample]) -> Vec<ValueSlot<'_>> {
+    let gantry = build_command(Program::Gantry);
     let mut definitions = BTreeSet::new();
     let mut lists = BTreeSet::new();
     let mut slots = Vec::new();
@@ -183,32 +183,32 @@ fn places(samples: &[Sample]) -> Vec<Place<'_>> {
             if !arg.get_action().takes_values() || !definitions.insert(definition) {
                 continue;
             }
-            let mut slot = Place { sample, arg: arg.clone(), forms: Vec::new() };
-            slot.forms.push(slot.form());
+            let mut slot = ValueSlot { sample, arg: arg.clone(), templates: Vec::new() };
+            slot.templates.push(slot.default_template());
             if slot.is_list() && lists.insert(arg.get_long().map(str::to_owned)) {
-                slot.forms.extend(keys_of(arg.get_long().expect("an option")));
+                slot.templates.extend(key_templates(arg.get_long().expect("an option")));
             }
             slots.push(slot);
         }
     }
-    places
+    value_slots
 }
 
 /// Runs the command with `value` and describes what is wrong with its response. Returns `None` if
 /// the value is accepted, or rejected in the expected way.
-async fn complaint(slot: &Place<'_>, template: &str, value: &str) -> Option<String> {
-    let session = obliging();
+async fn check_value(slot: &ValueSlot<'_>, template: &str, value: &str) -> Option<String> {
+    let session = succeeding_session();
     let full_value = template.replace("{}", value);
-    let output = run_in_dir(&session, slot.with(&full_value)).await;
+    let output = run_in_dir(&session, slot.with_value(&full_value)).await;
     let command = slot.sample.name();
     // As in Ganeti, a search without matches prints nothing and exits with 1.
     if command == "gnt-cluster search-tags" && output.code.0 == 1 && output.stderr.is_empty() {
         return None;
     }
     let lacks_an_option = output.stderr.starts_with("error: the following required arguments");
-    let is_accepted = got_through(slot.sample, &output) || lacks_an_option;
-    let description = match sentence(&output) {
-        _ if is_accepted && slot.takes(&full_value) => return None,
+    let is_accepted = ran_as_expected(slot.sample, &output) || lacks_an_option;
+    let description = match error_message(&output) {
+        _ if is_accepted && slot.accepts(&full_value) => return None,
         _ if is_accepted => "it is accepted".to_owned(),
         Err(problem) => problem,
         Ok(_) if !session.cluster.submitted().is_empty() => "a job was submitted".to_owned(),
@@ -222,13 +222,13 @@ async fn complaint(slot: &Place<'_>, template: &str, value: &str) -> Option<Stri
     Some(format!("{command} {arg} {full_value}: {description}\n{stderr}"))
 }
 
-async fn every_place_with(values: impl Fn(&Place<'_>) -> Vec<&'static str>) {
+async fn check_all_slots(values: impl Fn(&ValueSlot<'_>) -> Vec<&'static str>) {
     let samples = samples();
     let mut problems = Vec::new();
-    for slot in places(&samples) {
+    for slot in value_slots(&samples) {
         for value in values(&slot) {
-            for template in &slot.forms {
-                problems.extend(complaint(&slot, template, value).await);
+            for template in &slot.templates {
+                problems.extend(check_value(&slot, template, value).await);
             }
         }
     }
@@ -238,13 +238,13 @@ async fn every_place_with(values: impl Fn(&Place<'_>) -> Vec<&'static str>) {
 // covers: C200 C201 C202 C203 C204
 #[tokio::test(start_paused = true)]
 async fn the_error_names_the_argument_with_an_invalid_value() {
-    every_place_with(|slot| {
-        let is_checked = !slot.takes_any_text() && !slot.is_list();
+    check_all_slots(|slot| {
+        let is_checked = !slot.accepts_any_text() && !slot.is_list();
         let id = slot.arg.get_id();
-        assert!(!is_checked || !slot.takes(NONSENSE), "{id} takes everything");
+        assert!(!is_checked || !slot.accepts(NONSENSE), "{id} takes everything");
         // Names may be numeric, so an amount is recognized by accepting "7" but not "x".
-        let is_amount = slot.takes("7") && !slot.takes("x");
-        let accepted = NO_AMOUNTS.iter().find(|value| slot.takes(value));
+        let is_amount = slot.accepts("7") && !slot.accepts("x");
+        let accepted = INVALID_AMOUNTS.iter().find(|value| slot.accepts(value));
         assert!(!is_amount || accepted.is_none(), "{id} takes {accepted:?}");
         vec![NONSENSE]
     })
@@ -256,11 +256,11 @@ async fn the_error_names_the_argument_with_an_invalid_value() {
 #[tokio::test(start_paused = true)]
 async fn commands_handle_extreme_values_that_clap_accepts() {
     let long: &'static str = "7".repeat(LONG_BYTES).leak();
-    every_place_with(|slot| {
+    check_all_slots(|slot| {
         let values = ["", long, "-1", "0"];
         // Key-value lists have many keys, and their value parsers have separate tests.
         let n_values = if slot.is_list() { 2 } else { 4 };
-        values.into_iter().take(n_values).filter(|value| slot.takes(value)).collect()
+        values.into_iter().take(n_values).filter(|value| slot.accepts(value)).collect()
     })
     .await;
 }

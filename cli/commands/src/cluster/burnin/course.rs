@@ -21,12 +21,12 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
-use super::phases::{PHASES, Phase, Setup, SkipReason, Subject, op};
+use super::phases::{PHASES, Phase, Setup, SkipReason, TestInstance, op};
 use crate::os::parameters::os_parameters;
 
 /// Time for the master to learn that a guest is running after its start job has finished.
-const REPORTED: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(200);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let setup = set_up(ctx, args).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Some(format!("remove what is left of {} with `gnt-instance remove`", names.join(", ")));
     let mut phases = Vec::new();
     let mut result = Ok(());
-    for phase in PHASES.iter().filter(|phase| !(phase.is_off)(&setup.args)) {
+    for phase in PHASES.iter().filter(|phase| !(phase.is_disabled)(&setup.args)) {
         match run_phase(ctx, &setup, phase).await {
             Ok(outcome) => phases.push(outcome),
             Err(error) => {
@@ -94,7 +94,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let selected: Vec<NodeView> = client.list(&node_names).await?;
     let nodes: Vec<String> = selected
         .iter()
-        .filter(|node| takes_instances(node))
+        .filter(|node| accepts_instances(node))
         .map(|node| node.name.to_string())
         .collect();
     let n_needed = if args.disk_template.is_mirrored() { 2 } else { 1 };
@@ -103,7 +103,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
         let text = format!("the template {template} needs {n_needed} node(s) that take instances");
         return Err(CommandError::argument(text));
     }
-    let (instances, exports) = existing(ctx, &args).await?;
+    let (instances, exports) = find_existing(ctx, &args).await?;
     if let Some(name) = instances.first().or(exports.first()) {
         let text = format!("there is an instance or an export named {name}, which would be lost");
         return Err(CommandError::argument(text).hint("choose names that are not in use"));
@@ -113,14 +113,14 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
 
-fn takes_instances(node: &NodeView) -> bool {
+fn accepts_instances(node: &NodeView) -> bool {
     let is_in_maintenance = node.tags.iter().any(|tag| tag == Node::IN_MAINTENANCE);
     node.vm_capable && !node.offline && !node.drained && !is_in_maintenance
 }
 
 /// Returns the instances and exports that match one of the burn-in names. Short names match too,
 /// because opcodes expand them.
-async fn existing(
+async fn find_existing(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(Vec<String>, Vec<String>), CommandError> {
@@ -156,10 +156,10 @@ impl View for PlacedInstance {
 }
 
 /// Returns the test instances, and a description of the first one that is not running.
-async fn subjects(
+async fn query_test_instances(
     ctx: &mut Context<'_>,
     args: &Args,
-) -> Result<(Vec<Subject>, Option<String>), CommandError> {
+) -> Result<(Vec<TestInstance>, Option<String>), CommandError> {
     let instances: Vec<PlacedInstance> = ctx.client().await?.list(&[]).await?;
     let mut instances_under_test = Vec::new();
     let mut first_problem = None;
@@ -171,14 +171,14 @@ async fn subjects(
             None => Some("missing"),
         };
         first_problem = first_problem.or(problem.map(|problem| format!("{name} is {problem}")));
-        instances_under_test.push(Subject {
+        instances_under_test.push(TestInstance {
             name: name.to_string(),
             number,
             primary: found.map(|instance| instance.primary.to_string()).unwrap_or_default(),
             secondary: found
                 .and_then(|instance| instance.secondaries.first())
                 .map(ToString::to_string),
-            migrates: found.is_some_and(|instance| instance.live_migration != Some(false)),
+            can_migrate: found.is_some_and(|instance| instance.live_migration != Some(false)),
         });
     }
     Ok((instances_under_test, first_problem))
@@ -190,8 +190,8 @@ async fn run_phase(
     phase: &Phase,
 ) -> Result<Value, CommandError> {
     let started_at = Instant::now();
-    let (instances, _) = subjects(ctx, &setup.args).await?;
-    let ops = |instance: &Subject| Ok((instance.name.clone(), (phase.ops)(setup, instance)?));
+    let (instances, _) = query_test_instances(ctx, &setup.args).await?;
+    let ops = |instance: &TestInstance| Ok((instance.name.clone(), (phase.ops)(setup, instance)?));
     let jobs = match instances.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
         Ok(jobs) => jobs,
         Err(reason) => {
@@ -235,12 +235,12 @@ async fn run_jobs(
 }
 
 async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
-    let deadline = Instant::now() + REPORTED;
-    while let (_, Some(problem)) = subjects(ctx, args).await? {
+    let deadline = Instant::now() + STATUS_TIMEOUT;
+    while let (_, Some(problem)) = query_test_instances(ctx, args).await? {
         if Instant::now() >= deadline {
             return Err(CommandError::failure(format!("{problem}, but should be running")));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     for name in args.names.iter().filter(|_| args.http_check) {
         let address = format!("http://{name}");
@@ -256,7 +256,7 @@ async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), Command
             if Instant::now() >= deadline {
                 return Err(CommandError::failure(format!("the check of {name} failed: {reason}")));
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
@@ -264,8 +264,8 @@ async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), Command
 
 async fn remove(ctx: &mut Context<'_>, setup: &Setup) -> Result<(), CommandError> {
     ctx.say("- Removing instances")?;
-    let (instances, exports) = existing(ctx, &setup.args).await?;
-    let fields = json!({ "shutdown_timeout": setup.timeout() });
+    let (instances, exports) = find_existing(ctx, &setup.args).await?;
+    let fields = json!({ "shutdown_timeout": setup.shutdown_timeout_s() });
     let instances =
         instances.into_iter().map(|name| (op("INSTANCE_REMOVE", &name, fields.clone()), name));
     let exports = exports.into_iter().map(|name| (op("BACKUP_REMOVE", &name, json!({})), name));

@@ -25,12 +25,12 @@ pub(super) struct Setup {
 
 /// The state of a test instance before a phase.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Subject {
+pub(super) struct TestInstance {
     pub(super) name: String,
     pub(super) number: usize,
     pub(super) primary: String,
     pub(super) secondary: Option<String>,
-    pub(super) migrates: bool,
+    pub(super) can_migrate: bool,
 }
 
 /// Why a phase does not apply. The text follows "skipped, because".
@@ -70,16 +70,16 @@ pub(super) struct Phase {
     /// Whether the phase handles one instance at a time even with `--parallel`.
     pub(super) is_serial: bool,
     /// Whether an option disables the phase.
-    pub(super) is_off: fn(&Args) -> bool,
-    pub(super) ops: fn(&Setup, &Subject) -> Ops,
+    pub(super) is_disabled: fn(&Args) -> bool,
+    pub(super) ops: fn(&Setup, &TestInstance) -> Ops,
 }
 
 const fn phase(
     title: &'static str,
-    is_off: fn(&Args) -> bool,
-    ops: fn(&Setup, &Subject) -> Ops,
+    is_disabled: fn(&Args) -> bool,
+    ops: fn(&Setup, &TestInstance) -> Ops,
 ) -> Phase {
-    Phase { title, is_serial: false, is_off, ops }
+    Phase { title, is_serial: false, is_disabled, ops }
 }
 
 /// All phases, in Ganeti's order. Each phase leaves the instance running.
@@ -88,7 +88,7 @@ pub(super) const PHASES: &[Phase] = &[
     phase(
         "Stopping and starting",
         |args| args.no_startstop,
-        |setup, instance| setup.stopped(instance, []),
+        |setup, instance| setup.while_stopped(instance, []),
     ),
     phase("Changing the memory", |args| args.memory().0 == args.memory().1, Setup::balloon),
     phase("Replacing disks on the same nodes", |args| args.no_replace1, Setup::replace_in_place),
@@ -118,7 +118,7 @@ pub(super) fn op(id: &str, name: &str, mut fields: Value) -> Value {
     fields
 }
 
-fn only_if(condition: bool, reason: SkipReason) -> Result<(), SkipReason> {
+fn require(condition: bool, reason: SkipReason) -> Result<(), SkipReason> {
     if condition { Ok(()) } else { Err(reason) }
 }
 
@@ -130,7 +130,7 @@ impl Args {
 }
 
 impl Setup {
-    pub(super) fn timeout(&self) -> u64 {
+    pub(super) fn shutdown_timeout_s(&self) -> u64 {
         self.args.shutdown_timeout.0.div_ceil(1000)
     }
 
@@ -138,13 +138,13 @@ impl Setup {
         self.args.disk_template
     }
 
-    fn has_disks(&self) -> Result<(), SkipReason> {
-        only_if(self.template() != DiskTemplate::Diskless, SkipReason::NoDisks)
+    fn require_disks(&self) -> Result<(), SkipReason> {
+        require(self.template() != DiskTemplate::Diskless, SkipReason::NoDisks)
     }
 
-    fn has_data(&self) -> Result<(), SkipReason> {
-        self.has_disks()?;
-        only_if(self.template().rules().kind != DiskKind::Record, SkipReason::FakeDisks)
+    fn require_data(&self) -> Result<(), SkipReason> {
+        self.require_disks()?;
+        require(self.template().rules().kind != DiskKind::Record, SkipReason::FakeDisks)
     }
 
     fn is_container(&self) -> bool {
@@ -152,7 +152,7 @@ impl Setup {
     }
 
     /// Returns the first node after the primary that is neither primary nor secondary.
-    fn other_node(&self, instance: &Subject) -> Result<&String, SkipReason> {
+    fn other_node(&self, instance: &TestInstance) -> Result<&String, SkipReason> {
         let from = self.nodes.iter().position(|node| *node == instance.primary).unwrap_or_default();
         let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
         let is_free = |node: &&String| {
@@ -162,16 +162,20 @@ impl Setup {
     }
 
     /// Returns the target of a failover or migration, or `None` for DRBD, which uses its secondary.
-    fn target(&self, instance: &Subject) -> Result<Option<&String>, SkipReason> {
+    fn target(&self, instance: &TestInstance) -> Result<Option<&String>, SkipReason> {
         if self.template().is_mirrored() {
             return Ok(None);
         }
-        only_if(self.template().is_everywhere(), SkipReason::LocalDisks)?;
+        require(self.template().is_everywhere(), SkipReason::LocalDisks)?;
         self.other_node(instance).map(Some)
     }
 
-    fn stopped(&self, instance: &Subject, ops: impl IntoIterator<Item = Value>) -> Ops {
-        let stop = op("INSTANCE_SHUTDOWN", &instance.name, json!({ "timeout": self.timeout() }));
+    fn while_stopped(&self, instance: &TestInstance, ops: impl IntoIterator<Item = Value>) -> Ops {
+        let stop = op(
+            "INSTANCE_SHUTDOWN",
+            &instance.name,
+            json!({ "timeout": self.shutdown_timeout_s() }),
+        );
         let start = op("INSTANCE_STARTUP", &instance.name, json!({}));
         Ok([stop].into_iter().chain(ops).chain([start]).collect())
     }
@@ -183,9 +187,9 @@ impl Setup {
         }
     }
 
-    fn create(&self, instance: &Subject) -> Value {
+    fn create(&self, instance: &TestInstance) -> Value {
         let args = &self.args;
-        let sizes = args.disk_size.iter().filter(|_| self.has_disks().is_ok());
+        let sizes = args.disk_size.iter().filter(|_| self.require_disks().is_ok());
         let (minmem, maxmem) = args.memory();
         let mut fields = json!({
             "mode": "create",
@@ -211,32 +215,32 @@ impl Setup {
         op("INSTANCE_CREATE", &instance.name, fields)
     }
 
-    fn balloon(&self, instance: &Subject) -> Ops {
-        only_if(!self.is_container(), SkipReason::NoBalloon)?;
+    fn balloon(&self, instance: &TestInstance) -> Ops {
+        require(!self.is_container(), SkipReason::NoBalloon)?;
         let (min, max) = self.args.memory();
         let set = |size| op("INSTANCE_SET_PARAMS", &instance.name, json!({ "runtime_mem": size }));
         Ok(vec![set(min), set(max)])
     }
 
-    fn replace(&self, instance: &Subject, mode: &str, node: Option<&String>) -> Value {
+    fn replace(&self, instance: &TestInstance, mode: &str, node: Option<&String>) -> Value {
         let early_release = self.args.early_release;
         let fields = json!({ "mode": mode, "remote_node": node, "early_release": early_release });
         op("INSTANCE_REPLACE_DISKS", &instance.name, fields)
     }
 
-    fn replace_in_place(&self, instance: &Subject) -> Ops {
-        only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
+    fn replace_in_place(&self, instance: &TestInstance) -> Ops {
+        require(self.template().is_mirrored(), SkipReason::NoReplicas)?;
         let modes = ["replace_on_secondary", "replace_on_primary"];
         Ok(modes.map(|mode| self.replace(instance, mode, None)).into())
     }
 
-    fn new_secondary(&self, instance: &Subject) -> Ops {
-        only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
+    fn new_secondary(&self, instance: &TestInstance) -> Ops {
+        require(self.template().is_mirrored(), SkipReason::NoReplicas)?;
         Ok(vec![self.replace(instance, "replace_new_secondary", Some(self.other_node(instance)?))])
     }
 
-    fn grow(&self, instance: &Subject) -> Ops {
-        self.has_disks()?;
+    fn grow(&self, instance: &TestInstance) -> Ops {
+        self.require_disks()?;
         let amounts = self.args.disk_growth.iter().take(self.args.disk_size.len()).enumerate();
         let grow = |(disk, amount): (usize, &MiB)| {
             op("INSTANCE_GROW_DISK", &instance.name, json!({ "disk": disk, "amount": amount }))
@@ -244,33 +248,33 @@ impl Setup {
         Ok(amounts.filter(|(_, amount)| amount.0 > 0).map(grow).collect())
     }
 
-    fn fail_over(&self, instance: &Subject) -> Ops {
-        let fields =
-            json!({ "target_node": self.target(instance)?, "shutdown_timeout": self.timeout() });
+    fn fail_over(&self, instance: &TestInstance) -> Ops {
+        let fields = json!({ "target_node": self.target(instance)?, "shutdown_timeout": self.shutdown_timeout_s() });
         Ok(vec![op("INSTANCE_FAILOVER", &instance.name, fields)])
     }
 
-    fn migrate(&self, instance: &Subject) -> Ops {
+    fn migrate(&self, instance: &TestInstance) -> Ops {
         let target = self.target(instance)?;
-        only_if(instance.migrates, SkipReason::CannotMigrate)?;
+        require(instance.can_migrate, SkipReason::CannotMigrate)?;
         Ok(vec![
             op("INSTANCE_MIGRATE", &instance.name, json!({ "target_node": target })),
             op("INSTANCE_MIGRATE", &instance.name, json!({ "cleanup": true })),
         ])
     }
 
-    fn move_disks(&self, instance: &Subject) -> Ops {
+    fn move_disks(&self, instance: &TestInstance) -> Ops {
         let is_local = !self.template().is_mirrored() && !self.template().is_everywhere();
-        only_if(is_local, SkipReason::NothingToCopy)?;
+        require(is_local, SkipReason::NothingToCopy)?;
         let target = self.other_node(instance)?;
-        let fields = json!({ "target_node": target, "shutdown_timeout": self.timeout() });
+        let fields =
+            json!({ "target_node": target, "shutdown_timeout": self.shutdown_timeout_s() });
         Ok(vec![op("INSTANCE_MOVE", &instance.name, fields)])
     }
 
-    fn export(&self, instance: &Subject) -> Ops {
-        self.has_data()?;
+    fn export(&self, instance: &TestInstance) -> Ops {
+        self.require_data()?;
         let node = self.other_node(instance).unwrap_or(&instance.primary);
-        let timeout = self.timeout();
+        let timeout = self.shutdown_timeout_s();
         let export =
             json!({ "target_node": node, "shutdown_timeout": timeout, "long_sleep": true });
         let mut import = self.create(instance);
@@ -293,41 +297,46 @@ impl Setup {
         ])
     }
 
-    fn reinstall(&self, instance: &Subject) -> Ops {
-        self.has_data()?;
+    fn reinstall(&self, instance: &TestInstance) -> Ops {
+        self.require_data()?;
         let with_os = json!({ "os_type": self.args.os });
-        self.stopped(
+        self.while_stopped(
             instance,
             [json!({}), with_os].map(|fields| op("INSTANCE_REINSTALL", &instance.name, fields)),
         )
     }
 
-    fn reboot(&self, instance: &Subject) -> Ops {
+    fn reboot(&self, instance: &TestInstance) -> Ops {
         let reboot = |kind| {
-            let fields = json!({ "reboot_type": kind, "shutdown_timeout": self.timeout() });
+            let fields =
+                json!({ "reboot_type": kind, "shutdown_timeout": self.shutdown_timeout_s() });
             op("INSTANCE_REBOOT", &instance.name, fields)
         };
         Ok(self.args.reboot_types.iter().map(reboot).collect())
     }
 
-    fn renaming(&self, from: &str, to: &str) -> Value {
+    fn rename_op(&self, from: &str, to: &str) -> Value {
         let Args { name_check, ip_check, .. } = self.args;
         let fields = json!({ "new_name": to, "name_check": name_check, "ip_check": ip_check });
         op("INSTANCE_RENAME", from, fields)
     }
 
-    fn rename_same(&self, instance: &Subject) -> Ops {
-        self.stopped(instance, [self.renaming(&instance.name, &instance.name)])
+    fn rename_same(&self, instance: &TestInstance) -> Ops {
+        self.while_stopped(instance, [self.rename_op(&instance.name, &instance.name)])
     }
 
-    fn rename(&self, instance: &Subject) -> Ops {
+    fn rename(&self, instance: &TestInstance) -> Ops {
         let name = self.args.rename.as_ref().ok_or(SkipReason::NoOtherName)?.to_string();
-        let other = Subject { name, ..instance.clone() };
+        let other = TestInstance { name, ..instance.clone() };
         let mut ops = Vec::new();
         for (from, to) in [(instance, &other), (&other, instance)] {
             ops.extend([
-                op("INSTANCE_SHUTDOWN", &from.name, json!({ "timeout": self.timeout() })),
-                self.renaming(&from.name, &to.name),
+                op(
+                    "INSTANCE_SHUTDOWN",
+                    &from.name,
+                    json!({ "timeout": self.shutdown_timeout_s() }),
+                ),
+                self.rename_op(&from.name, &to.name),
                 op("INSTANCE_STARTUP", &to.name, json!({})),
             ]);
         }
@@ -336,32 +345,32 @@ impl Setup {
 
     /// Adds and removes a device while the guest is stopped. Booting with the device shows that it
     /// is usable, and hot-unplugging would need the guest's cooperation.
-    fn add_device(&self, instance: &Subject, kind: &str, values: &Value) -> Ops {
+    fn add_device(&self, instance: &TestInstance, kind: &str, values: &Value) -> Ops {
         let change = |action: &str, values: &Value| {
             op("INSTANCE_SET_PARAMS", &instance.name, json!({ kind: [[action, -1, values]] }))
         };
-        let mut ops = self.stopped(instance, [change("add", values)])?;
-        ops.extend(self.stopped(instance, [change("remove", &json!({}))])?);
+        let mut ops = self.while_stopped(instance, [change("add", values)])?;
+        ops.extend(self.while_stopped(instance, [change("remove", &json!({}))])?);
         Ok(ops)
     }
 
-    fn add_nic(&self, instance: &Subject) -> Ops {
-        only_if(!self.args.no_nics, SkipReason::NoNics)?;
-        only_if(!self.is_routed, SkipReason::RoutedNics)?;
+    fn add_nic(&self, instance: &TestInstance) -> Ops {
+        require(!self.args.no_nics, SkipReason::NoNics)?;
+        require(!self.is_routed, SkipReason::RoutedNics)?;
         self.add_device(instance, "nics", &json!({}))
     }
 
-    fn add_disk(&self, instance: &Subject) -> Ops {
-        self.has_disks()?;
-        only_if(!self.is_container(), SkipReason::SingleDisk)?;
+    fn add_disk(&self, instance: &TestInstance) -> Ops {
+        self.require_disks()?;
+        require(!self.is_container(), SkipReason::SingleDisk)?;
         let size = self.args.disk_size.first().copied().unwrap_or_default();
         self.add_device(instance, "disks", &json!({ "size": size }))
     }
 
-    fn activate(&self, instance: &Subject) -> Ops {
-        self.has_disks()?;
+    fn activate(&self, instance: &TestInstance) -> Ops {
+        self.require_disks()?;
         let activate = op("INSTANCE_ACTIVATE_DISKS", &instance.name, json!({}));
         let deactivate = op("INSTANCE_DEACTIVATE_DISKS", &instance.name, json!({}));
-        Ok([vec![activate.clone()], self.stopped(instance, [activate, deactivate])?].concat())
+        Ok([vec![activate.clone()], self.while_stopped(instance, [activate, deactivate])?].concat())
     }
 }

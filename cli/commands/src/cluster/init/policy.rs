@@ -98,7 +98,7 @@ impl GroupPolicyArgs {
         let sizes = &self.ipolicy_bounds_specs;
         let names = &self.ipolicy_disk_templates;
         let change = GroupPolicyChange {
-            minmax: sizes.as_deref().map(|text| or_default(text, bounds)).transpose()?,
+            minmax: sizes.as_deref().map(|text| or_default(text, parse_bounds_list)).transpose()?,
             disk_templates: names.as_deref().map(|text| or_default(text, templates)).transpose()?,
             vcpu_ratio: self.ipolicy_vcpu_ratio,
             spindle_ratio: self.ipolicy_spindle_ratio,
@@ -117,15 +117,15 @@ impl PolicyChangeArgs {
     pub(in crate::cluster) fn change(&self) -> Result<Option<PolicyChange>, CommandError> {
         let mut std = BTreeMap::new();
         if let Some(text) = &self.ipolicy_std_specs {
-            for (name, value) in pairs(text)? {
+            for (name, value) in parse_pairs(text)? {
                 check_name(&name, "std")?;
-                let value = number(&name, "std", &value)?;
+                let value = parse_spec_value(&name, "std", &value)?;
                 std.insert(name, value);
             }
         }
         let templates = &self.ipolicy_disk_templates;
         let change = PolicyChange {
-            minmax: self.ipolicy_bounds_specs.as_deref().map(bounds).transpose()?,
+            minmax: self.ipolicy_bounds_specs.as_deref().map(parse_bounds_list).transpose()?,
             std,
             disk_templates: (!templates.is_empty()).then(|| templates.clone()),
             vcpu_ratio: self.ipolicy_vcpu_ratio,
@@ -139,7 +139,7 @@ impl PolicyArgs {
     /// Builds the policy for a new cluster with the `enabled` disk templates.
     pub(super) fn policy(&self, enabled: &[DiskTemplate]) -> Result<InstancePolicy, CommandError> {
         let mut policy = InstancePolicy::new(enabled.to_vec());
-        let legacy_specs = self.one_by_one();
+        let legacy_specs = self.legacy_specs();
         let change = self.change.change()?.unwrap_or_default();
         let has_ipolicy_specs = change.minmax.is_some() || !change.std.is_empty();
         if has_ipolicy_specs && !legacy_specs.is_empty() {
@@ -148,7 +148,7 @@ impl PolicyArgs {
             return Err(CommandError::argument(text));
         }
         for (name, text) in legacy_specs {
-            set_one(&mut policy, name, text)?;
+            apply_legacy_spec(&mut policy, name, text)?;
         }
         let policy =
             change.over(&policy).map_err(|error| CommandError::argument(error.to_string()))?;
@@ -166,7 +166,7 @@ impl PolicyArgs {
         Ok(policy)
     }
 
-    fn one_by_one(&self) -> Vec<(&'static str, &str)> {
+    fn legacy_specs(&self) -> Vec<(&'static str, &str)> {
         [
             ("cpu-count", &self.specs_cpu_count),
             ("disk-count", &self.specs_disk_count),
@@ -180,14 +180,18 @@ impl PolicyArgs {
     }
 }
 
-fn pairs(text: &str) -> Result<KeyValues, CommandError> {
+fn parse_pairs(text: &str) -> Result<KeyValues, CommandError> {
     parse_key_values(text).map_err(|error| CommandError::argument(error.to_string()))
 }
 
 /// Applies one `--specs-*` value, such as `min=1,max=8,std=2`, to the parameter `name`.
-fn set_one(policy: &mut InstancePolicy, name: &str, input: &str) -> Result<(), CommandError> {
-    for (spec_kind, value) in pairs(input)? {
-        let value = number(name, &spec_kind, &value)?;
+fn apply_legacy_spec(
+    policy: &mut InstancePolicy,
+    name: &str,
+    input: &str,
+) -> Result<(), CommandError> {
+    for (spec_kind, value) in parse_pairs(input)? {
+        let value = parse_spec_value(name, &spec_kind, &value)?;
         let SpecBounds { min, max } = &mut policy.bounds[0];
         let spec = match spec_kind.as_str() {
             "min" => min,
@@ -200,22 +204,22 @@ fn set_one(policy: &mut InstancePolicy, name: &str, input: &str) -> Result<(), C
                 return Err(CommandError::argument(text));
             }
         };
-        put(spec, name, value);
+        set_parameter(spec, name, value);
     }
     Ok(())
 }
 
 /// Sets one parameter of `spec`. The name must be valid.
-fn put(spec: &mut InstanceSpec, name: &str, value: u64) {
+fn set_parameter(spec: &mut InstanceSpec, name: &str, value: u64) {
     let known = spec.set(name, value);
     debug_assert!(known, "{name} is not a valid spec name");
 }
 
-fn bounds(input: &str) -> Result<Vec<SpecBounds>, CommandError> {
-    input.split("//").map(pair).collect()
+fn parse_bounds_list(input: &str) -> Result<Vec<SpecBounds>, CommandError> {
+    input.split("//").map(parse_bounds).collect()
 }
 
-fn pair(input: &str) -> Result<SpecBounds, CommandError> {
+fn parse_bounds(input: &str) -> Result<SpecBounds, CommandError> {
     let mut bounds = SpecBounds::default();
     let mut missing = vec!["max", "min"];
     for part in input.split('/') {
@@ -228,12 +232,12 @@ fn pair(input: &str) -> Result<SpecBounds, CommandError> {
                 return Err(CommandError::argument(text));
             }
         };
-        let values = pairs(values)?;
+        let values = parse_pairs(values)?;
         let absent: Vec<&str> = (bound.values().into_iter())
             .map(|(name, _)| name)
             .filter(|name| !values.iter().any(|(value_name, _)| value_name == name))
             .collect();
-        spec(bound, key, &values)?;
+        apply_spec(bound, key, &values)?;
         if !absent.is_empty() {
             let text = format!("Missing parameters in ipolicy spec {key}: {}", absent.join(", "));
             return Err(CommandError::argument(text));
@@ -255,15 +259,19 @@ fn check_name(name: &str, spec_kind: &str) -> Result<(), CommandError> {
     Err(CommandError::argument(text))
 }
 
-fn spec(spec: &mut InstanceSpec, spec_kind: &str, input: &KeyValues) -> Result<(), CommandError> {
+fn apply_spec(
+    spec: &mut InstanceSpec,
+    spec_kind: &str,
+    input: &KeyValues,
+) -> Result<(), CommandError> {
     for (name, value) in input {
         check_name(name, spec_kind)?;
-        put(spec, name, number(name, spec_kind, value)?);
+        set_parameter(spec, name, parse_spec_value(name, spec_kind, value)?);
     }
     Ok(())
 }
 
-fn number(name: &str, spec_kind: &str, value: &KeyValue) -> Result<u64, CommandError> {
+fn parse_spec_value(name: &str, spec_kind: &str, value: &KeyValue) -> Result<u64, CommandError> {
     let invalid = |input: &str, reason: &str| {
         let text =
             format!("Invalid parameter {name} ({input}) in {spec_kind} instance specs: {reason}");

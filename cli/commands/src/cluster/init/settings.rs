@@ -57,7 +57,7 @@ pub(super) struct SettingsArgs {
     /// LVM volume group for the disks of template `plain`; the default is xenvg
     ///
     /// It must exist on every node that runs such instances.
-    #[arg(long, value_name = "VG", value_parser = group_argument)]
+    #[arg(long, value_name = "VG", value_parser = volume_group_argument)]
     vg_name: Option<String>,
     /// Do not use LVM (the default)
     #[arg(long, conflicts_with = "vg_name")]
@@ -110,7 +110,7 @@ pub(super) struct SettingsArgs {
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
         help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = program_name_argument,
         help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     /// Ignored: Gantry never changes /etc/hosts
@@ -141,7 +141,7 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_template)]
     enabled_disk_templates: Vec<DiskTemplate>,
     /// LVM volume group for new disks of template `plain`; it must exist on every node
-    #[arg(long, value_name = "VG", value_parser = group_argument)]
+    #[arg(long, value_name = "VG", value_parser = volume_group_argument)]
     vg_name: Option<String>,
     /// First three bytes of new MAC addresses
     #[arg(short, long, value_name = "PREFIX")]
@@ -195,7 +195,7 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
         help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = program_name_argument,
         help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     #[arg(
@@ -206,16 +206,16 @@ pub(in crate::cluster) struct SettingChangeArgs {
     )]
     reserved_lvs: Option<String>,
     /// Switch collectors of the monitoring agent on or off
-    #[arg(long, value_name = "NAME=true|false,...", value_parser = by_name::<bool>)]
+    #[arg(long, value_name = "NAME=true|false,...", value_parser = parse_map::<bool>)]
     enabled_data_collectors: Option<std::collections::BTreeMap<String, bool>>,
     /// Seconds between the measurements of collectors
-    #[arg(long, value_name = "NAME=SECONDS,...", value_parser = by_name::<u32>)]
+    #[arg(long, value_name = "NAME=SECONDS,...", value_parser = parse_map::<u32>)]
     data_collector_interval: Option<std::collections::BTreeMap<String, u32>>,
     #[command(flatten)]
     inherited: InheritedArgs,
 }
 
-fn by_name<T: std::str::FromStr>(
+fn parse_map<T: std::str::FromStr>(
     text: &str,
 ) -> Result<std::collections::BTreeMap<String, T>, ParseError> {
     let pair = |pair: &str| {
@@ -297,7 +297,7 @@ fn directory_argument(text: &str) -> Result<String, ParseError> {
 }
 
 /// Parses a volume group name. An empty name means no volume group.
-fn group_argument(text: &str) -> Result<String, ParseError> {
+fn volume_group_argument(text: &str) -> Result<String, ParseError> {
     if text.is_empty() || check_group_name(text).is_ok() {
         Ok(text.to_owned())
     } else {
@@ -313,7 +313,7 @@ fn image_argument(text: &str) -> Result<String, ParseError> {
     }
 }
 
-fn word_argument(text: &str) -> Result<String, ParseError> {
+fn program_name_argument(text: &str) -> Result<String, ParseError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if text.len() <= 64 && !text.starts_with(['-', '.']) && text.chars().all(plain) {
         Ok(text.to_owned())

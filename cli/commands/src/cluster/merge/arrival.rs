@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep};
 use super::{Args, Restart};
 
 /// Longer than the two minutes for which a joining node waits for the cluster lock.
-const JOINING: Duration = Duration::from_secs(140);
-const TOKEN_VALID: Millis = Millis(600_000);
-const PAUSE: Duration = Duration::from_millis(200);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(140);
+const TOKEN_LIFETIME: Millis = Millis(600_000);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
 struct TaggedNode {
@@ -57,19 +57,19 @@ impl TaggedNode {
 }
 
 /// Returns the names of the nodes and instances that still have merge tags.
-pub(super) async fn left(
+pub(super) async fn pending_names(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<String>, CommandError> {
-    let nodes = newcomers(ctx, tags).await?;
-    let instances = new_instances(ctx, tags).await?;
+    let nodes = pending_nodes(ctx, tags).await?;
+    let instances = pending_instances(ctx, tags).await?;
     let mut names: Vec<String> = nodes.iter().map(|node| node.name.to_string()).collect();
     names.extend(instances.iter().map(|instance| instance.name.to_string()));
     Ok(names)
 }
 
 /// Returns the nodes that still have merge tags. Their other tags are omitted.
-async fn newcomers(
+async fn pending_nodes(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<TaggedNode>, CommandError> {
@@ -82,7 +82,7 @@ async fn newcomers(
 }
 
 /// Returns the instances that still have merge tags. Their other tags are omitted.
-async fn new_instances(
+async fn pending_instances(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<TaggedInstance>, CommandError> {
@@ -102,7 +102,7 @@ pub(super) async fn move_nodes(
     args: &Args,
     tags: &MergeTags,
 ) -> Result<Vec<NodeName>, CommandError> {
-    let mut nodes = newcomers(ctx, tags).await?;
+    let mut nodes = pending_nodes(ctx, tags).await?;
     nodes.sort_by_key(|node| node.tags.contains(&tags.candidate));
     for node in &nodes {
         let name = &node.name;
@@ -134,7 +134,7 @@ async fn move_node(
 ) -> Result<(), CommandError> {
     let request = TokenIssue {
         node_name: node.name.clone(),
-        valid: TOKEN_VALID,
+        valid: TOKEN_LIFETIME,
         terms: NodeTerms::default(),
         readd: Some(Box::default()),
         priority: 0,
@@ -146,8 +146,8 @@ async fn move_node(
     let result = ctx.client_of(&mut other).await?.move_node(node.uuid, issued.token).await;
     other.close().await;
     result?;
-    let deadline = Instant::now() + JOINING;
-    while newcomers(ctx, tags)
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    while pending_nodes(ctx, tags)
         .await?
         .iter()
         .any(|pending| pending.uuid == node.uuid && !pending.has_joined())
@@ -156,14 +156,14 @@ async fn move_node(
             let text = format!("node {} has not joined; its daemon's log says why", node.name);
             return Err(CommandError::failure(text));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Starts the merged instances and returns the names of those it started. An instance that fails to
 /// start also loses its merge tags, because it is an ordinary instance from now on.
-pub(super) async fn start(
+pub(super) async fn start_instances(
     ctx: &mut Context<'_>,
     restart: Restart,
     tags: &MergeTags,
@@ -171,7 +171,7 @@ pub(super) async fn start(
     let mut jobs = Vec::new();
     let mut started = Vec::new();
     for TaggedInstance { name, tags: instance_tags, admin_state } in
-        new_instances(ctx, tags).await?
+        pending_instances(ctx, tags).await?
     {
         let should_start = match restart {
             Restart::All => admin_state != AdminState::Offline,

@@ -20,11 +20,11 @@ use gantry_model::tags::TagObject;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{Args, CONTINUE, Conflicts, of_other};
+use super::{Args, Conflicts, RESUME_HINT, with_other_cluster_hint};
 
 /// How long unrelated jobs may delay the handover while the old cluster's guests are down.
-const OTHER_JOBS: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(200);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) async fn take_over(
     ctx: &mut Context<'_>,
@@ -32,15 +32,16 @@ pub(super) async fn take_over(
     args: &Args,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
-    let other_client = ctx.client_of(other).await.map_err(of_other)?;
-    let holdings = other_client.inventory().await.map_err(|error| of_other(error.into()))?;
-    let warnings = offer(ctx, holdings.clone(), args, true).await?;
+    let other_client = ctx.client_of(other).await.map_err(with_other_cluster_hint)?;
+    let holdings =
+        other_client.inventory().await.map_err(|error| with_other_cluster_hint(error.into()))?;
+    let warnings = submit_merge(ctx, holdings.clone(), args, true).await?;
     for warning in &warnings {
         ctx.warn(&format!("Warning: {warning}"))?;
     }
     check_nodes_answer(ctx, &holdings, args).await?;
     let name = &holdings.cluster.name;
-    let up = Vec::from_iter(running(&holdings));
+    let up = Vec::from_iter(running_instances(&holdings));
     if args.skip_stop_instances && !up.is_empty() {
         let text = format!("these instances of cluster {name} are not stopped: {}", listed(up));
         return Err(
@@ -63,21 +64,21 @@ pub(super) async fn take_over(
             );
             ask(ctx, &question, "Merge the clusters").await?;
         }
-        ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
-        end(ctx, other, &holdings, args, tags).await?;
+        ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
+        retire_other_cluster(ctx, other, &holdings, args, tags).await?;
     }
     ctx.say("Adding its configuration")?;
-    let result = offer(ctx, other_client.inventory().await?, args, false).await;
-    result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
+    let result = submit_merge(ctx, other_client.inventory().await?, args, false).await;
+    result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {RESUME_HINT}")))
 }
 
-fn running(holdings: &Holdings) -> impl Iterator<Item = &str> {
+fn running_instances(holdings: &Holdings) -> impl Iterator<Item = &str> {
     let up = holdings.instances.iter().filter(|instance| instance.admin_state == AdminState::Up);
     up.map(|instance| instance.name.as_str())
 }
 
 /// Submits the other cluster's configuration for merging, and returns the warnings.
-async fn offer(
+async fn submit_merge(
     ctx: &mut Context<'_>,
     holdings: Box<Holdings>,
     args: &Args,
@@ -116,7 +117,7 @@ async fn check_nodes_answer(
 }
 
 /// Retires the other cluster. If that fails, its watcher restarts the guests.
-async fn end(
+async fn retire_other_cluster(
     ctx: &mut Context<'_>,
     other: &mut Destination,
     holdings: &Holdings,
@@ -136,7 +137,7 @@ async fn end(
     }
     ctx.say("Shutting down its instances")?;
     ctx.swap_cluster(other);
-    let stopped = stop(ctx, holdings, args).await;
+    let stopped = stop_instances(ctx, holdings, args).await;
     ctx.swap_cluster(other);
     let result = match stopped {
         Ok(()) => hand_over(ctx, &other_client, holdings, args).await,
@@ -144,7 +145,7 @@ async fn end(
     };
     let Err(error) = result else { return Ok(()) };
     if !other_client.inventory().await.is_ok_and(|current| current.successor.is_none()) {
-        return Err(error.hint(CONTINUE));
+        return Err(error.hint(RESUME_HINT));
     }
     if was_paused || other_client.pause_watcher(None).await.is_err() {
         ctx.warn("Its guests stay down until you run `gnt-cluster watcher continue` there.")?;
@@ -155,7 +156,11 @@ async fn end(
 
 /// Stops all instances of the other cluster, to which `ctx` must point. Instances that were running
 /// stay marked as up.
-async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result<(), CommandError> {
+async fn stop_instances(
+    ctx: &mut Context<'_>,
+    holdings: &Holdings,
+    args: &Args,
+) -> Result<(), CommandError> {
     let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
     let user_down: BTreeSet<InstanceName> = instances
         .into_iter()
@@ -191,16 +196,16 @@ async fn hand_over(
     let epochs =
         before.instances.iter().map(|instance| (instance.uuid, instance.last_epoch())).collect();
     let mut request = HandOver { successor, expected: before.revision, epochs };
-    let deadline = Instant::now() + OTHER_JOBS;
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
     loop {
         let current = other_client.inventory().await?;
         request.expected = current.revision;
-        offer(ctx, current, args, true).await?;
+        submit_merge(ctx, current, args, true).await?;
         let result = other_client.hand_over(&request).await;
         let code = result.as_ref().err().and_then(|error| Some(error.fault()?.code));
         if code != Some(FaultCode::TempInsufficientResources) || Instant::now() >= deadline {
             return Ok(result?);
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }

@@ -103,10 +103,10 @@ impl Args {
     }
 }
 
-const CONTINUE: &str = "run the same command again to continue";
+const RESUME_HINT: &str = "run the same command again to continue";
 
 /// Replaces the usual hints, which refer to this cluster's daemon and jobs.
-fn of_other(error: CommandError) -> CommandError {
+fn with_other_cluster_hint(error: CommandError) -> CommandError {
     let hint = "this concerns the other cluster; --other-endpoint must name one of its master \
                 candidates";
     CommandError { hints: vec![hint.to_owned()], ..error }
@@ -116,7 +116,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Take the cluster's id from the certificate, because the other cluster may no longer exist.
     let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
     if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
-        let pending = arrival::left(ctx, &tags).await?;
+        let pending = arrival::pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));
         if pending.is_empty() {
             return ctx.say("That cluster has already been merged into this one.");
@@ -134,10 +134,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.dry_run {
         return ctx.say("Nothing was changed.");
     }
-    ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
+    ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
     let nodes =
-        arrival::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(CONTINUE))?;
-    let started = arrival::start(ctx, args.restart, &tags).await?;
+        arrival::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(RESUME_HINT))?;
+    let started = arrival::start_instances(ctx, args.restart, &tags).await?;
     ctx.set_document(json!({ "nodes": nodes, "started": started }));
     ctx.say("The clusters are merged. Check the result with `gnt-cluster verify`.")
 }

@@ -12,11 +12,11 @@ use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::verify::Code;
 use tokio::time::{Instant, sleep};
 
-use super::members::{Member, members, names};
+use super::members::{RollingNode, join_names, query_nodes};
 use super::rounds::n_spare_voters;
 
 /// The interval between checks. Each health check runs a job.
-const PAUSE: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// An error message lists at most this many findings.
 const SHOWN_MAX: usize = 5;
@@ -48,7 +48,7 @@ pub(super) async fn check_health(
 /// Verifies the groups of `nodes` repeatedly until the cluster is healthy or `timeout` expires.
 pub(super) async fn await_health(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
     ignored: &[Code],
     timeout: Duration,
 ) -> Result<(), CommandError> {
@@ -80,15 +80,15 @@ pub(super) async fn await_health(
         if result.is_ok() || Instant::now() >= deadline {
             return result;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the voters outside `nodes` form a quorum. A voter that has just restarted needs some
 /// time to respond again.
-pub(super) async fn await_majority(
+pub(super) async fn await_quorum(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
     timeout: Duration,
 ) -> Result<ClusterInfo, CommandError> {
     let deadline = Instant::now() + timeout;
@@ -102,11 +102,11 @@ pub(super) async fn await_majority(
             return Ok(info);
         }
         if Instant::now() >= deadline {
-            let text = format!("the cluster would have no master without {}", names(nodes));
+            let text = format!("the cluster would have no master without {}", join_names(nodes));
             return Err(CommandError::failure(text)
                 .hint("`gnt-cluster info` shows which voting nodes do not answer"));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -114,23 +114,24 @@ pub(super) async fn await_majority(
 pub(super) async fn hand_over(
     ctx: &mut Context<'_>,
     info: &ClusterInfo,
-    nodes: &[Member],
+    nodes: &[RollingNode],
 ) -> Result<(), CommandError> {
     if nodes.iter().all(|node| node.uuid != info.master.uuid) {
         return Ok(());
     }
     // Reload the nodes, because the others in this round have been tagged since it was planned.
-    let all_nodes = members(ctx).await?;
+    let all_nodes = query_nodes(ctx).await?;
     let is_in =
-        |names: &[String], node: &Member| names.iter().any(|name| name == node.name.as_str());
-    let is_eligible = |node: &&Member| {
+        |names: &[String], node: &RollingNode| names.iter().any(|name| name == node.name.as_str());
+    let is_eligible = |node: &&RollingNode| {
         node.is_candidate
             && !node.is_offline
-            && !node.marks.is_out
+            && !node.progress.is_out_of_service
             && node.uuid != info.master.uuid
             && !is_in(&info.holders.silent, node)
     };
-    let rank = |node: &&Member| (!is_in(&info.holders.voters, node), node.marks.todo.is_some());
+    let rank =
+        |node: &&RollingNode| (!is_in(&info.holders.voters, node), node.progress.todo.is_some());
     let Some(next) = all_nodes.iter().filter(is_eligible).min_by_key(rank) else {
         return ctx.warn(
             "  Warning: there is no other master candidate; no job runs while this one is down",

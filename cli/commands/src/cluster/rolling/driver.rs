@@ -13,22 +13,26 @@ use gantry_model::verify::Code;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::checks::{await_health, await_majority, check_health, hand_over};
-use super::guests::{bound, bring_back, check_all_migrate, evacuate, guests, resynchronise};
-use super::members::{Marks, Member, Position, Stage, Todo, members, names};
-use super::rounds::Rules;
+use super::checks::{await_health, await_quorum, check_health, hand_over};
+use super::guests::{
+    check_all_migrate, evacuate, list_unmigratable, query_guests, restore_guests, resynchronise,
+};
+use super::members::{
+    PendingTask, Position, Progress, RollingNode, Stage, join_names, query_nodes,
+};
+use super::rounds::RoundRules;
 use super::steps::{Step, check_is_idle, run_step};
 
 /// How long a returned node may take to become healthy. A lower value would fail on services that
 /// start late, and a higher one would report real problems later.
-const SETTLING: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-const CONTINUE: &str =
+const RESUME_HINT: &str =
     "run the same command again to continue, or give up with `gnt-cluster maintain --abort`";
 
 /// What happens to the guests of a node while it is being worked on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Guests {
+pub(crate) enum GuestPolicy {
     Stay,
     Migrate,
     /// Guests that cannot migrate are shut down, and started again afterwards.
@@ -36,23 +40,23 @@ pub(crate) enum Guests {
 }
 
 /// The steps to run on each node, and the options for running them.
-pub(crate) struct Work {
+pub(crate) struct RollingTask {
     pub(crate) steps: Vec<Step>,
     /// A new binary to copy to each node first. It is stored next to the daemon's, as `<name>.new`.
     pub(crate) program: Option<Vec<u8>>,
-    pub(crate) guests: Guests,
+    pub(crate) guests: GuestPolicy,
     /// The maximum number of nodes per round.
     pub(crate) n_parallel: usize,
     /// The timeout for each step.
     pub(crate) timeout: Millis,
-    pub(crate) ignored: Vec<Code>,
+    pub(crate) ignored_errors: Vec<Code>,
     pub(crate) only_plan: bool,
     pub(crate) force: bool,
 }
 
-impl Work {
-    fn patience(&self) -> Duration {
-        SETTLING.min(self.timeout.into())
+impl RollingTask {
+    fn recovery_timeout(&self) -> Duration {
+        RECOVERY_TIMEOUT.min(self.timeout.into())
     }
 
     /// Identifies the task. Limits and options are excluded, because they may change on resuming.
@@ -68,34 +72,40 @@ impl Work {
 }
 
 /// Runs the task on the selected nodes, or resumes it on the nodes that remain.
-pub(crate) async fn roll(
+pub(crate) async fn run_rolling(
     ctx: &mut Context<'_>,
     selected: &NodesArgs,
-    task: &Work,
+    task: &RollingTask,
 ) -> Result<(), CommandError> {
-    let mut all_nodes = members(ctx).await?;
+    let mut all_nodes = query_nodes(ctx).await?;
     let digest = task.digest();
-    let is_new = left(&all_nodes).next().is_none();
+    let is_new = pending_nodes(&all_nodes).next().is_none();
     let selected = selected.find(ctx).await?;
-    let is_selected = |node: &Member| selected.iter().any(|target| target.uuid == node.uuid);
+    let is_selected = |node: &RollingNode| selected.iter().any(|target| target.uuid == node.uuid);
     let mut tag_jobs = Vec::new();
     if is_new {
         // Also clear stale tags, which two concurrent clients can leave behind.
-        for node in all_nodes.iter_mut().filter(|node| is_selected(node) || node.is_marked()) {
-            let todo =
-                is_selected(node).then(|| Todo { digest: digest.clone(), serial: node.serial });
-            tag_jobs.push(node.mark(|progress| *progress = Marks { todo, ..Marks::default() }));
+        for node in
+            all_nodes.iter_mut().filter(|node| is_selected(node) || node.has_progress_tags())
+        {
+            let todo = is_selected(node)
+                .then(|| PendingTask { digest: digest.clone(), serial: node.serial });
+            tag_jobs.push(
+                node.update_progress(|progress| {
+                    *progress = Progress { todo, ..Progress::default() }
+                }),
+            );
         }
     } else {
-        check_continues(
+        check_can_resume(
             &all_nodes,
             &digest,
-            left(&all_nodes).all(|node| node.is_offline || is_selected(node)),
+            pending_nodes(&all_nodes).all(|node| node.is_offline || is_selected(node)),
         )?;
-        ctx.say(&format!("Continuing on {}", names(left(&all_nodes))))?;
+        ctx.say(&format!("Continuing on {}", join_names(pending_nodes(&all_nodes))))?;
     }
-    if all_nodes.iter().all(|node| !node.marks.is_out) {
-        check_health(ctx, &task.ignored).await?;
+    if all_nodes.iter().all(|node| !node.progress.is_out_of_service) {
+        check_health(ctx, &task.ignored_errors).await?;
         show_plan(ctx, &all_nodes, task).await?;
     }
     if task.only_plan {
@@ -104,17 +114,19 @@ pub(crate) async fn roll(
     if is_new && !task.force {
         ask(ctx, &format!("Begin on {} node(s)?", selected.len()), "Begin").await?;
     }
-    ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
+    ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
     run_quietly(ctx, tag_jobs).await?;
     let mut done = Vec::new();
-    while left(&all_nodes).next().is_some() {
-        let round = one_round(ctx, &all_nodes, task, done.is_empty()).await;
-        done.extend(round.map_err(|error| error.hint(CONTINUE))?.into_iter().map(|node| node.name));
+    while pending_nodes(&all_nodes).next().is_some() {
+        let round = run_round(ctx, &all_nodes, task, done.is_empty()).await;
+        done.extend(
+            round.map_err(|error| error.hint(RESUME_HINT))?.into_iter().map(|node| node.name),
+        );
         ctx.set_document(json!({ "done": done }));
-        all_nodes = members(ctx).await?;
+        all_nodes = query_nodes(ctx).await?;
         // A different digest means that another command has started its own task.
-        if left(&all_nodes).any(|node| !node.has(&digest)) {
-            return Err(overtaken());
+        if pending_nodes(&all_nodes).any(|node| !node.has_task(&digest)) {
+            return Err(superseded_error());
         }
     }
     ctx.say("All nodes are done.")
@@ -122,65 +134,73 @@ pub(crate) async fn roll(
 
 /// Moves the guests back and clears the progress tags.
 pub(crate) async fn abort(ctx: &mut Context<'_>, force: bool) -> Result<(), CommandError> {
-    let mut all_nodes = members(ctx).await?;
-    let online: Vec<Member> = all_nodes.iter().filter(|node| !node.is_offline).cloned().collect();
+    let mut all_nodes = query_nodes(ctx).await?;
+    let online: Vec<RollingNode> =
+        all_nodes.iter().filter(|node| !node.is_offline).cloned().collect();
     if !force {
         for node in &online {
             check_is_idle(ctx, node).await?;
         }
     }
-    all_nodes.retain(Member::is_marked);
+    all_nodes.retain(RollingNode::has_progress_tags);
     ctx.set_document(json!({ "nodes": Vec::from_iter(all_nodes.iter().map(|node| &node.name)) }));
     // A running client notices this before its next step. The nodes stay out of service for now.
-    let stop =
-        |progress: &mut Marks| *progress = Marks { is_out: progress.is_out, ..Marks::default() };
-    run_quietly(ctx, all_nodes.iter_mut().map(|node| node.mark(stop)).collect()).await?;
-    let out: Vec<Member> = online.iter().filter(|node| node.marks.is_out).cloned().collect();
+    let stop = |progress: &mut Progress| {
+        *progress =
+            Progress { is_out_of_service: progress.is_out_of_service, ..Progress::default() }
+    };
+    run_quietly(ctx, all_nodes.iter_mut().map(|node| node.update_progress(stop)).collect()).await?;
+    let out: Vec<RollingNode> =
+        online.iter().filter(|node| node.progress.is_out_of_service).cloned().collect();
     let hint = "run it again; if a node will not return, mark it offline first";
     resynchronise(ctx, &out).await.map_err(|error| error.hint(hint))?;
-    bring_back(ctx, &online).await.map_err(|error| error.hint(hint))?;
-    let jobs =
-        all_nodes.iter_mut().map(|node| node.mark(|progress| progress.is_out = false)).collect();
+    restore_guests(ctx, &online).await.map_err(|error| error.hint(hint))?;
+    let jobs = all_nodes
+        .iter_mut()
+        .map(|node| node.update_progress(|progress| progress.is_out_of_service = false))
+        .collect();
     run_quietly(ctx, jobs).await?;
     if all_nodes.is_empty() {
         ctx.say("No maintenance is in progress.")
     } else {
         ctx.say(&format!(
             "The maintenance was aborted; it is not complete on {}.",
-            names(&all_nodes)
+            join_names(&all_nodes)
         ))
     }
 }
 
-fn overtaken() -> CommandError {
+fn superseded_error() -> CommandError {
     CommandError::failure("another command has finished or aborted this work")
 }
 
-impl Member {
-    fn has(&self, digest: &str) -> bool {
-        self.marks.todo.as_ref().is_some_and(|todo| todo.digest == digest)
+impl RollingNode {
+    fn has_task(&self, digest: &str) -> bool {
+        self.progress.todo.as_ref().is_some_and(|todo| todo.digest == digest)
     }
 }
 
-fn left(all_nodes: &[Member]) -> impl Iterator<Item = &Member> {
-    all_nodes.iter().filter(|node| node.marks.todo.is_some())
+fn pending_nodes(all_nodes: &[RollingNode]) -> impl Iterator<Item = &RollingNode> {
+    all_nodes.iter().filter(|node| node.progress.todo.is_some())
 }
 
-fn check_continues(
-    all_nodes: &[Member],
+fn check_can_resume(
+    all_nodes: &[RollingNode],
     digest: &str,
     are_selected: bool,
 ) -> Result<(), CommandError> {
-    if !are_selected || left(all_nodes).any(|node| !node.has(digest)) {
-        let text =
-            format!("another maintenance or upgrade is unfinished on {}", names(left(all_nodes)));
+    if !are_selected || pending_nodes(all_nodes).any(|node| !node.has_task(digest)) {
+        let text = format!(
+            "another maintenance or upgrade is unfinished on {}",
+            join_names(pending_nodes(all_nodes))
+        );
         return Err(CommandError::failure(text)
             .hint("repeat its command to finish it; it is in commands.log, in the state directory")
             .hint("or end it with `gnt-cluster maintain --abort`"));
     }
-    match left(all_nodes).find(|node| node.is_offline) {
+    match pending_nodes(all_nodes).find(|node| node.is_offline) {
         None => Ok(()),
-        Some(Member { name, .. }) => {
+        Some(RollingNode { name, .. }) => {
             Err(CommandError::failure(format!("{name} is marked offline"))
                 .hint(format!("first run `gnt-node modify --offline no {name}`"))
                 .hint("or end the maintenance with `gnt-cluster maintain --abort`"))
@@ -191,40 +211,42 @@ fn check_continues(
 /// Calls `decide` with the current scheduling rules and the names of the remaining nodes.
 async fn plan<T>(
     ctx: &mut Context<'_>,
-    all_nodes: &[Member],
-    task: &Work,
-    decide: impl FnOnce(&Rules<'_>, Vec<&str>) -> T,
+    all_nodes: &[RollingNode],
+    task: &RollingTask,
+    decide: impl FnOnce(&RoundRules<'_>, Vec<&str>) -> T,
 ) -> Result<T, CommandError> {
     let info = ctx.client().await?.cluster().await?;
     let groups = if task.n_parallel > 1 { Some(Together::load(ctx).await?) } else { None };
     let local_node = ctx.machine.node_name(&ctx.state_dir());
-    let rules = Rules {
-        holders: &info.holders,
+    let rules = RoundRules {
+        raft_members: &info.holders,
         master: info.master.name.as_str(),
-        own: local_node.as_ref().map(|name| name.as_str()),
+        local_node: local_node.as_ref().map(|name| name.as_str()),
         n_max: task.n_parallel,
-        together: &|names| {
+        largest_reboot_group: &|names| {
             let largest = groups.iter().flat_map(|groups| groups.largest(names));
             largest.map(str::to_owned).collect()
         },
     };
-    Ok(decide(&rules, left(all_nodes).map(|node| node.name.as_str()).collect()))
+    Ok(decide(&rules, pending_nodes(all_nodes).map(|node| node.name.as_str()).collect()))
 }
 
 async fn show_plan(
     ctx: &mut Context<'_>,
-    all_nodes: &[Member],
-    task: &Work,
+    all_nodes: &[RollingNode],
+    task: &RollingTask,
 ) -> Result<(), CommandError> {
-    let nodes: Vec<Member> = left(all_nodes).cloned().collect();
+    let nodes: Vec<RollingNode> = pending_nodes(all_nodes).cloned().collect();
     let stopped = match task.guests {
-        Guests::Stay => None,
-        Guests::Migrate => check_all_migrate(&guests(ctx).await?, &nodes).map(|()| None)?,
-        Guests::MigrateOrStop => bound(&guests(ctx).await?, &nodes),
+        GuestPolicy::Stay => None,
+        GuestPolicy::Migrate => {
+            check_all_migrate(&query_guests(ctx).await?, &nodes).map(|()| None)?
+        }
+        GuestPolicy::MigrateOrStop => list_unmigratable(&query_guests(ctx).await?, &nodes),
     };
-    let rounds = plan(ctx, all_nodes, task, |rules, pending| rules.all(pending)).await?;
+    let rounds = plan(ctx, all_nodes, task, |rules, pending| rules.all_rounds(pending)).await?;
     ctx.set_document(json!({ "rounds": rounds }));
-    if task.guests != Guests::Stay {
+    if task.guests != GuestPolicy::Stay {
         for step in &task.steps {
             ctx.say(&format!("Command: {}", step.command))?;
         }
@@ -239,105 +261,115 @@ async fn show_plan(
 }
 
 /// Reloads `nodes`, applies `change` to their progress, and returns the updated nodes.
-async fn mark(
+async fn update_progress(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
-    change: impl Fn(&mut Marks),
-) -> Result<Vec<Member>, CommandError> {
-    let mut current = members(ctx).await?;
+    nodes: &[RollingNode],
+    change: impl Fn(&mut Progress),
+) -> Result<Vec<RollingNode>, CommandError> {
+    let mut current = query_nodes(ctx).await?;
     current.retain(|node| {
-        nodes.iter().any(|old| old.uuid == node.uuid && old.marks.todo == node.marks.todo)
+        nodes.iter().any(|old| old.uuid == node.uuid && old.progress.todo == node.progress.todo)
     });
     if current.len() < nodes.len() {
-        return Err(overtaken());
+        return Err(superseded_error());
     }
-    run_quietly(ctx, current.iter_mut().map(|node| node.mark(&change)).collect()).await?;
+    run_quietly(ctx, current.iter_mut().map(|node| node.update_progress(&change)).collect())
+        .await?;
     Ok(current)
 }
 
-async fn one_round(
+async fn run_round(
     ctx: &mut Context<'_>,
-    all_nodes: &[Member],
-    task: &Work,
+    all_nodes: &[RollingNode],
+    task: &RollingTask,
     is_first: bool,
-) -> Result<Vec<Member>, CommandError> {
-    let mut round: Vec<Member> =
-        left(all_nodes).filter(|node| node.marks.is_out).cloned().collect();
+) -> Result<Vec<RollingNode>, CommandError> {
+    let mut round: Vec<RollingNode> =
+        pending_nodes(all_nodes).filter(|node| node.progress.is_out_of_service).cloned().collect();
     if round.is_empty() {
         let next =
-            plan(ctx, all_nodes, task, |rules, pending| rules.next(&pending, is_first)).await?;
+            plan(ctx, all_nodes, task, |rules, pending| rules.next_round(&pending, is_first))
+                .await?;
         round.extend(
             all_nodes
                 .iter()
                 .filter(|node| next.iter().any(|name| name == node.name.as_str()))
                 .cloned(),
         );
-        round = mark(ctx, &round, |progress| progress.is_out = true).await?;
+        round = update_progress(ctx, &round, |progress| progress.is_out_of_service = true).await?;
     }
-    ctx.say(&format!("{} ({} left)", names(&round), left(all_nodes).count()))?;
+    ctx.say(&format!("{} ({} left)", join_names(&round), pending_nodes(all_nodes).count()))?;
     for number in 0..task.steps.len() {
-        let due: Vec<Member> =
-            round.iter().filter(|node| node.marks.at.step <= number).cloned().collect();
+        let due: Vec<RollingNode> =
+            round.iter().filter(|node| node.progress.position.step <= number).cloned().collect();
         if !due.is_empty() {
-            one_step(ctx, &due, task, number).await?;
+            prepare_and_run_step(ctx, &due, task, number).await?;
         }
     }
-    if task.guests != Guests::Stay {
+    if task.guests != GuestPolicy::Stay {
         resynchronise(ctx, &round).await?;
     }
     ctx.say("  Verifying")?;
-    await_health(ctx, &round, &task.ignored, task.patience()).await?;
-    bring_back(ctx, &round).await?;
-    mark(ctx, &round, |progress| *progress = Marks::default()).await
+    await_health(ctx, &round, &task.ignored_errors, task.recovery_timeout()).await?;
+    restore_guests(ctx, &round).await?;
+    update_progress(ctx, &round, |progress| *progress = Progress::default()).await
 }
 
 /// Runs one step on `nodes`. Hours may pass between steps, so every step repeats all checks.
-async fn one_step(
+async fn prepare_and_run_step(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
-    task: &Work,
+    nodes: &[RollingNode],
+    task: &RollingTask,
     number: usize,
 ) -> Result<(), CommandError> {
     let step = &task.steps[number];
-    let advance = |progress: &mut Marks| {
-        progress.at = progress.at.max(Position { step: number, ..Position::default() });
+    let advance = |progress: &mut Progress| {
+        progress.position = progress.position.max(Position { step: number, ..Position::default() });
     };
-    let mut waiting = mark(ctx, nodes, advance).await?;
-    waiting.retain(|node| node.marks.at.stage == Stage::Waiting);
+    let mut waiting = update_progress(ctx, nodes, advance).await?;
+    waiting.retain(|node| node.progress.position.stage == Stage::Waiting);
     if !waiting.is_empty() {
         prepare(ctx, &waiting, task).await?;
-        let info = await_majority(ctx, &waiting, task.patience()).await?;
+        let info = await_quorum(ctx, &waiting, task.recovery_timeout()).await?;
         hand_over(ctx, &info, &waiting).await?;
     }
     let stage = if step.reboots { Stage::Rebooting } else { Stage::Running };
-    let begin = |progress: &mut Marks| {
-        if progress.at.step == number {
-            progress.at.stage = stage;
+    let begin = |progress: &mut Progress| {
+        if progress.position.step == number {
+            progress.position.stage = stage;
         }
     };
-    let mut nodes = mark(ctx, nodes, begin).await?;
-    nodes.retain(|node| node.marks.at.step == number);
+    let mut nodes = update_progress(ctx, nodes, begin).await?;
+    nodes.retain(|node| node.progress.position.step == number);
     ctx.say(&format!("  {}", step.title))?;
     let failures = run_step(ctx, &nodes, step, task.timeout).await?;
     if failures.is_empty() {
         return Ok(());
     }
-    for node in nodes
-        .iter()
-        .filter(|node| failures.iter().any(|failure| failure.is_over && failure.node == node.name))
-    {
-        let next =
-            Position { attempt: node.marks.at.attempt + 1, stage: Stage::Waiting, step: number };
-        mark(ctx, std::slice::from_ref(node), |progress| progress.at = progress.at.max(next))
-            .await?;
+    for node in nodes.iter().filter(|node| {
+        failures.iter().any(|failure| failure.has_finished && failure.node == node.name)
+    }) {
+        let next = Position {
+            attempt: node.progress.position.attempt + 1,
+            stage: Stage::Waiting,
+            step: number,
+        };
+        update_progress(ctx, std::slice::from_ref(node), |progress| {
+            progress.position = progress.position.max(next)
+        })
+        .await?;
     }
-    let lines = failures.iter().map(|failure| format!("{}: {}", failure.node, failure.why));
+    let lines = failures.iter().map(|failure| format!("{}: {}", failure.node, failure.reason));
     Err(CommandError::failure(lines.collect::<Vec<_>>().join("; ")))
 }
 
-async fn prepare(ctx: &mut Context<'_>, nodes: &[Member], task: &Work) -> Result<(), CommandError> {
-    if task.guests != Guests::Stay {
-        evacuate(ctx, nodes, task.guests == Guests::MigrateOrStop).await?;
+async fn prepare(
+    ctx: &mut Context<'_>,
+    nodes: &[RollingNode],
+    task: &RollingTask,
+) -> Result<(), CommandError> {
+    if task.guests != GuestPolicy::Stay {
+        evacuate(ctx, nodes, task.guests == GuestPolicy::MigrateOrStop).await?;
     }
     let Some(program) = &task.program else { return Ok(()) };
     ctx.say("  Copying the program")?;

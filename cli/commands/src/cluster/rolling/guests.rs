@@ -14,12 +14,12 @@ use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::tags::TagObject;
 use serde::Deserialize;
 
-use super::members::Member;
+use super::members::RollingNode;
 
 /// Tags an instance that was migrated for maintenance. The id of its original node follows.
-const MOVED: &str = "gantry:maintain:moved:";
+const MOVED_TAG: &str = "gantry:maintain:moved:";
 /// Tags an instance that was stopped for maintenance. The id of its node follows.
-const STOPPED: &str = "gantry:maintain:stopped:";
+const STOPPED_TAG: &str = "gantry:maintain:stopped:";
 
 #[derive(Deserialize)]
 pub(super) struct Guest {
@@ -40,7 +40,7 @@ impl View for Guest {
     const RESOURCE: Resource = Resource::Instance;
 }
 
-pub(super) async fn guests(ctx: &mut Context<'_>) -> Result<Vec<Guest>, CommandError> {
+pub(super) async fn query_guests(ctx: &mut Context<'_>) -> Result<Vec<Guest>, CommandError> {
     Ok(ctx.client().await?.list::<Guest>(&[]).await?)
 }
 
@@ -59,20 +59,20 @@ impl Guest {
         is_shared && self.live_migration != Some(false)
     }
 
-    fn runs_on<'a>(&self, nodes: &'a [Member]) -> Option<&'a Member> {
+    fn runs_on<'a>(&self, nodes: &'a [RollingNode]) -> Option<&'a RollingNode> {
         nodes.iter().find(|node| self.is_up() && node.name == self.primary)
     }
 
-    fn object(&self) -> TagObject {
+    fn tag_object(&self) -> TagObject {
         TagObject::Instance(self.name.clone())
     }
 
     /// Returns the job that migrates or stops the guest. It sets the tag first, so that the guest
     /// is not forgotten after an interruption.
-    fn way_out(&self, node: &Member) -> Vec<OpRequest> {
+    fn evacuation_ops(&self, node: &RollingNode) -> Vec<OpRequest> {
         let instance_name = self.name.clone();
         let (prefix, mut op) = if self.can_migrate() {
-            (MOVED, OpRequest::from(InstanceMigrate::new(instance_name)))
+            (MOVED_TAG, OpRequest::from(InstanceMigrate::new(instance_name)))
         } else {
             let op = InstanceShutdown {
                 instance_name,
@@ -81,20 +81,20 @@ impl Guest {
                 force: false,
                 ignore_offline_nodes: false,
             };
-            (STOPPED, op.into())
+            (STOPPED_TAG, op.into())
         };
         // A job from an interrupted attempt may migrate the guest first. This one must not undo it.
         op.common.expected =
             vec![Expected::PrimaryOut { instance: self.name.clone(), offline: false }];
         let tags = vec![format!("{prefix}{}", node.uuid)];
-        vec![TagsSet { object: self.object(), tags }.into(), op]
+        vec![TagsSet { object: self.tag_object(), tags }.into(), op]
     }
 
     /// Returns the job that restores the guest to `node`, or no opcodes if it has no tag for that
     /// node. A migrated guest that has been shut down since stays where it is.
-    fn way_back(&self, node: &Member) -> Vec<OpRequest> {
-        let moved = format!("{MOVED}{}", node.uuid);
-        let stopped = format!("{STOPPED}{}", node.uuid);
+    fn restore_ops(&self, node: &RollingNode) -> Vec<OpRequest> {
+        let moved = format!("{MOVED_TAG}{}", node.uuid);
+        let stopped = format!("{STOPPED_TAG}{}", node.uuid);
         let Some(tag) = self.tags.iter().find(|tag| **tag == moved || **tag == stopped) else {
             return Vec::new();
         };
@@ -105,24 +105,29 @@ impl Guest {
             let op = InstanceMigrate { target_node, ..InstanceMigrate::new(self.name.clone()) };
             (self.is_up() && self.primary != node.name).then(|| op.into())
         };
-        let remove_tag = TagsDel { object: self.object(), tags: vec![tag.clone()] };
+        let remove_tag = TagsDel { object: self.tag_object(), tags: vec![tag.clone()] };
         op.into_iter().chain([remove_tag.into()]).collect()
     }
 }
 
-fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
+fn format_names<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
     let names: Vec<&str> = guests.map(|guest| guest.name.as_str()).collect();
     (!names.is_empty()).then(|| gantry_framework::output::listed(names))
 }
 
 /// Lists the guests that run on `nodes` and cannot migrate.
-pub(super) fn bound(guests: &[Guest], nodes: &[Member]) -> Option<String> {
-    listed(guests.iter().filter(|guest| !guest.can_migrate() && guest.runs_on(nodes).is_some()))
+pub(super) fn list_unmigratable(guests: &[Guest], nodes: &[RollingNode]) -> Option<String> {
+    format_names(
+        guests.iter().filter(|guest| !guest.can_migrate() && guest.runs_on(nodes).is_some()),
+    )
 }
 
 /// Fails if a guest on `nodes` would have to be stopped.
-pub(super) fn check_all_migrate(guests: &[Guest], nodes: &[Member]) -> Result<(), CommandError> {
-    let Some(names) = bound(guests, nodes) else { return Ok(()) };
+pub(super) fn check_all_migrate(
+    guests: &[Guest],
+    nodes: &[RollingNode],
+) -> Result<(), CommandError> {
+    let Some(names) = list_unmigratable(guests, nodes) else { return Ok(()) };
     Err(CommandError::failure(format!("these instances cannot migrate: {names}"))
         .hint("use --stop-instances to shut them down while their node is out of service"))
 }
@@ -130,25 +135,26 @@ pub(super) fn check_all_migrate(guests: &[Guest], nodes: &[Member]) -> Result<()
 /// Migrates or stops all guests that run on `nodes`.
 pub(super) async fn evacuate(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
     may_stop: bool,
 ) -> Result<(), CommandError> {
-    let before = guests(ctx).await?;
+    let before = query_guests(ctx).await?;
     if !may_stop {
         check_all_migrate(&before, nodes)?;
     }
     let on_nodes = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
-    if let Some(names) = listed(on_nodes().filter(|guest| guest.can_migrate())) {
+    if let Some(names) = format_names(on_nodes().filter(|guest| guest.can_migrate())) {
         ctx.say(&format!("  Migrating {names}"))?;
     }
-    if let Some(names) = bound(&before, nodes) {
+    if let Some(names) = list_unmigratable(&before, nodes) {
         ctx.say(&format!("  Shutting down {names}"))?;
     }
-    let jobs = before.iter().filter_map(|guest| Some(guest.way_out(guest.runs_on(nodes)?)));
+    let jobs = before.iter().filter_map(|guest| Some(guest.evacuation_ops(guest.runs_on(nodes)?)));
     let moved = run_quietly(ctx, jobs.collect()).await;
     // Only the outcome matters: an earlier job may already have done the work of a failed one.
-    let after = guests(ctx).await?;
-    let Some(names) = listed(after.iter().filter(|guest| guest.runs_on(nodes).is_some())) else {
+    let after = query_guests(ctx).await?;
+    let Some(names) = format_names(after.iter().filter(|guest| guest.runs_on(nodes).is_some()))
+    else {
         return Ok(());
     };
     moved?;
@@ -158,12 +164,12 @@ pub(super) async fn evacuate(
 /// Waits until the replicas on these nodes have caught up.
 pub(super) async fn resynchronise(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
 ) -> Result<(), CommandError> {
-    let mut mirrored = guests(ctx).await?;
+    let mut mirrored = query_guests(ctx).await?;
     let is_here = |name: &NodeName| nodes.iter().any(|node| node.name == *name);
     mirrored.retain(|guest| guest.is_up() && guest.secondaries.iter().any(is_here));
-    let Some(names) = listed(mirrored.iter()) else { return Ok(()) };
+    let Some(names) = format_names(mirrored.iter()) else { return Ok(()) };
     ctx.say(&format!("  Synchronizing the disks of {names}"))?;
     let job = |guest: Guest| {
         vec![
@@ -179,18 +185,18 @@ pub(super) async fn resynchronise(
 }
 
 /// Migrates guests back to `nodes`, and starts the guests that were stopped there.
-pub(super) async fn bring_back(
+pub(super) async fn restore_guests(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
 ) -> Result<(), CommandError> {
     let ops_for =
-        |guest: &Guest| nodes.iter().flat_map(|node| guest.way_back(node)).collect::<Vec<_>>();
-    let before = guests(ctx).await?;
-    let Some(names) = listed(before.iter().filter(|guest| !ops_for(guest).is_empty())) else {
+        |guest: &Guest| nodes.iter().flat_map(|node| guest.restore_ops(node)).collect::<Vec<_>>();
+    let before = query_guests(ctx).await?;
+    let Some(names) = format_names(before.iter().filter(|guest| !ops_for(guest).is_empty())) else {
         return Ok(());
     };
     ctx.say(&format!("  Bringing back {names}"))?;
     let moved = run_quietly(ctx, before.iter().map(ops_for).collect()).await;
-    let is_done = guests(ctx).await?.iter().all(|guest| ops_for(guest).is_empty());
+    let is_done = query_guests(ctx).await?.iter().all(|guest| ops_for(guest).is_empty());
     if is_done { Ok(()) } else { moved.map(drop) }
 }

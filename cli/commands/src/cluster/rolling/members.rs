@@ -15,13 +15,13 @@ use uuid::Uuid;
 
 /// The prefix of all node tags that a rolling task sets.
 const PREFIX: &str = "gantry:maintain:";
-/// Followed by a [`Todo`].
-const TODO: &str = "gantry:maintain:todo:";
+/// Followed by a [`PendingTask`].
+const TASK_TAG: &str = "gantry:maintain:todo:";
 /// Followed by a [`Position`].
-const AT: &str = "gantry:maintain:at:";
+const POSITION_TAG: &str = "gantry:maintain:at:";
 
 #[derive(Clone, Debug)]
-pub(super) struct Member {
+pub(super) struct RollingNode {
     pub(super) uuid: NodeUuid,
     pub(super) name: NodeName,
     pub(super) group: GroupName,
@@ -29,7 +29,7 @@ pub(super) struct Member {
     pub(super) is_candidate: bool,
     /// Increases with every change to the node, including its tags.
     pub(super) serial: u64,
-    pub(super) marks: Marks,
+    pub(super) progress: Progress,
     /// The tags from which the progress was parsed. Concurrent clients may have left several tags
     /// of the same kind.
     tags: Vec<String>,
@@ -37,16 +37,16 @@ pub(super) struct Member {
 
 /// The progress on a node, as recorded in its tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Marks {
-    pub(super) todo: Option<Todo>,
-    pub(super) is_out: bool,
-    pub(super) at: Position,
+pub(super) struct Progress {
+    pub(super) todo: Option<PendingTask>,
+    pub(super) is_out_of_service: bool,
+    pub(super) position: Position,
 }
 
 /// A task that is pending on a node. It contains nothing random, so two clients that start at the
 /// same time derive the same run id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Todo {
+pub(super) struct PendingTask {
     pub(super) digest: String,
     /// The node's serial before the task began. It distinguishes repetitions of the same task.
     pub(super) serial: u64,
@@ -75,13 +75,13 @@ pub(super) enum Stage {
 const STAGES: [(Stage, &str); 3] =
     [(Stage::Waiting, "waiting"), (Stage::Running, "running"), (Stage::Rebooting, "rebooting")];
 
-impl Marks {
-    fn read(tags: &[String]) -> Self {
+impl Progress {
+    fn from_tags(tags: &[String]) -> Self {
         let with_prefix =
             |prefix: &'static str| tags.iter().filter_map(move |tag| tag.strip_prefix(prefix));
         let todo = |text: &str| {
             let (digest, serial) = text.split_once(':')?;
-            Some(Todo { digest: digest.to_owned(), serial: serial.parse().ok()? })
+            Some(PendingTask { digest: digest.to_owned(), serial: serial.parse().ok()? })
         };
         let position = |text: &str| {
             let [step, attempt, word] = text.split(':').collect::<Vec<_>>().try_into().ok()?;
@@ -89,39 +89,43 @@ impl Marks {
             Some(Position { step: step.parse().ok()?, attempt: attempt.parse().ok()?, stage })
         };
         Self {
-            todo: with_prefix(TODO).filter_map(todo).min(),
-            is_out: tags.iter().any(|tag| tag == Node::IN_MAINTENANCE),
-            at: with_prefix(AT).filter_map(position).max().unwrap_or_default(),
+            todo: with_prefix(TASK_TAG).filter_map(todo).min(),
+            is_out_of_service: tags.iter().any(|tag| tag == Node::IN_MAINTENANCE),
+            position: with_prefix(POSITION_TAG).filter_map(position).max().unwrap_or_default(),
         }
     }
 
-    fn tags(&self) -> Vec<String> {
-        let todo = self.todo.as_ref().map(|todo| format!("{TODO}{}:{}", todo.digest, todo.serial));
-        let out = self.is_out.then(|| Node::IN_MAINTENANCE.to_owned());
-        let Position { step, attempt, stage } = self.at;
-        let at = format!("{AT}{step}:{attempt}:{}", STAGES[stage as usize].1);
-        [todo, out, (self.at != Position::default()).then_some(at)].into_iter().flatten().collect()
+    fn to_tags(&self) -> Vec<String> {
+        let todo =
+            self.todo.as_ref().map(|todo| format!("{TASK_TAG}{}:{}", todo.digest, todo.serial));
+        let out = self.is_out_of_service.then(|| Node::IN_MAINTENANCE.to_owned());
+        let Position { step, attempt, stage } = self.position;
+        let at = format!("{POSITION_TAG}{step}:{attempt}:{}", STAGES[stage as usize].1);
+        [todo, out, (self.position != Position::default()).then_some(at)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns the id under which the node runs its current step.
-    pub(super) fn run(&self) -> Uuid {
-        let Position { step, attempt, .. } = self.at;
+    pub(super) fn run_id(&self) -> Uuid {
+        let Position { step, attempt, .. } = self.position;
         let todo = self.todo.as_ref().map(|todo| format!("{}:{}", todo.digest, todo.serial));
         let hash = Sha256::digest(format!("{}:{step}:{attempt}", todo.unwrap_or_default()));
         Uuid::from_slice(&hash[..16]).unwrap_or_default()
     }
 }
 
-impl Member {
-    pub(super) fn is_marked(&self) -> bool {
+impl RollingNode {
+    pub(super) fn has_progress_tags(&self) -> bool {
         !self.tags.is_empty()
     }
 
     /// Applies `change` to the node's progress, and returns the job that updates its tags.
-    pub(super) fn mark(&mut self, change: impl FnOnce(&mut Marks)) -> Vec<OpRequest> {
-        change(&mut self.marks);
-        let after = self.marks.tags();
-        let before = std::mem::replace(&mut self.tags, self.marks.tags());
+    pub(super) fn update_progress(&mut self, change: impl FnOnce(&mut Progress)) -> Vec<OpRequest> {
+        change(&mut self.progress);
+        let after = self.progress.to_tags();
+        let before = std::mem::replace(&mut self.tags, self.progress.to_tags());
         let difference = |left: &[String], right: &[String]| {
             let tags: Vec<String> =
                 left.iter().filter(|tag| !right.contains(tag)).cloned().collect();
@@ -133,9 +137,9 @@ impl Member {
     }
 }
 
-/// The query fields from which a [`Member`] is built.
+/// The query fields from which a [`RollingNode`] is built.
 #[derive(Deserialize)]
-struct MemberRow {
+struct NodeRow {
     name: NodeName,
     uuid: NodeUuid,
     group: GroupName,
@@ -145,28 +149,28 @@ struct MemberRow {
     tags: Vec<String>,
 }
 
-impl View for MemberRow {
+impl View for NodeRow {
     const RESOURCE: Resource = Resource::Node;
 }
 
-pub(super) async fn members(ctx: &mut Context<'_>) -> Result<Vec<Member>, CommandError> {
-    let nodes: Vec<MemberRow> = ctx.client().await?.list(&[]).await?;
-    let member = |mut node: MemberRow| {
+pub(super) async fn query_nodes(ctx: &mut Context<'_>) -> Result<Vec<RollingNode>, CommandError> {
+    let nodes: Vec<NodeRow> = ctx.client().await?.list(&[]).await?;
+    let member = |mut node: NodeRow| {
         node.tags.retain(|tag| tag.starts_with(PREFIX));
-        Member {
+        RollingNode {
             uuid: node.uuid,
             name: node.name,
             group: node.group,
             is_offline: node.offline,
             is_candidate: node.master_candidate,
             serial: node.serial_no,
-            marks: Marks::read(&node.tags),
+            progress: Progress::from_tags(&node.tags),
             tags: node.tags,
         }
     };
     Ok(nodes.into_iter().map(member).collect())
 }
 
-pub(super) fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
+pub(super) fn join_names<'a>(members: impl IntoIterator<Item = &'a RollingNode>) -> String {
     members.into_iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
 }

@@ -11,5 +11,5 @@ mod members;
 mod rounds;
 mod steps;
 
-pub(super) use driver::{Guests, Work, abort, roll};
+pub(super) use driver::{GuestPolicy, RollingTask, abort, run_rolling};
 pub(super) use steps::Step;

@@ -3,14 +3,14 @@
 use gantry_model::messages::LogHolders;
 
 /// The constraints on which nodes may share a round.
-pub(super) struct Rules<'a> {
-    pub(super) holders: &'a LogHolders,
+pub(super) struct RoundRules<'a> {
+    pub(super) raft_members: &'a LogHolders,
     pub(super) master: &'a str,
     /// The node on which this command runs. It goes last, because rebooting it kills the command.
-    pub(super) own: Option<&'a str>,
+    pub(super) local_node: Option<&'a str>,
     pub(super) n_max: usize,
     /// Returns the largest subset of the given nodes whose guests all fit elsewhere. May be empty.
-    pub(super) together: &'a (dyn Fn(&[&str]) -> Vec<String> + Sync),
+    pub(super) largest_reboot_group: &'a (dyn Fn(&[&str]) -> Vec<String> + Sync),
 }
 
 /// Returns how many more voters may be down without losing the quorum.
@@ -19,19 +19,20 @@ pub(super) fn n_spare_voters(holders: &LogHolders) -> usize {
     (holders.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
 }
 
-impl Rules<'_> {
+impl RoundRules<'_> {
     /// Chooses the next round, which has at least one node unless `pending` is empty. The first
     /// round has exactly one, so that a wrong command harms only that node.
-    pub(super) fn next(&self, pending: &[&str], is_first: bool) -> Vec<String> {
-        let is_voter = |name: &str| self.holders.voters.iter().any(|voter| voter == name);
-        let rank = |name: &&str| (Some(*name) == self.own, *name == self.master, is_voter(name));
+    pub(super) fn next_round(&self, pending: &[&str], is_first: bool) -> Vec<String> {
+        let is_voter = |name: &str| self.raft_members.voters.iter().any(|voter| voter == name);
+        let rank =
+            |name: &&str| (Some(*name) == self.local_node, *name == self.master, is_voter(name));
         let Some(first) = pending.iter().copied().min_by_key(rank) else { return Vec::new() };
-        let is_ordinary = |name: &&str| Some(*name) != self.own && *name != self.master;
+        let is_ordinary = |name: &&str| Some(*name) != self.local_node && *name != self.master;
         let ordinary: Vec<&str> = pending.iter().copied().filter(is_ordinary).collect();
         let is_alone = is_first || self.n_max == 1 || ordinary.len() < 2;
-        let mut round = if is_alone { Vec::new() } else { (self.together)(&ordinary) };
+        let mut round = if is_alone { Vec::new() } else { (self.largest_reboot_group)(&ordinary) };
         // At most one voter per round, even if the quorum allows more, to tolerate another failure.
-        let mut n_voters_left = n_spare_voters(self.holders).min(1);
+        let mut n_voters_left = n_spare_voters(self.raft_members).min(1);
         round.retain(|name| {
             let fits = !is_voter(name) || n_voters_left > 0;
             n_voters_left -= usize::from(fits && is_voter(name));
@@ -42,10 +43,10 @@ impl Rules<'_> {
     }
 
     /// Plans all rounds, assuming that nothing changes in the meantime.
-    pub(super) fn all(&self, mut pending: Vec<&str>) -> Vec<Vec<String>> {
+    pub(super) fn all_rounds(&self, mut pending: Vec<&str>) -> Vec<Vec<String>> {
         let mut rounds: Vec<Vec<String>> = Vec::new();
         while !pending.is_empty() {
-            let round = self.next(&pending, rounds.is_empty());
+            let round = self.next_round(&pending, rounds.is_empty());
             pending.retain(|name| !round.iter().any(|member| member == name));
             rounds.push(round);
         }
@@ -68,9 +69,14 @@ mod tests {
                 .map(|name| (*name).to_owned())
                 .collect()
         };
-        let rules =
-            Rules { holders: &holders, master: "m", own: Some(own), n_max, together: &together };
-        let rounds = rules.all(nodes.split(' ').collect());
+        let rules = RoundRules {
+            raft_members: &holders,
+            master: "m",
+            local_node: Some(own),
+            n_max,
+            largest_reboot_group: &together,
+        };
+        let rounds = rules.all_rounds(nodes.split(' ').collect());
         rounds.iter().map(|round| round.join(" ")).collect::<Vec<_>>().join(", ")
     }
 

@@ -11,11 +11,11 @@ use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
 use tokio::time::{Instant, sleep};
 
-use super::members::{Member, Stage, names};
+use super::members::{RollingNode, Stage, join_names};
 
 /// The poll interval starts short, because many commands finish at once, and then doubles.
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Added to the timeout: a timed-out command has ten seconds to exit, and the reply takes time too.
 const GRACE: Duration = Duration::from_secs(20);
@@ -50,11 +50,11 @@ impl Step {
         Self { command, title, reboots }
     }
 
-    fn judge(&self, progress: &RunProgress) -> Standing {
-        let failed = |reason: &str| Standing::Failed(reason.to_owned());
+    fn status(&self, progress: &RunProgress) -> StepStatus {
+        let failed = |reason: &str| StepStatus::Failed(reason.to_owned());
         let has_gone_down = match &progress.state {
             RunState::NotStarted | RunState::Running => {
-                return Standing::Waiting("the command has not ended");
+                return StepStatus::Waiting("the command has not ended");
             }
             RunState::Ended(result) if result.status == TIMED_OUT => {
                 return failed("the command was killed because of --timeout");
@@ -68,15 +68,15 @@ impl Step {
             RunState::Interrupted => return failed("the command was interrupted"),
         };
         if has_gone_down && !progress.has_rebooted {
-            Standing::Waiting("it has not rebooted")
+            StepStatus::Waiting("it has not rebooted")
         } else {
-            Standing::Done
+            StepStatus::Done
         }
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Standing {
+enum StepStatus {
     Waiting(&'static str),
     Done,
     /// The command has finished, so the next attempt may run it again.
@@ -93,70 +93,70 @@ enum Unreachable {
 }
 
 /// A step that has not succeeded on a node.
-pub(super) struct Setback {
+pub(super) struct StepFailure {
     pub(super) node: NodeName,
-    pub(super) why: String,
+    pub(super) reason: String,
     /// Whether the command is known to have finished.
-    pub(super) is_over: bool,
+    pub(super) has_finished: bool,
 }
 
 /// Runs a step on all nodes in parallel, and returns the failures once all have finished.
 pub(super) async fn run_step(
     ctx: &mut Context<'_>,
-    nodes: &[Member],
+    nodes: &[RollingNode],
     step: &Step,
     timeout: Millis,
-) -> Result<Vec<Setback>, CommandError> {
+) -> Result<Vec<StepFailure>, CommandError> {
     let deadline = Instant::now() + Duration::from(timeout) + GRACE;
     let mut pending = Vec::from_iter(nodes);
     let mut failures = Vec::new();
-    let mut interval = PAUSE_FIRST;
+    let mut interval = POLL_INTERVAL_MIN;
     loop {
         let mut waiting = Vec::new();
         let is_late = Instant::now() >= deadline;
         for node in pending {
             let shell = Some(RunShell { command: step.command.clone(), timeout });
-            let request = RunOnce { run: node.marks.run(), shell };
-            let (reason, has_finished) = match look(ctx, node, step, &request).await? {
-                Ok(Standing::Done) => continue,
-                Ok(Standing::Failed(reason)) => (reason, true),
-                Ok(Standing::Waiting(_)) | Err(_) if !is_late => {
+            let request = RunOnce { run: node.progress.run_id(), shell };
+            let (reason, has_finished) = match poll_step(ctx, node, step, &request).await? {
+                Ok(StepStatus::Done) => continue,
+                Ok(StepStatus::Failed(reason)) => (reason, true),
+                Ok(StepStatus::Waiting(_)) | Err(_) if !is_late => {
                     waiting.push(node);
                     continue;
                 }
-                Ok(Standing::Waiting(reason)) => (reason.to_owned(), false),
+                Ok(StepStatus::Waiting(reason)) => (reason.to_owned(), false),
                 Err(error) => (format!("it does not answer: {error}"), false),
             };
-            failures.push(Setback { node: node.name.clone(), why: reason, is_over: has_finished });
+            failures.push(StepFailure { node: node.name.clone(), reason, has_finished });
         }
         if waiting.is_empty() {
             return Ok(failures);
         }
         if ctx.io.stderr_is_terminal {
             let remaining_s = deadline.saturating_duration_since(Instant::now()).as_secs();
-            let nodes = names(waiting.iter().copied());
+            let nodes = join_names(waiting.iter().copied());
             ctx.show_status(&format!("  Waiting up to {remaining_s} s for {nodes}"))?;
         }
         sleep(interval).await;
         pending = waiting;
-        interval = (interval * 2).min(PAUSE_MAX);
+        interval = (interval * 2).min(POLL_INTERVAL_MAX);
     }
 }
 
 /// Fails if the node is still running a step, or cannot confirm that it is not.
 pub(super) async fn check_is_idle(
     ctx: &mut Context<'_>,
-    node: &Member,
+    node: &RollingNode,
 ) -> Result<(), CommandError> {
-    let stage = node.marks.at.stage;
+    let stage = node.progress.position.stage;
     if stage == Stage::Waiting {
         return Ok(());
     }
-    let request = RunOnce { run: node.marks.run(), shell: None };
+    let request = RunOnce { run: node.progress.run_id(), shell: None };
     let step = Step { reboots: stage == Stage::Rebooting, ..Step::new(String::new()) };
     let reason = match ctx.client().await?.run_once(node.uuid, &request).await {
-        Ok(progress) => match step.judge(&progress) {
-            Standing::Waiting(reason) if progress.state != RunState::NotStarted => {
+        Ok(progress) => match step.status(&progress) {
+            StepStatus::Waiting(reason) if progress.state != RunState::NotStarted => {
                 reason.to_owned()
             }
             _ => return Ok(()),
@@ -169,12 +169,12 @@ pub(super) async fn check_is_idle(
 }
 
 /// Starts or polls the step on `node`. The inner error means that the node is unreachable for now.
-async fn look(
+async fn poll_step(
     ctx: &mut Context<'_>,
-    node: &Member,
+    node: &RollingNode,
     step: &Step,
     request: &RunOnce,
-) -> Result<Result<Standing, Unreachable>, CommandError> {
+) -> Result<Result<StepStatus, Unreachable>, CommandError> {
     let Ok(client) = ctx.client().await else {
         return Ok(Err(Unreachable::NoDaemon));
     };
@@ -188,8 +188,8 @@ async fn look(
             return Ok(Err(Unreachable::Request(Box::new(error))));
         }
     };
-    let status = step.judge(&progress);
-    if let (RunState::Ended(result), Standing::Done | Standing::Failed(_)) =
+    let status = step.status(&progress);
+    if let (RunState::Ended(result), StepStatus::Done | StepStatus::Failed(_)) =
         (&progress.state, &status)
     {
         show_output(ctx, &node.name, &result.output, true)?;
@@ -219,13 +219,13 @@ mod tests {
     fn reboot_step_finishes_only_after_the_machine_has_booted() {
         let ended = |status| RunState::Ended(Ran { status, output: String::new() });
         let judge = |line: &str, state, has_rebooted| {
-            Step::new(line.to_owned()).judge(&RunProgress { state, has_rebooted })
+            Step::new(line.to_owned()).status(&RunProgress { state, has_rebooted })
         };
         for state in [ended(0), ended(143), RunState::Interrupted] {
-            assert!(matches!(judge("reboot", state.clone(), false), Standing::Waiting(_)));
-            assert_eq!(judge("reboot", state, true), Standing::Done);
+            assert!(matches!(judge("reboot", state.clone(), false), StepStatus::Waiting(_)));
+            assert_eq!(judge("reboot", state, true), StepStatus::Done);
         }
-        assert!(matches!(judge("false && reboot", ended(1), false), Standing::Failed(_)));
-        assert!(matches!(judge("apt upgrade", RunState::Interrupted, true), Standing::Failed(_)));
+        assert!(matches!(judge("false && reboot", ended(1), false), StepStatus::Failed(_)));
+        assert!(matches!(judge("apt upgrade", RunState::Interrupted, true), StepStatus::Failed(_)));
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
 }
 
 /// Returns the value name of the positional arguments if this selection option changes it.
-pub(super) fn selected_by(option: &str) -> Option<&'static str> {
+pub(super) fn positional_value_name(option: &str) -> Option<&'static str> {
     match option {
         "--node" | "--primary" | "--secondary" => Some("NODE"),
         "--tags" | "--node-tags" | "--pri-node-tags" | "--sec-node-tags" => Some("TAG"),
