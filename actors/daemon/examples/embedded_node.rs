@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use gantry_client::views::InstanceView;
 use gantry_client::{Client, ClientConfig};
-use gantry_daemon::{Ending, InitOptions, NodeOptions, RunningNode, StateDir, init};
+use gantry_daemon::{InitOptions, NodeExit, NodeOptions, RunningNode, StateDir, init};
 use gantry_model::config::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceCreate, NewJob, OpRequest};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 
 /// How long the client may take to close its connection.
-const GRACE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg_attr(test, expect(dead_code, reason = "a test calls run"))]
 fn main() -> Result<(), Box<dyn Error>> {
@@ -53,7 +53,7 @@ pub(crate) async fn run(dir: &Path) -> Result<String, Box<dyn Error>> {
 
     // Runs until the future completes or the node leaves its cluster. Real guests keep running.
     let exit = node.run(std::future::ready(())).await?;
-    assert_eq!(exit, Ending::Stopped);
+    assert_eq!(exit, NodeExit::Stopped);
     Ok(summary)
 }
 
@@ -101,6 +101,6 @@ async fn create_instance(state_dir: &StateDir) -> Result<String, Box<dyn Error>>
     let instance: InstanceView = client.get("web1.example").await?;
     let status = instance.status.ok_or("the node cannot read the guest's state")?;
     let summary = format!("{} {status}", instance.name);
-    client.close(GRACE).await;
+    client.close(CLOSE_TIMEOUT).await;
     Ok(summary)
 }

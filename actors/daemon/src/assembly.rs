@@ -26,7 +26,7 @@ use tokio::sync::{broadcast, watch};
 use crate::error::DaemonError;
 use crate::log_parts::LogParts;
 use crate::raft_transport;
-use crate::raft_transport::RaftCarrier;
+use crate::raft_transport::LinkRaftTransport;
 use crate::router::ClusterRouter;
 
 /// How long actors may take to stop. Waiting longer gains little: a running node call is resumed
@@ -35,15 +35,15 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// How long a starting node waits to learn the leader before it declares itself up. An election and
 /// a takeover take about a second.
-const SETTLE: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a starting node waits for the leader to accept its report before it declares itself up.
 /// With a lower value, lists show guests as lost right after a restart under load; a higher one
 /// delays a node whose leader is unreachable.
-const REPORT: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay before a leader retries after it failed to start its master term.
-const REIGN_PAUSE: Duration = Duration::from_millis(200);
+const TAKEOVER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The parts that a node is assembled from.
 pub struct NodeParts {
@@ -63,7 +63,7 @@ pub struct NodeParts {
     /// [`gantry_node::Membership`].
     pub leave: watch::Sender<bool>,
     /// The revocation list last received from the master.
-    pub distrust: watch::Receiver<Distrust>,
+    pub revocations: watch::Receiver<Distrust>,
 }
 
 /// The parts that only a Raft member has.
@@ -80,13 +80,13 @@ pub struct Assembly {
     store: Option<Store>,
     signer: Option<Arc<dyn CertificateSigner>>,
     lock_waits: Arc<LockWaits>,
-    node_side: NodeSide,
+    node_agent: NodeSide,
     leave: watch::Sender<bool>,
     /// The master according to the last `FollowMaster` message.
-    told: watch::Receiver<NodeUuid>,
+    announced_master: watch::Receiver<NodeUuid>,
     stop_leading: watch::Sender<bool>,
     /// Set when the leader is known.
-    settled: watch::Sender<bool>,
+    leader_known: watch::Sender<bool>,
     /// Set when the task that follows the Raft leadership has exited.
     ended: watch::Receiver<bool>,
 }
@@ -96,30 +96,31 @@ impl Assembly {
     /// until [`Assembly::connect`] is called.
     ///
     /// # Errors
-    /// [`DaemonError::Part`] if the journal or the log cannot be opened, or an actor cannot start.
+    /// [`DaemonError::Component`] if the journal or the log cannot be opened, or an actor cannot start.
     pub async fn start(parts: NodeParts) -> Result<Self, DaemonError> {
-        let NodeParts { platform, node, boot, master, candidate, node_config, leave, distrust } =
+        let NodeParts { platform, node, boot, master, candidate, node_config, leave, revocations } =
             parts;
         let system = System::new(platform.clone(), SystemConfig { node: node.into(), boot });
         let journal = NodeSide::open_journal(&system, &node_config).await;
-        let journal = journal.map_err(DaemonError::part("open the journal"))?;
+        let journal = journal.map_err(DaemonError::context("open the journal"))?;
         let (store, signer) = match candidate {
             Some(CandidateParts { log, signer }) => {
-                let transport = Arc::new(RaftCarrier::new(system.clone()));
-                let known = journal.revision().map_err(DaemonError::part("read the journal"))?;
+                let transport = Arc::new(LinkRaftTransport::new(system.clone()));
+                let known = journal.revision().map_err(DaemonError::context("read the journal"))?;
                 let config = StoreConfig { known, ..log.store_config(node, &platform, transport) };
-                let store = Store::open(config).await.map_err(DaemonError::part("open the log"))?;
+                let store =
+                    Store::open(config).await.map_err(DaemonError::context("open the log"))?;
                 (Some(store), Some(signer))
             }
             None => (None, None),
         };
-        let router = ClusterRouter::new(node, store.clone(), *master.borrow(), distrust);
+        let router = ClusterRouter::new(node, store.clone(), *master.borrow(), revocations);
         if store.is_none() {
-            let task = follow_told(router.clone(), master.subscribe());
+            let task = follow_announced_master(router.clone(), master.subscribe());
             drop(system.spawn_task(task));
         }
         system.set_router(router.clone());
-        let node_side = match start_actors(&system, store.as_ref(), node_config, journal).await {
+        let node_agent = match start_actors(&system, store.as_ref(), node_config, journal).await {
             Ok(node_side) => node_side,
             Err(error) => {
                 // Actors and tasks keep the log open, and the next attempt must reopen it.
@@ -130,7 +131,7 @@ impl Assembly {
                 return Err(error);
             }
         };
-        let settled = watch::Sender::new(store.is_none());
+        let leader_known = watch::Sender::new(store.is_none());
         let (stop_leading, _) = watch::channel(false);
         // No task follows the leadership yet.
         let (_, ended) = watch::channel(true);
@@ -141,24 +142,24 @@ impl Assembly {
             store,
             signer,
             lock_waits,
-            node_side,
+            node_agent,
             leave,
-            told: master.subscribe(),
+            announced_master: master.subscribe(),
             stop_leading,
-            settled,
+            leader_known,
             ended,
         })
     }
 
     /// Attaches the link. A Raft member also starts the task that follows the leadership.
     pub fn connect(&mut self, link: Arc<dyn Link>) {
-        self.router.look_through(&link);
+        self.router.set_link(&link);
         self.system.attach(link.clone());
-        if let Err(error) = self.node_side.connect() {
+        if let Err(error) = self.node_agent.connect() {
             tracing::warn!(error = %ErrorChain(&error), "this node cannot accept live migrations");
         }
         let (Some(store), Some(signer)) = (&self.store, self.signer.take()) else { return };
-        drop(self.system.spawn_task(know_nodes(link, store.clone())));
+        drop(self.system.spawn_task(track_node_addresses(link, store.clone())));
         let config = MasterConfig {
             node: store.node(),
             signer,
@@ -169,35 +170,35 @@ impl Assembly {
         if let Err(error) = host_jobs(&self.system, store, &config) {
             tracing::warn!(error = %ErrorChain(&error), "this node cannot run jobs for the master");
         }
-        let leader = Leader {
+        let leader = MasterSupervisor {
             system: self.system.clone(),
             store: store.clone(),
             config,
             router: self.router.clone(),
             leave: self.leave.clone(),
-            settled: self.settled.clone(),
-            told: self.told.clone(),
+            leader_known: self.leader_known.clone(),
+            announced_master: self.announced_master.clone(),
         };
         let (ended_tx, ended) = watch::channel(false);
         self.ended = ended;
         let stop = self.stop_leading.subscribe();
         self.system.spawn_task(async move {
-            leader.follow(stop).await;
+            leader.run(stop).await;
             ended_tx.send_replace(true);
         });
     }
 
     /// Waits a few seconds until the leader is known, so that requests to this node do not have to
     /// wait. Returns `false` on timeout.
-    pub async fn settle(&self) -> bool {
-        let mut settled = self.settled.subscribe();
-        tokio::time::timeout(SETTLE, becomes_true(&mut settled)).await.is_ok()
+    pub async fn wait_for_leader(&self) -> bool {
+        let mut settled = self.leader_known.subscribe();
+        tokio::time::timeout(LEADER_TIMEOUT, wait_until_set(&mut settled)).await.is_ok()
     }
 
     /// Waits a few seconds until the leader has accepted this node's report, so that lists show the
     /// actual state of its instances. Returns `false` on timeout.
-    pub async fn report(&self) -> bool {
-        self.node_side.report(REPORT).await
+    pub async fn wait_until_reported(&self) -> bool {
+        self.node_agent.report(REPORT_TIMEOUT).await
     }
 
     #[must_use]
@@ -220,22 +221,22 @@ impl Assembly {
     /// Shuts the node down cleanly. Guests keep running.
     ///
     /// # Errors
-    /// [`DaemonError::Part`] if the log cannot be closed.
+    /// [`DaemonError::Component`] if the log cannot be closed.
     pub async fn stop(mut self) -> Result<(), DaemonError> {
         self.stop_leading.send_replace(true);
-        let ended = becomes_true(&mut self.ended);
+        let ended = wait_until_set(&mut self.ended);
         if tokio::time::timeout(STOP_GRACE * 2, ended).await.is_err() {
             tracing::warn!("the master role was not released in time");
         }
         if let Some(store) = &self.store {
-            self.node_side.note_revision(store.snapshot().revision).await;
+            self.node_agent.note_revision(store.snapshot().revision).await;
         }
-        self.node_side.shutdown(STOP_GRACE).await;
+        self.node_agent.shutdown(STOP_GRACE).await;
         if !self.system.shutdown(STOP_GRACE).await {
             tracing::warn!("some actors did not stop in time");
         }
         match self.store {
-            Some(store) => store.shutdown().await.map_err(DaemonError::part("close the log")),
+            Some(store) => store.shutdown().await.map_err(DaemonError::context("close the log")),
             None => Ok(()),
         }
     }
@@ -248,14 +249,17 @@ async fn start_actors(
     journal: Journal,
 ) -> Result<NodeSide, DaemonError> {
     if let Some(store) = store {
-        raft_transport::receive(system, store)?;
+        raft_transport::spawn_receiver(system, store)?;
     }
     let started = NodeSide::start(system, config, journal).await;
-    started.map_err(DaemonError::part("start the actors of the node"))
+    started.map_err(DaemonError::context("start the actors of the node"))
 }
 
 /// Routes to whichever master was last announced, on a node that is not a Raft member.
-async fn follow_told(router: Arc<ClusterRouter>, mut master: watch::Receiver<NodeUuid>) {
+async fn follow_announced_master(
+    router: Arc<ClusterRouter>,
+    mut master: watch::Receiver<NodeUuid>,
+) {
     while master.changed().await.is_ok() {
         router.set_master(Some(*master.borrow_and_update()));
     }
@@ -263,7 +267,7 @@ async fn follow_told(router: Arc<ClusterRouter>, mut master: watch::Receiver<Nod
 
 /// Keeps the link informed of all node addresses. A Raft member needs them because any node may
 /// become a voter, and because it may become the master itself.
-async fn know_nodes(link: Arc<dyn Link>, store: Store) {
+async fn track_node_addresses(link: Arc<dyn Link>, store: Store) {
     let mut revision = store.revision_watch();
     let mut known = store.snapshot().nodes.clone();
     known.clear();
@@ -293,12 +297,15 @@ async fn know_nodes(link: Arc<dyn Link>, store: Store) {
 }
 
 /// Waits until the flag is set or all senders are dropped.
-pub(crate) async fn becomes_true(flag: &mut watch::Receiver<bool>) {
+pub(crate) async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
     drop(flag.wait_for(|set| *set).await);
 }
 
 /// Waits until an actor that the master needs has failed permanently.
-async fn actor_lost(events: &mut broadcast::Receiver<SystemEvent>, system: &System) {
+async fn wait_for_master_actor_failure(
+    events: &mut broadcast::Receiver<SystemEvent>,
+    system: &System,
+) {
     let is_lost = || [cluster_path(), locks_path()].iter().any(|path| !system.is_live(path));
     loop {
         match events.recv().await {
@@ -310,21 +317,21 @@ async fn actor_lost(events: &mut broadcast::Receiver<SystemEvent>, system: &Syst
 }
 
 /// Follows the Raft leadership and runs the master exactly while this node is the leader.
-struct Leader {
+struct MasterSupervisor {
     system: System,
     store: Store,
     config: MasterConfig,
     router: Arc<ClusterRouter>,
     leave: watch::Sender<bool>,
     /// Set when the leader is known.
-    settled: watch::Sender<bool>,
+    leader_known: watch::Sender<bool>,
     /// The master according to the last `FollowMaster` message; used if the local log has stopped.
-    told: watch::Receiver<NodeUuid>,
+    announced_master: watch::Receiver<NodeUuid>,
 }
 
-impl Leader {
-    async fn follow(self, mut stop: watch::Receiver<bool>) {
-        let mut announced_master = self.told.clone();
+impl MasterSupervisor {
+    async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mut announced_master = self.announced_master.clone();
         let mut leadership = self.store.leadership();
         let mut revision = self.store.revision_watch();
         let mut events = self.system.events();
@@ -334,18 +341,18 @@ impl Leader {
             let is_leader = matches!(current, Leadership::Leader);
             match (is_leader, master.take()) {
                 (true, None) if witness::is_witness(&self.store) => self.hand_over().await,
-                (true, None) => master = self.begin().await,
+                (true, None) => master = self.start_master().await,
                 (false, Some(old)) => old.stop(STOP_GRACE).await,
                 (_, unchanged) => master = unchanged,
             }
             if let Leadership::Follower { leader } = current {
                 // Until Raft reports its first leader, keep routing to the announced master.
-                if leader.is_some() || *self.settled.borrow() {
+                if leader.is_some() || *self.leader_known.borrow() {
                     self.router.set_master(leader);
                 }
-                self.settled.send_replace(leader.is_some());
+                self.leader_known.send_replace(leader.is_some());
             } else if master.is_some() {
-                self.settled.send_replace(true);
+                self.leader_known.send_replace(true);
             }
             let has_stopped = matches!(current, Leadership::Stopped);
             if has_stopped {
@@ -354,8 +361,8 @@ impl Leader {
             let retry = is_leader && master.is_none();
             tokio::select! {
                 biased;
-                () = becomes_true(&mut stop) => break,
-                () = actor_lost(&mut events, &self.system), if master.is_some() => {
+                () = wait_until_set(&mut stop) => break,
+                () = wait_for_master_actor_failure(&mut events, &self.system), if master.is_some() => {
                     tracing::error!(
                         "an actor of the master failed too often: giving up the master role"
                     );
@@ -363,21 +370,21 @@ impl Leader {
                         old.stop(STOP_GRACE).await;
                     }
                     self.hand_over().await;
-                    tokio::time::sleep(REIGN_PAUSE).await;
+                    tokio::time::sleep(TAKEOVER_RETRY_DELAY).await;
                 }
                 changed = leadership.changed() => if changed.is_err() { break },
                 changed = revision.changed() => {
                     if changed.is_err() {
                         break;
                     }
-                    self.notice_destruction();
+                    self.leave_if_destroyed();
                 }
                 changed = announced_master.changed(), if has_stopped => {
                     if changed.is_err() {
                         break;
                     }
                 }
-                () = tokio::time::sleep(REIGN_PAUSE), if retry => {}
+                () = tokio::time::sleep(TAKEOVER_RETRY_DELAY), if retry => {}
             }
         }
         if let Some(master) = master {
@@ -385,7 +392,7 @@ impl Leader {
         }
     }
 
-    async fn begin(&self) -> Option<Master> {
+    async fn start_master(&self) -> Option<Master> {
         self.router.set_master(Some(self.config.node));
         let system = self.system.clone();
         let store = self.store.clone();
@@ -405,7 +412,7 @@ impl Leader {
     }
 
     /// Makes the node leave once the cluster is destroyed and its last job has finished.
-    fn notice_destruction(&self) {
+    fn leave_if_destroyed(&self) {
         let state = self.store.snapshot();
         if state.divergence().is_none() && state.destroyed && state.unfinished.is_empty() {
             self.leave.send_replace(true);

@@ -23,9 +23,11 @@ pub fn hypervisors(
     file: &NodeFile,
 ) -> Result<HypervisorRegistry, DaemonError> {
     let kvm = KvmHypervisor::new(KvmConfig::new(state_dir.path()));
-    let world =
-        gantry_hv::fake::FakeWorld::in_directory(&state_dir.fake().join("guests"), Arc::new(Pool))
-            .map_err(DaemonError::part("open the world of the fake hypervisor"))?;
+    let world = gantry_hv::fake::FakeWorld::in_directory(
+        &state_dir.fake_dir().join("guests"),
+        Arc::new(Pool),
+    )
+    .map_err(DaemonError::context("open the world of the fake hypervisor"))?;
     let fake = FakeHypervisor::new(&world, file.name.as_str());
     let config = ManagedConfig::new(state_dir.path());
     let mut hypervisors: Vec<Arc<dyn Hypervisor>> = vec![
@@ -66,16 +68,16 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
 pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry, DaemonError> {
     let allowed = AllowedPaths::new(state_dir.storage_paths());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))
-        .map_err(DaemonError::part("use the file storage directory"))?
+        .map_err(DaemonError::context("use the file storage directory"))?
         .allowed_by(allowed.clone());
-    let store = FakeStore::in_directory(&state_dir.fake().join("disks"), Arc::new(Pool))
-        .map_err(DaemonError::part("open the world of the fake storage"))?;
+    let store = FakeStore::in_directory(&state_dir.fake_dir().join("disks"), Arc::new(Pool))
+        .map_err(DaemonError::context("open the world of the fake storage"))?;
     let fake = FakeStorage::new(&store, file.name.as_str());
     let mirrored = FakeStorage::mirrored(&store, file.name.as_str());
     let mut registry = StorageRegistry::new();
     if !file.shared_file_storage_dir.is_empty() {
         let shared = FileStorage::shared(&file.shared_file_storage_dir, Arc::new(Pool))
-            .map_err(DaemonError::part("use the shared file storage directory"))?;
+            .map_err(DaemonError::context("use the shared file storage directory"))?;
         let shared = shared.marked(SharedMark::new(file.cluster));
         registry = registry.with(Arc::new(shared.allowed_by(allowed)));
     }

@@ -33,16 +33,16 @@ use gantry_wire::{NodeId, Role};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::renewal::{Due, Looked, Renewer};
+use crate::renewal::{CheckOutcome, RenewalDue, Renewer};
 use crate::signer::Keyring;
 
 /// How long the master may take to answer. Signing takes a millisecond; the rest allows for a
 /// takeover. A lower value fails renewals during a leader change; a higher one makes a node call
 /// wait longer for a dead master.
-const ANSWER: Duration = Duration::from_secs(20);
+const MASTER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a file operation waits for a slot in the disk pool.
-const DISK_WAIT: Duration = Duration::from_secs(30);
+const DISK_POOL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// In renewal order: the node's own certificate is needed to request the others.
 const KINDS: [CertificateKind; 3] =
@@ -57,33 +57,33 @@ pub(crate) struct Certificates {
     role: Role,
     platform: Platform,
     /// Expiry of the node's own certificate, as last loaded.
-    own_ends_unix_s: AtomicU64,
+    own_expiry_unix_s: AtomicU64,
     /// Whether that certificate has the master candidate role.
     own_is_candidate: AtomicBool,
     /// The log revision at which that certificate was issued.
     own_revision: AtomicU64,
-    ends: OnceLock<Ends>,
+    network: OnceLock<NetworkHandles>,
     /// Triggers a renewal check ahead of schedule.
-    pub(crate) nudge: Notify,
+    pub(crate) check_now: Notify,
     /// Serializes changes.
-    changing: tokio::sync::Mutex<()>,
+    change_lock: tokio::sync::Mutex<()>,
     /// The retiring CA and the nodes that may still use it. Only Raft members know this.
     retiring: Mutex<Option<(String, BTreeSet<NodeId>)>>,
 }
 
-struct Ends {
+struct NetworkHandles {
     system: System,
     link: Arc<QuicLink>,
 }
 
 /// A certificate loaded from disk.
-struct Stored {
+struct StoredCertificate {
     kind: CertificateKind,
     credentials: Credentials,
 }
 
-impl Stored {
-    fn authority(&self) -> String {
+impl StoredCertificate {
+    fn ca_fingerprint(&self) -> String {
         let authority = self.credentials.chain().last();
         authority.map(|der| Fingerprint::of(der).to_string()).unwrap_or_default()
     }
@@ -103,19 +103,19 @@ impl Certificates {
             node,
             role,
             platform,
-            own_ends_unix_s: AtomicU64::new(0),
+            own_expiry_unix_s: AtomicU64::new(0),
             own_is_candidate: AtomicBool::new(false),
             own_revision: AtomicU64::new(0),
-            ends: OnceLock::new(),
-            nudge: Notify::new(),
-            changing: tokio::sync::Mutex::default(),
+            network: OnceLock::new(),
+            check_now: Notify::new(),
+            change_lock: tokio::sync::Mutex::default(),
             retiring: Mutex::default(),
         })
     }
 
     /// Attaches the actor system and the link. Call this once.
     pub(crate) fn connect(&self, system: System, link: Arc<QuicLink>) {
-        if self.ends.set(Ends { system, link }).is_err() {
+        if self.network.set(NetworkHandles { system, link }).is_err() {
             tracing::error!("certificates were connected twice");
         }
     }
@@ -129,7 +129,7 @@ impl Certificates {
         let credentials = self.dir.load_credentials(self.role)?.ok_or_else(|| {
             IdentityError::Certificate { reason: format!("there is no {} certificate", self.role) }
         })?;
-        self.own_ends_unix_s.store(credentials.lifetime().not_after_unix_s, Ordering::Relaxed);
+        self.own_expiry_unix_s.store(credentials.lifetime().not_after_unix_s, Ordering::Relaxed);
         self.own_revision.store(credentials.revision(), Ordering::Relaxed);
         let is_candidate = credentials.name().role == Role::Candidate;
         self.own_is_candidate.store(is_candidate, Ordering::Relaxed);
@@ -156,7 +156,7 @@ impl Certificates {
     /// Does nothing and returns `false` if `revision` is older than this node's certificate. Newer
     /// CAs came with that certificate, and a node that went back to the old ones while it catches
     /// up with the log would lock itself out.
-    pub(crate) async fn follow(
+    pub(crate) async fn apply_trust(
         self: &Arc<Self>,
         trust: &ClusterTrust,
         revision: Revision,
@@ -164,20 +164,20 @@ impl Certificates {
         if revision.0 < self.own_revision.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let result = self.follow_authorities(trust).await;
-        self.refuse(&trust.revoked);
+        let result = self.apply_authorities(trust).await;
+        self.set_revoked(&trust.revoked);
         result.map(|()| true)
     }
 
     /// Makes the link reject operators whose certificates are revoked.
-    pub(crate) fn refuse(&self, revoked: &BTreeMap<HolderUuid, Revision>) {
-        if let Some(network) = self.ends.get() {
+    pub(crate) fn set_revoked(&self, revoked: &BTreeMap<HolderUuid, Revision>) {
+        if let Some(network) = self.network.get() {
             let revoked = revoked.iter().map(|(holder, valid_from)| (holder.0, valid_from.0));
             network.link.refuse_revoked(revoked.collect());
         }
     }
 
-    async fn follow_authorities(self: &Arc<Self>, trust: &ClusterTrust) -> Result<(), Fault> {
+    async fn apply_authorities(self: &Arc<Self>, trust: &ClusterTrust) -> Result<(), Fault> {
         let retiring = trust.retiring.as_ref().map(|retiring| {
             let nodes = retiring.pending.iter().map(|node| NodeId::from(*node)).collect();
             (retiring.authority.certificate.clone(), nodes)
@@ -186,24 +186,24 @@ impl Certificates {
         if bundle.is_empty() {
             return Ok(());
         }
-        let _changing = self.changing.lock().await;
+        let _changing = self.change_lock.lock().await;
         *self.retiring.lock().unwrap_or_else(PoisonError::into_inner) = retiring;
         self.store_trust(bundle).await?;
-        self.put_into_link().await
+        self.reload_link_identity().await
     }
 
     /// Replaces the trusted CAs with the PEM `bundle`.
-    pub(crate) async fn trust(self: &Arc<Self>, bundle: &str) -> Result<(), Fault> {
-        let _changing = self.changing.lock().await;
+    pub(crate) async fn set_ca_bundle(self: &Arc<Self>, bundle: &str) -> Result<(), Fault> {
+        let _changing = self.change_lock.lock().await;
         if self.store_trust(bundle.to_owned()).await? {
-            self.put_into_link().await?;
+            self.reload_link_identity().await?;
         }
         Ok(())
     }
 
     /// Renews every stored certificate.
     pub(crate) async fn renew(self: &Arc<Self>) -> Result<(), Fault> {
-        for stored in self.stored().await? {
+        for stored in self.load_all().await? {
             self.renew_one(stored.kind).await?;
         }
         Ok(())
@@ -215,32 +215,33 @@ impl Certificates {
         authority: &str,
         issued_from: Timestamp,
     ) -> Result<bool, Fault> {
-        let stored = self.stored().await?;
+        let stored = self.load_all().await?;
         Ok(stored.iter().all(|stored| {
             let issued = stored.credentials.lifetime().issued_unix_s();
-            stored.authority() == authority && issued >= issued_from.seconds()
+            stored.ca_fingerprint() == authority && issued >= issued_from.seconds()
         }))
     }
 
     /// The earliest expiry time of the stored certificates.
     pub(crate) async fn expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
-        let stored = self.stored().await?;
+        let stored = self.load_all().await?;
         let expiries = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
         Ok(expiries.min().map(|seconds| Timestamp(seconds.saturating_mul(1_000_000))))
     }
 
-    async fn look_once(self: &Arc<Self>) -> Result<Looked, Fault> {
-        let view = self.ask(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
-        let mut outcome = Looked::Well;
+    async fn check_and_renew(self: &Arc<Self>) -> Result<CheckOutcome, Fault> {
+        let view =
+            self.ask_master(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
+        let mut outcome = CheckOutcome::UpToDate;
         {
-            let _changing = self.changing.lock().await;
+            let _changing = self.change_lock.lock().await;
             if self.store_trust(view.bundle).await? {
-                self.put_into_link().await?;
-                outcome = Looked::Changed;
+                self.reload_link_identity().await?;
+                outcome = CheckOutcome::Changed;
             }
         }
         let now = self.platform.clock().wall().as_secs();
-        let certificates = self.stored().await?;
+        let certificates = self.load_all().await?;
         let missing =
             KINDS.into_iter().filter(|kind| certificates.iter().all(|stored| stored.kind != *kind));
         let missing: Vec<CertificateKind> = missing.collect();
@@ -249,30 +250,34 @@ impl Certificates {
             if stored.kind != CertificateKind::Own && !self.is_candidate() {
                 continue;
             }
-            let is_from_signing_ca = stored.authority() == view.signing;
+            let is_from_signing_ca = stored.ca_fingerprint() == view.signing;
             let is_revoked = stored.credentials.revision() < view.revoked_before.0;
-            let due = match Due::of(stored.credentials.lifetime(), is_from_signing_ca, now) {
-                Due::No if is_revoked => Due::Revoked,
+            let due = match RenewalDue::evaluate(
+                stored.credentials.lifetime(),
+                is_from_signing_ca,
+                now,
+            ) {
+                RenewalDue::No if is_revoked => RenewalDue::Revoked,
                 due => due,
             };
-            if due != Due::No {
+            if due != RenewalDue::No {
                 tracing::info!(kind = ?stored.kind, ?due, "renewing a certificate");
                 self.renew_one(stored.kind).await?;
-                if let (Due::Revoked, Some(network)) = (due, self.ends.get()) {
+                if let (RenewalDue::Revoked, Some(network)) = (due, self.network.get()) {
                     network.link.leave_old_certificate();
                 }
                 // Request the next certificate over a connection that uses the new one.
-                return Ok(Looked::Changed);
+                return Ok(CheckOutcome::Changed);
             }
         }
         if self.is_candidate() {
-            self.complete(&missing).await?;
+            self.request_missing(&missing).await?;
         }
         Ok(outcome)
     }
 
     /// Requests the operator certificates that a new or returning master candidate lacks.
-    async fn complete(self: &Arc<Self>, missing: &[CertificateKind]) -> Result<(), Fault> {
+    async fn request_missing(self: &Arc<Self>, missing: &[CertificateKind]) -> Result<(), Fault> {
         for kind in missing {
             match self.renew_one(*kind).await {
                 Ok(()) => tracing::info!(?kind, "a certificate for operators was issued"),
@@ -294,7 +299,7 @@ impl Certificates {
             // The master will soon announce the node's role; either certificate works until then.
             CertificateKind::Own => {
                 self.certify(kind, &[Role::Candidate, Role::Node]).await?;
-                self.put_into_link().await
+                self.reload_link_identity().await
             }
             CertificateKind::Admin | CertificateKind::Reader | CertificateKind::Console => {
                 self.certify(kind, &[self.role_of(kind)]).await
@@ -307,7 +312,7 @@ impl Certificates {
         let failed = |error: IdentityError| identity_fault(attempted, &error);
         let key = NodeKey::generate().map_err(failed)?;
         let csr = key.request().map_err(failed)?;
-        let issued = self.ask(CertificateRenew { kind, csr }, attempted).await?;
+        let issued = self.ask_master(CertificateRenew { kind, csr }, attempted).await?;
         let credentials = key.certified(issued.chain).map_err(failed)?;
         let name = credentials.name();
         if name.cluster != self.cluster || name.id != self.node || !roles.contains(&name.role) {
@@ -319,16 +324,17 @@ impl Certificates {
                         of this node is wrong";
             return Err(Fault::new(FaultCode::EnvironmentError, text));
         }
-        let _changing = self.changing.lock().await;
+        let _changing = self.change_lock.lock().await;
         self.store_trust(issued.trust.bundle).await?;
         let dir = self.dir.clone();
-        self.on_disk("store a certificate", move || dir.save_credentials(&credentials)).await
+        self.run_on_disk_pool("store a certificate", move || dir.save_credentials(&credentials))
+            .await
     }
 
     /// Replaces an expired certificate without the master, which would refuse the connection.
     /// Returns `false` if the local state does not entitle this node to do so. The state may be
     /// stale, but the certificate records its revision, so a later demotion revokes it.
-    async fn sign_own(
+    async fn sign_own_certificate(
         self: &Arc<Self>,
         keys: &dyn CertificateSigner,
         state: &ClusterState,
@@ -347,16 +353,16 @@ impl Certificates {
             )?;
         let credentials = key.certified(chain).map_err(failed)?;
         let dir = self.dir.clone();
-        let _changing = self.changing.lock().await;
-        self.on_disk(attempted, move || dir.save_credentials(&credentials)).await?;
-        self.put_into_link().await?;
+        let _changing = self.change_lock.lock().await;
+        self.run_on_disk_pool(attempted, move || dir.save_credentials(&credentials)).await?;
+        self.reload_link_identity().await?;
         tracing::warn!("replaced the expired certificate of this node; check its clock");
         Ok(true)
     }
 
     /// Resolves `address` and registers it with the link as the address of `node`.
-    pub(crate) async fn know(&self, node: NodeUuid, address: &str) {
-        let Some(network) = self.ends.get().filter(|_| node.0 != self.node) else { return };
+    pub(crate) async fn register_address(&self, node: NodeUuid, address: &str) {
+        let Some(network) = self.network.get().filter(|_| node.0 != self.node) else { return };
         match tokio::net::lookup_host(address).await {
             Ok(addrs) => network.link.know(node.into(), addrs.collect()),
             Err(error) => {
@@ -371,10 +377,10 @@ impl Certificates {
         keyring: &Keyring,
         current: KeyGeneration,
     ) -> Result<(), Fault> {
-        if keyring.newest() >= Some(current) {
+        if keyring.newest_generation() >= Some(current) {
             return Ok(());
         }
-        let reply = self.ask(ClusterKeyFetch {}, "ask for the cluster key").await?;
+        let reply = self.ask_master(ClusterKeyFetch {}, "ask for the cluster key").await?;
         let generation = reply.generation;
         keyring.accept_key(&reply).map_err(|error| {
             Fault::from_error(FaultCode::EnvironmentError, "store the cluster key", &error)
@@ -387,7 +393,7 @@ impl Certificates {
     async fn store_trust(&self, bundle: String) -> Result<bool, Fault> {
         let dir = self.dir.clone();
         let cluster = self.cluster;
-        self.on_disk("store the cluster's authorities", move || {
+        self.run_on_disk_pool("store the cluster's authorities", move || {
             let trust = Trust::from_pem(cluster, &bundle)?;
             if dir.load_trust(cluster)?.as_ref() == Some(&trust) {
                 return Ok(false);
@@ -399,11 +405,11 @@ impl Certificates {
     }
 
     /// Reloads the link's identity from disk.
-    async fn put_into_link(self: &Arc<Self>) -> Result<(), Fault> {
-        let Some(network) = self.ends.get() else { return Ok(()) };
+    async fn reload_link_identity(self: &Arc<Self>) -> Result<(), Fault> {
+        let Some(network) = self.network.get() else { return Ok(()) };
         let attempted = "use another certificate";
         let this = Arc::clone(self);
-        let identity = self.on_disk(attempted, move || this.load_identity()).await?;
+        let identity = self.run_on_disk_pool(attempted, move || this.load_identity()).await?;
         let now = self.platform.clock().wall().as_secs();
         network
             .link
@@ -411,45 +417,46 @@ impl Certificates {
             .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }
 
-    async fn stored(self: &Arc<Self>) -> Result<Vec<Stored>, Fault> {
+    async fn load_all(self: &Arc<Self>) -> Result<Vec<StoredCertificate>, Fault> {
         let this = Arc::clone(self);
         let read = move || {
             let mut stored = Vec::new();
             for kind in KINDS {
                 if let Some(credentials) = this.dir.load_credentials(this.role_of(kind))? {
-                    stored.push(Stored { kind, credentials });
+                    stored.push(StoredCertificate { kind, credentials });
                 }
             }
             Ok(stored)
         };
-        self.on_disk("read the certificates", read).await
+        self.run_on_disk_pool("read the certificates", read).await
     }
 
     fn role_of(&self, kind: CertificateKind) -> Role {
         kind.operator().unwrap_or(self.role)
     }
 
-    async fn ask<M, T>(&self, message: M, attempted: &str) -> Result<T, Fault>
+    async fn ask_master<M, T>(&self, message: M, attempted: &str) -> Result<T, Fault>
     where
         M: gantry_wire::Message<Reply = Result<T, Fault>>,
         T: Send + 'static,
     {
-        let Some(network) = self.ends.get() else {
+        let Some(network) = self.network.get() else {
             return Err(Fault::new(FaultCode::WrongState, "the node is not connected yet"));
         };
-        let result = network.system.actor_ref::<M>(cluster_path()).ask(message, ANSWER).await;
+        let result =
+            network.system.actor_ref::<M>(cluster_path()).ask(message, MASTER_TIMEOUT).await;
         match result {
             Ok(answer) => answer.map_err(|fault| fault.within(attempted)),
             Err(error) => Err(Fault::from_ask(&error).within(attempted)),
         }
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn run_on_disk_pool<T: Send + 'static>(
         &self,
         attempted: &'static str,
         work: impl FnOnce() -> Result<T, IdentityError> + Send + 'static,
     ) -> Result<T, Fault> {
-        let deadline = self.platform.clock().now() + DISK_WAIT;
+        let deadline = self.platform.clock().now() + DISK_POOL_TIMEOUT;
         let path = gantry_model::rpc::calls::node_path(gantry_model::ids::NodeUuid(self.node));
         let result = self
             .platform
@@ -474,23 +481,27 @@ pub(crate) struct NodeRenewer {
 }
 
 impl Renewer for NodeRenewer {
-    fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>> {
+    fn check(&self) -> BoxFuture<'_, Result<CheckOutcome, Fault>> {
         async {
-            let authority = self.own_authority.as_ref().filter(|_| self.remaining().is_zero());
+            let authority =
+                self.own_authority.as_ref().filter(|_| self.remaining_lifetime().is_zero());
             if let Some((keyring, store)) = authority
-                && self.certificates.sign_own(keyring.as_ref(), &store.snapshot()).await?
+                && self
+                    .certificates
+                    .sign_own_certificate(keyring.as_ref(), &store.snapshot())
+                    .await?
             {
-                return Ok(Looked::Changed);
+                return Ok(CheckOutcome::Changed);
             }
-            self.certificates.look_once().await
+            self.certificates.check_and_renew().await
         }
         .boxed()
     }
 
-    fn remaining(&self) -> Duration {
+    fn remaining_lifetime(&self) -> Duration {
         let certificates = &self.certificates;
         let now = certificates.platform.clock().wall().as_secs();
-        let expiry = certificates.own_ends_unix_s.load(Ordering::Relaxed);
+        let expiry = certificates.own_expiry_unix_s.load(Ordering::Relaxed);
         Duration::from_secs(expiry.saturating_sub(now))
     }
 }
@@ -522,7 +533,7 @@ mod tests {
             AuthorityRecord { fingerprint, certificate: old.trust().to_pem(), cross_certificate };
         let log_trust = ClusterTrust { signing: Some(record), ..ClusterTrust::default() };
         for (revision, trusted) in [(9, &new), (10, &old)] {
-            certificates.follow(&log_trust, Revision(revision)).await.expect("followed");
+            certificates.apply_trust(&log_trust, Revision(revision)).await.expect("followed");
             assert_eq!(dir.load_trust(cluster).expect("read"), Some(trusted.trust()), "{revision}");
         }
     }

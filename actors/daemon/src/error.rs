@@ -16,7 +16,7 @@ pub enum DaemonError {
     NotANode { state_dir: std::path::PathBuf },
     /// The directory belongs to a node that the cluster did not allow to rejoin.
     #[error("{} already belongs to node {node} of cluster {cluster}", state_dir.display())]
-    Belongs {
+    AlreadyInCluster {
         state_dir: std::path::PathBuf,
         cluster: ClusterName,
         node: NodeName,
@@ -40,7 +40,7 @@ pub enum DaemonError {
     JournalLost { node: NodeName, journal: std::path::PathBuf },
     /// The log has stopped because of a bug, not because of the disk or another member.
     #[error("the log of node {node} has stopped because of an internal error")]
-    LogEnded { node: NodeName },
+    LogStopped { node: NodeName },
     /// Invalid input; the message says which.
     #[error("{0}")]
     Input(String),
@@ -53,7 +53,7 @@ pub enum DaemonError {
     },
     /// A component failed or could not be started.
     #[error("{attempted}")]
-    Part {
+    Component {
         attempted: &'static str,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -63,15 +63,15 @@ pub enum DaemonError {
 impl DaemonError {
     /// Whether a restart may succeed without an operator: a component failed to start, or a file in
     /// the state directory could not be accessed.
-    pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Part { .. } | Self::StateDir(StateDirError::File { .. }))
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Component { .. } | Self::StateDir(StateDirError::File { .. }))
     }
 
     /// Returns a function for `map_err` that wraps an error together with what was `attempted`.
-    pub fn part<E>(attempted: &'static str) -> impl FnOnce(E) -> Self
+    pub fn context<E>(attempted: &'static str) -> impl FnOnce(E) -> Self
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        move |source| Self::Part { attempted, source: source.into() }
+        move |source| Self::Component { attempted, source: source.into() }
     }
 }

@@ -63,15 +63,15 @@ impl FromStr for CrashPoint {
 
 impl CrashPoint {
     /// Returns the crash points for the node agent.
-    pub(crate) fn of_calls(point: Option<Self>) -> CrashPoints {
+    pub(crate) fn for_node_calls(point: Option<Self>) -> CrashPoints {
         match point {
-            Some(Self::Call(spec)) => CrashPoints::at(spec, kill_us),
+            Some(Self::Call(spec)) => CrashPoints::at(spec, kill_self),
             Some(Self::Commit(..)) | None => CrashPoints::none(),
         }
     }
 
     /// If this is a commit crash point, installs a hook in `store` that crashes there.
-    pub(crate) fn watch(self, store: &Store) {
+    pub(crate) fn install(self, store: &Store) {
         let Self::Commit(number, target) = self else { return };
         let n_seen = AtomicU64::new(0);
         store.watch_commits(Arc::new(move |failpoint, command| {
@@ -80,13 +80,13 @@ impl CrashPoint {
                 return;
             }
             if n_seen.fetch_add(1, Ordering::SeqCst) + 1 == number {
-                kill_us();
+                kill_self();
             }
         }));
     }
 }
 
-fn kill_us() {
+fn kill_self() {
     let process = ProcessIdentity::of(std::process::id()).ok().flatten();
     let killed = process.map(|process| process.kill());
     tracing::error!(?killed, "still alive after killing myself");

@@ -14,19 +14,19 @@ use crate::service;
 
 /// How long guests may take to shut down; the same as when a job stops one. A lower value kills
 /// guests that are still writing data; a higher one lets an unresponsive guest delay the host.
-const GUESTS_TIME_MAX: Duration = Duration::from_secs(120);
+const GUEST_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Extra time requested from the service manager, for killed guest processes to exit.
-const MARGIN: Duration = Duration::from_secs(30);
+const KILL_MARGIN: Duration = Duration::from_secs(30);
 
 /// How long `systemctl` may take to report the system state.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether systemd is shutting the host down.
-pub async fn machine_goes_down(runner: &dyn CommandRunner) -> bool {
+pub async fn is_host_shutting_down(runner: &dyn CommandRunner) -> bool {
     let command = Command::new("/usr/bin/systemctl")
         .args(["show", "--property=SystemState", "--value"])
-        .timeout(ANSWER_TIME_MAX);
+        .timeout(SYSTEMCTL_TIMEOUT);
     // Without systemd the command fails, which counts as "no".
     runner.run(command).await.is_ok_and(|output| output.text().trim() == "stopping")
 }
@@ -49,7 +49,7 @@ pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
         return;
     }
     tracing::info!(n_guests = stopping.len(), "the machine is shutting down: stopping its guests");
-    service::stopping_for(GUESTS_TIME_MAX + MARGIN, stopping.len());
+    service::extend_stop_timeout(GUEST_SHUTDOWN_TIMEOUT + KILL_MARGIN, stopping.len());
     let n_stopping = stopping.len();
     let mut stopping = futures_util::stream::iter(stopping).buffer_unordered(n_stopping);
     while stopping.next().await.is_some() {}
@@ -57,7 +57,7 @@ pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
 
 async fn stop(hypervisor: &dyn Hypervisor, guest: GuestReport) {
     let name = guest.name;
-    match hypervisor.stop(guest.instance, GUESTS_TIME_MAX.into()).await {
+    match hypervisor.stop(guest.instance, GUEST_SHUTDOWN_TIMEOUT.into()).await {
         Ok(how) => tracing::info!(instance = %name, ?how, "a guest was shut down"),
         Err(error) => tracing::error!(instance = %name, %error, "a guest was not shut down"),
     }
@@ -83,9 +83,9 @@ mod tests {
         let command = "/usr/bin/systemctl show --property=SystemState --value";
         for (state, expected) in [("stopping\n", true), ("running\n", false)] {
             let runner = ScriptedRunner::new().prints(command, state);
-            assert_eq!(machine_goes_down(&runner).await, expected, "{state}");
+            assert_eq!(is_host_shutting_down(&runner).await, expected, "{state}");
         }
-        assert!(!machine_goes_down(&ScriptedRunner::new()).await, "no systemd");
+        assert!(!is_host_shutting_down(&ScriptedRunner::new()).await, "no systemd");
     }
 
     fn guest(number: u128) -> GuestSpec {

@@ -63,7 +63,7 @@ pub struct InitOptions {
 /// # Errors
 /// - [`DaemonError::Input`] if an option is invalid or the directory already belongs to a cluster.
 /// - [`DaemonError::StateDir`] if the directory is in use, has leftovers or cannot be written.
-/// - [`DaemonError::Part`] if another step fails, such as creating the log.
+/// - [`DaemonError::Component`] if another step fails, such as creating the log.
 pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile, DaemonError> {
     for (what, directory) in [
         ("file storage directory", &options.file_storage_dir),
@@ -74,7 +74,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
             return Err(DaemonError::Input(text));
         }
     }
-    check_secondary(options.secondary_ip)?;
+    check_secondary_ip(options.secondary_ip)?;
     check_volume_group(&options).await?;
     if options.enabled_hypervisors.is_empty() {
         return Err(DaemonError::Input("no hypervisor is enabled".into()));
@@ -97,18 +97,18 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     }
     let _lock = state_dir.lock()?;
     let platform = Platform::real(gantry_runtime::RealConfig::default())
-        .map_err(DaemonError::part("start the threads"))?;
+        .map_err(DaemonError::context("start the threads"))?;
     let now = Timestamp(u64::try_from(platform.clock().wall_us()).unwrap_or_default());
     let cluster = ClusterUuid(platform.random_uuid());
     let node = NodeUuid(platform.random_uuid());
-    let authority = make_identities(state_dir, cluster, node, now)?.trust().to_pem();
+    let authority = create_identities(state_dir, cluster, node, now)?.trust().to_pem();
     let first = first_entry(&options, cluster, node, authority, now, &platform);
     bootstrap(state_dir, node, first, &platform).await?;
     // Mark the directory only now, so that a failed bootstrap leaves no marker behind.
     if options.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
         SharedMark::new(cluster)
             .put(options.shared_file_storage_dir.as_ref())
-            .map_err(DaemonError::part("mark the shared file storage directory"))?;
+            .map_err(DaemonError::context("mark the shared file storage directory"))?;
     }
     let file = NodeFile {
         version: NodeFile::VERSION,
@@ -127,13 +127,13 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
         distrust: Distrust::default(),
     };
     state_dir.write_storage_paths(&file)?;
-    state_dir.first_log_is_made()?;
+    state_dir.install_first_log()?;
     state_dir.save_node(&file)?;
     Ok(file)
 }
 
 /// Checks that the secondary IP belongs to this host.
-fn check_secondary(address: Option<IpAddr>) -> Result<(), DaemonError> {
+fn check_secondary_ip(address: Option<IpAddr>) -> Result<(), DaemonError> {
     let Some(address) = address else { return Ok(()) };
     match UdpSocket::bind((address, 0)) {
         Ok(_) => Ok(()),
@@ -156,11 +156,11 @@ async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
             "there is no volume group {group} on this node; create it with vgcreate, or name \
              another one with --vg-name"
         ))),
-        Err(error) => Err(DaemonError::part("look for the volume group")(error)),
+        Err(error) => Err(DaemonError::context("look for the volume group")(error)),
     }
 }
 
-fn make_identities(
+fn create_identities(
     state_dir: &StateDir,
     cluster: ClusterUuid,
     node: NodeUuid,
@@ -226,13 +226,13 @@ async fn bootstrap(
     first: InitCluster,
     platform: &Platform,
 ) -> Result<(), DaemonError> {
-    state_dir.clear_log_in_making()?;
-    LogParts::real(state_dir.log_in_making(), false).bootstrap(node, platform, first).await
+    state_dir.clear_staging_log()?;
+    LogParts::real(state_dir.staging_log_dir(), false).bootstrap(node, platform, first).await
 }
 
 /// Options for a minimal cluster, for tests that need a first log entry.
 #[cfg(test)]
-pub(crate) fn tests_options() -> InitOptions {
+pub(crate) fn test_options() -> InitOptions {
     InitOptions {
         cluster_name: ClusterName::new("cluster.t").expect("valid"),
         node_name: NodeName::new("node1.t").expect("valid"),

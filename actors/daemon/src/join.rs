@@ -30,23 +30,23 @@ use crate::state_dir::{NodeFile, StateDir};
 
 /// How long the cluster may take to admit a node. Admission waits for the big lock, and so for all
 /// running jobs.
-const ADMISSION: Duration = Duration::from_secs(120);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long to keep trying while no candidate answers. A lower value fails on a busy machine; a
 /// higher one delays the error when a firewall blocks the connection.
-const REACH: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long closing the connection may take.
-const GOODBYE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Joins the cluster of `token` and writes the node's identity to `state_dir`.
 ///
 /// `address` is where the daemon will listen. Set `is_address_guessed` unless the user chose it.
 ///
 /// # Errors
-/// - [`DaemonError::Belongs`] if the directory belongs to a node that may not rejoin.
+/// - [`DaemonError::AlreadyInCluster`] if the directory belongs to a node that may not rejoin.
 /// - [`DaemonError::Refused`] if the master rejects the request for another reason.
-/// - [`DaemonError::Part`] if no master candidate can be reached.
+/// - [`DaemonError::Component`] if no master candidate can be reached.
 /// - [`DaemonError::Input`] if the answer names another node or CA.
 /// - [`DaemonError::StateDir`] if the directory is in use or cannot be written.
 pub async fn join(
@@ -71,32 +71,33 @@ pub async fn join(
         cpu_level: gantry_host::cpu_level(),
         keeps: previous.as_ref().map(|previous| (previous.cluster, previous.node)),
     };
-    let joined = present(token, &request).await.map_err(|error| match (&previous, error) {
-        (Some(previous), DaemonError::Refused { fault, .. })
-            if fault.code == FaultCode::Forbidden =>
-        {
-            DaemonError::Belongs {
-                state_dir: state_dir.path().to_owned(),
-                cluster: previous.cluster_name.clone(),
-                node: previous.name.clone(),
-                fault: Box::new(fault),
+    let joined =
+        send_join_request(token, &request).await.map_err(|error| match (&previous, error) {
+            (Some(previous), DaemonError::Refused { fault, .. })
+                if fault.code == FaultCode::Forbidden =>
+            {
+                DaemonError::AlreadyInCluster {
+                    state_dir: state_dir.path().to_owned(),
+                    cluster: previous.cluster_name.clone(),
+                    node: previous.name.clone(),
+                    fault: Box::new(fault),
+                }
             }
-        }
-        (_, error) => error,
-    })?;
+            (_, error) => error,
+        })?;
     let Joined { cluster, node, node_name, address, chain, master, hold_log, distrust } = joined;
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let credentials = key.certified(chain).map_err(failed)?;
-    check_node(&credentials, node)?;
+    check_certificate_subject(&credentials, node)?;
     if let Some(previous) = &previous {
-        clear_out(state_dir, previous, cluster.uuid, node)?;
+        clear_previous_node(state_dir, previous, cluster.uuid, node)?;
     }
     let trust = Trust::from_pem(LinkCluster(cluster.uuid.0), &cluster.ca_certificate);
-    dir.save_trust(&vouched(trust.map_err(failed)?, token)?).map_err(failed)?;
+    dir.save_trust(&restrict_to_token_ca(trust.map_err(failed)?, token)?).map_err(failed)?;
     dir.save_credentials(&credentials).map_err(failed)?;
     dir.endpoint_keys().map_err(failed)?;
-    state_dir.remove_useless_journal()?;
-    state_dir.put_log_away()?;
+    state_dir.remove_damaged_journal()?;
+    state_dir.archive_log()?;
     let file = NodeFile {
         version: NodeFile::VERSION,
         cluster: cluster.uuid,
@@ -119,7 +120,7 @@ pub async fn join(
 }
 
 /// Clears away the state of the directory's previous node that must not be reused.
-fn clear_out(
+fn clear_previous_node(
     state_dir: &StateDir,
     previous: &NodeFile,
     cluster: ClusterUuid,
@@ -132,14 +133,14 @@ fn clear_out(
     } else if previous.cluster != cluster {
         // The node's cluster was merged into this one. Disks, images and scripts are kept.
         state_dir.destroy_keys()?;
-        state_dir.put_journal_away(previous.cluster)?;
+        state_dir.archive_journal(previous.cluster)?;
     }
     Ok(())
 }
 
 /// Joins the cluster that this node's cluster was merged into. If that fails, the node restarts
 /// with its old identity, so that the merge can reach it again.
-pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: String) {
+pub(crate) async fn join_merged_cluster(state_dir: &StateDir, token: &JoinToken, address: String) {
     match join(state_dir, token, address, true).await {
         Ok(file) => tracing::info!(cluster = %file.cluster_name, "joined another cluster"),
         Err(error) => {
@@ -150,7 +151,7 @@ pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: 
 
 /// Reduces `trust` to the CA that the token names. During a CA rotation there is a second one,
 /// which the daemon gets from the master once it runs.
-fn vouched(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
+fn restrict_to_token_ca(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
     trust.only(token.authority).ok_or_else(|| {
         let text = "the cluster does not trust the authority that the join token names";
         DaemonError::Input(text.to_owned())
@@ -158,23 +159,23 @@ fn vouched(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
 }
 
 /// Sends the join request to one of the master candidates in the token.
-async fn present(token: &JoinToken, request: &Join) -> Result<Joined, DaemonError> {
+async fn send_join_request(token: &JoinToken, request: &Join) -> Result<Joined, DaemonError> {
     let boot = BootId(uuid::Uuid::new_v4());
     let link = QuicLink::client(LinkIdentity::joiner(token), boot, Arc::new(RefuseInbound))
-        .map_err(DaemonError::part("open the network"))?;
-    let body = gantry_wire::encode(request).map_err(DaemonError::part("encode the request"))?;
-    let answer = ask_doors(&link, &token.doors, &body.into()).await;
-    link.close(GOODBYE).await;
+        .map_err(DaemonError::context("open the network"))?;
+    let body = gantry_wire::encode(request).map_err(DaemonError::context("encode the request"))?;
+    let answer = ask_candidates(&link, &token.doors, &body.into()).await;
+    link.close(CLOSE_TIMEOUT).await;
     let joined: Result<Joined, Fault> =
-        gantry_wire::decode(&answer?).map_err(DaemonError::part("read the cluster's answer"))?;
+        gantry_wire::decode(&answer?).map_err(DaemonError::context("read the cluster's answer"))?;
     joined.map_err(|fault| DaemonError::Refused {
         attempted: "the master refused",
-        fault: whole(fault),
+        fault: flatten_fault(fault),
     })
 }
 
 /// Moves all details of a fault into its message, the only part that an error chain displays.
-fn whole(fault: Fault) -> Fault {
+fn flatten_fault(fault: Fault) -> Fault {
     let message = fault.one_line();
     Fault { message, chain: Vec::new(), hooks: Vec::new(), ..fault }
 }
@@ -182,13 +183,13 @@ fn whole(fault: Fault) -> Fault {
 /// Tries the candidates in turn until one answers. Retrying is safe, as a repeated request does not
 /// add a second node, and useful, as the master may have just changed. If none answers, returns the
 /// error of the first candidate, which was the master when the token was created.
-async fn ask_doors(
+async fn ask_candidates(
     link: &QuicLink,
     candidates: &[Door],
     body: &Bytes,
 ) -> Result<Bytes, DaemonError> {
-    let deadline = Instant::now() + ADMISSION;
-    let connect_deadline = Instant::now() + REACH;
+    let deadline = Instant::now() + ADMISSION_TIMEOUT;
+    let connect_deadline = Instant::now() + CONNECT_TIMEOUT;
     let mut first_error = None;
     let mut queue = candidates.iter().collect::<VecDeque<_>>();
     while let Some(candidate) = queue.pop_front() {
@@ -200,14 +201,14 @@ async fn ask_doors(
                 let envelope = Envelope::new(cluster_path(), message, body.clone(), deadline_ms);
                 match link.ask(peer.node, envelope).await {
                     Ok(answer) => return Ok(answer),
-                    Err(error) => DaemonError::part("present the join token")(error),
+                    Err(error) => DaemonError::context("present the join token")(error),
                 }
             }
             Err(error) => {
                 if matches!(error, DialError::Timeout { .. }) && Instant::now() < connect_deadline {
                     queue.push_back(candidate);
                 }
-                DaemonError::part("reach a master candidate named in the join token")(error)
+                DaemonError::context("reach a master candidate named in the join token")(error)
             }
         };
         first_error.get_or_insert(error);
@@ -217,7 +218,7 @@ async fn ask_doors(
     }))
 }
 
-fn check_node(credentials: &Credentials, node: NodeUuid) -> Result<(), DaemonError> {
+fn check_certificate_subject(credentials: &Credentials, node: NodeUuid) -> Result<(), DaemonError> {
     if credentials.name().id == node.0 {
         return Ok(());
     }
@@ -242,7 +243,7 @@ mod tests {
         let token = JoinToken::new(named.fingerprint(), [7; 32], vec![candidate]).expect("a token");
         let authorities = [&other, &named].map(|authority| authority.certificate().clone());
         let answer = Trust { authorities: authorities.to_vec(), ..other.trust() };
-        assert_eq!(vouched(answer, &token).expect("it is there"), named.trust());
-        assert!(vouched(other.trust(), &token).is_err());
+        assert_eq!(restrict_to_token_ca(answer, &token).expect("it is there"), named.trust());
+        assert!(restrict_to_token_ca(other.trust(), &token).is_err());
     }
 }

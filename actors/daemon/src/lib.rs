@@ -35,6 +35,6 @@ pub use init::{InitOptions, init};
 pub use join::join;
 pub use local_access::LocalGroups;
 pub use log_parts::LogParts;
-pub use running::{Ending, NodeOptions, RunningNode};
+pub use running::{NodeExit, NodeOptions, RunningNode};
 pub use signer::Keyring;
 pub use state_dir::{NodeFile, StateDir, StateDirError};

@@ -24,14 +24,14 @@ use crate::state_dir::{NodeFile, StateDir};
 
 /// Timeout of a group lookup. A directory server answers in milliseconds or not at all. A higher
 /// value makes commands wait for a dead server; a lower one rejects users if the network is slow.
-const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an access decision is cached. A longer time locks out users who were just added to a
 /// group; without the cache, a process that connects in a loop would cause a lookup each time.
-const JUDGED_FOR: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// Maximum number of cached decisions. Each takes about a line of text.
-const JUDGED_MAX: usize = 1_000;
+const CACHE_ENTRIES_MAX: usize = 1_000;
 
 /// Maximum number of concurrent lookups, which share their threads with other work. With fewer, one
 /// slow lookup would delay all commands.
@@ -39,7 +39,7 @@ const LOOKUPS_MAX: usize = 4;
 
 /// Socket mode if any of the groups exists. Anyone may connect, and the daemon checks access: a
 /// file can have only one group, and only the daemon can tell a rejected user the reason.
-const MODE_JUDGED: u32 = 0o666;
+const MODE_SHARED: u32 = 0o666;
 
 /// Socket mode if none of the groups exists.
 const MODE_OWNER: u32 = 0o600;
@@ -91,10 +91,10 @@ pub(crate) async fn listen(
     let platform = system.platform().clone();
     let Some(runtime) = platform.network() else { return Ok(None) };
     let gate = GroupGate {
-        own: accounts::own_uid(),
+        own_uid: accounts::own_uid(),
         groups,
         platform,
-        judged: Mutex::default(),
+        cache: Mutex::default(),
         lookups: Semaphore::new(LOOKUPS_MAX),
     };
     let ids =
@@ -104,7 +104,7 @@ pub(crate) async fn listen(
     let path = state_dir.socket();
     let config = LocalConfig {
         path: path.clone(),
-        mode: if is_shared { MODE_JUDGED } else { MODE_OWNER },
+        mode: if is_shared { MODE_SHARED } else { MODE_OWNER },
         cluster: gantry_link::identity::ClusterUuid(file.cluster.0),
         node: system.node(),
         boot: system.boot(),
@@ -125,7 +125,7 @@ pub(crate) async fn listen(
 
 /// Makes commands wait for the socket while the returned file is open. Without it they try the
 /// network, so a failure here is no reason to stop.
-pub fn announce(state_dir: &StateDir) -> Option<File> {
+pub fn lock_serving_file(state_dir: &StateDir) -> Option<File> {
     state_dir.load_node().ok()??;
     let path = state_dir.path().join(gantry_client::SERVING_FILE);
     let file = File::options().create(true).append(true).read(true).mode(MODE_OWNER).open(path);
@@ -176,18 +176,18 @@ impl NotAMember {
 
 /// Assigns roles to local processes by group membership.
 struct GroupGate {
-    own: u32,
+    own_uid: u32,
     groups: LocalGroups,
     platform: Platform,
-    judged: Mutex<BTreeMap<(u32, u32), Judged>>,
+    cache: Mutex<BTreeMap<(u32, u32), CacheEntry>>,
     lookups: Semaphore,
 }
 
 /// The error is shared, because a cached decision is returned to several connections.
-type Verdict = Result<Role, Arc<AccessError>>;
+type AccessDecision = Result<Role, Arc<AccessError>>;
 
 /// A cached decision for a UID and GID, and when it was made.
-type Judged = (Instant, Verdict);
+type CacheEntry = (Instant, AccessDecision);
 
 impl GroupGate {
     async fn ids(&self) -> Result<GroupIds, AccessError> {
@@ -200,7 +200,7 @@ impl GroupGate {
         what: &str,
         work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, AccessError> {
-        let deadline = self.platform.clock().now() + LOOKUP_TIME_MAX;
+        let deadline = self.platform.clock().now() + LOOKUP_TIMEOUT;
         let lookup =
             self.platform.blocking(BlockingClass::Quick, "look up groups", what, deadline, work);
         let source: Box<dyn Error + Send + Sync> = match lookup.await {
@@ -211,27 +211,27 @@ impl GroupGate {
         Err(AccessError::Lookup { what: what.to_owned(), source })
     }
 
-    async fn judge(&self, peer: LocalCredentials) -> Verdict {
+    async fn authorize(&self, peer: LocalCredentials) -> AccessDecision {
         if self.is_owner(peer.uid) {
             return Ok(Role::Admin);
         }
         let _lookup = self.lookups.acquire().await.map_err(AccessError::LookupsClosed)?;
-        if let Some(decision) = self.judged_lately(peer) {
+        if let Some(decision) = self.cached_decision(peer) {
             return decision;
         }
         let decision = self.look_up_role(peer).await.map_err(Arc::new);
-        let mut cache = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.len() >= JUDGED_MAX {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
         cache.insert((peer.uid, peer.gid), (Instant::now(), decision.clone()));
         decision
     }
 
-    fn judged_lately(&self, peer: LocalCredentials) -> Option<Verdict> {
-        let cache = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+    fn cached_decision(&self, peer: LocalCredentials) -> Option<AccessDecision> {
+        let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let (cached_at, decision) = cache.get(&(peer.uid, peer.gid))?;
-        (cached_at.elapsed() < JUDGED_FOR).then(|| decision.clone())
+        (cached_at.elapsed() < CACHE_TTL).then(|| decision.clone())
     }
 
     async fn look_up_role(&self, peer: LocalCredentials) -> Result<Role, AccessError> {
@@ -239,22 +239,22 @@ impl GroupGate {
         let lookup = move || Ok((accounts::account(peer.uid)?, groups.look_up()?));
         let what = format!("the groups of uid {}", peer.uid);
         let (account, ids) = self.look_up(&what, lookup).await?;
-        decide(peer, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)
+        role_from_groups(peer, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)
     }
 }
 
 impl LocalGate for GroupGate {
     fn is_owner(&self, uid: u32) -> bool {
-        uid == 0 || uid == self.own
+        uid == 0 || uid == self.own_uid
     }
 
     fn role_of(&self, peer: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
-        Box::pin(async move { self.judge(peer).await.map_err(GateError::from) })
+        Box::pin(async move { self.authorize(peer).await.map_err(GateError::from) })
     }
 }
 
 /// Returns the role of a user who is neither root nor the daemon's user.
-fn decide(
+fn role_from_groups(
     peer: LocalCredentials,
     account: Option<&Account>,
     groups: &LocalGroups,
@@ -284,29 +284,29 @@ mod tests {
 
     const IDS: GroupIds = GroupIds { admin: Some(70), reader: Some(71), console: Some(72) };
 
-    fn decided(gid: u32, groups: &[u32], ids: GroupIds) -> Result<Role, NotAMember> {
+    fn role_for(gid: u32, groups: &[u32], ids: GroupIds) -> Result<Role, NotAMember> {
         let peer = LocalCredentials { uid: 1000, gid, pid: None };
         let name = "bob".to_owned();
         let account = Account { name, uid: 1000, gid: 100, groups: groups.to_vec() };
-        decide(peer, Some(&account), &LocalGroups::default(), ids)
+        role_from_groups(peer, Some(&account), &LocalGroups::default(), ids)
     }
 
     #[test]
     fn the_most_privileged_group_decides_the_role() {
-        assert_eq!(decided(100, &[100, 70], IDS), Ok(Role::Admin));
-        assert_eq!(decided(100, &[100, 71], IDS), Ok(Role::Reader));
-        assert_eq!(decided(100, &[70, 71], IDS), Ok(Role::Admin));
-        assert_eq!(decided(100, &[71, 72], IDS), Ok(Role::Console));
+        assert_eq!(role_for(100, &[100, 70], IDS), Ok(Role::Admin));
+        assert_eq!(role_for(100, &[100, 71], IDS), Ok(Role::Reader));
+        assert_eq!(role_for(100, &[70, 71], IDS), Ok(Role::Admin));
+        assert_eq!(role_for(100, &[71, 72], IDS), Ok(Role::Console));
     }
 
     #[test]
     fn the_group_of_the_process_itself_counts() {
-        assert_eq!(decided(71, &[100], IDS), Ok(Role::Reader));
+        assert_eq!(role_for(71, &[100], IDS), Ok(Role::Reader));
     }
 
     #[test]
     fn rejection_names_the_user_and_the_groups() {
-        let message = decided(100, &[100], IDS).expect_err("not a member").to_string();
+        let message = role_for(100, &[100], IDS).expect_err("not a member").to_string();
         for word in ["bob", "gantry-admin", "gantry-rdonly"] {
             assert!(message.contains(word), "{message}");
         }
@@ -314,14 +314,15 @@ mod tests {
 
     #[test]
     fn a_group_that_does_not_exist_has_no_members() {
-        decided(0, &[0], GroupIds::default()).expect_err("no group exists");
+        role_for(0, &[0], GroupIds::default()).expect_err("no group exists");
     }
 
     #[test]
     fn a_user_without_an_account_is_shown_by_uid() {
         let peer = LocalCredentials { uid: 4242, gid: 4242, pid: None };
-        let message =
-            decide(peer, None, &LocalGroups::default(), IDS).expect_err("not a member").to_string();
+        let message = role_from_groups(peer, None, &LocalGroups::default(), IDS)
+            .expect_err("not a member")
+            .to_string();
         assert!(message.starts_with("uid 4242"), "{message}");
     }
 }

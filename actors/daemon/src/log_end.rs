@@ -25,35 +25,35 @@ use crate::state_dir::{NodeFile, StateDir};
 const RESERVE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Size of the test write before the log is reopened; more than opening the log writes.
-const TRIAL_BYTES: usize = 256 * 1024;
+const PROBE_BYTES: usize = 256 * 1024;
 
 /// Interval between test writes. A shorter one stresses a failing disk; a longer one leaves the
 /// cluster without this voter for longer.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the reserve is checked and, if it is missing, allocated.
-const RESERVE_AGAIN: Duration = Duration::from_secs(60);
+const RESERVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A failure within this time after the start delays the restart, to avoid a tight restart loop.
-const RAN_WELL: Duration = Duration::from_secs(30);
+const STABLE_UPTIME: Duration = Duration::from_secs(30);
 
 /// The restart delay after such an early failure.
-const FAILED_AGAIN: Duration = Duration::from_secs(3);
+const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 /// Reserved space on the log's disk.
 #[derive(Clone)]
 struct Reserve {
     file: PathBuf,
-    trial: PathBuf,
+    probe_file: PathBuf,
 }
 
 impl Reserve {
-    fn beside(log: &Path) -> Self {
-        Self { file: log.join("reserve"), trial: log.join("trial") }
+    fn in_dir(log: &Path) -> Self {
+        Self { file: log.join("reserve"), probe_file: log.join("trial") }
     }
 
     /// Allocates the reserve if it is missing. Requires twice its size in free space.
-    fn keep(&self) -> io::Result<()> {
+    fn allocate(&self) -> io::Result<()> {
         // A crash may have left it empty.
         if self.file.metadata().is_ok_and(|file| file.len() >= RESERVE_BYTES) {
             return Ok(());
@@ -77,49 +77,49 @@ impl Reserve {
             _ => {}
         }
         let mut options = OpenOptions::new();
-        let opened = options.write(true).create(true).truncate(true).open(&self.trial);
+        let opened = options.write(true).create(true).truncate(true).open(&self.probe_file);
         let written = opened.and_then(|mut file| {
-            file.write_all(&[0x5a; TRIAL_BYTES])?;
+            file.write_all(&[0x5a; PROBE_BYTES])?;
             file.sync_all()
         });
-        let removed = std::fs::remove_file(&self.trial);
+        let removed = std::fs::remove_file(&self.probe_file);
         written.and(removed)
     }
 }
 
-async fn on_disk(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+async fn run_on_pool(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
     let pool: &dyn Blocking = &Pool;
     run_blocking(pool, work).await.map_err(io::Error::other)?
 }
 
 /// Monitors the log if the node has one. Sets `restart` when the node must restart. The returned
 /// flag is set when the process must exit.
-pub(crate) fn look_after(
+pub(crate) fn spawn_monitor(
     assembly: &Assembly,
     state_dir: StateDir,
     restart: watch::Sender<bool>,
 ) -> watch::Receiver<bool> {
     let (failed_tx, failed) = watch::channel(false);
     if let Some(store) = assembly.store() {
-        let monitor = until_it_ends(store.clone(), state_dir, restart, failed_tx);
+        let monitor = monitor_log(store.clone(), state_dir, restart, failed_tx);
         drop(assembly.system().spawn_task(monitor));
     }
     failed
 }
 
-async fn until_it_ends(
+async fn monitor_log(
     store: Store,
     state_dir: StateDir,
     restart: watch::Sender<bool>,
     failed: watch::Sender<bool>,
 ) {
-    let reserve = Reserve::beside(&state_dir.log());
+    let reserve = Reserve::in_dir(&state_dir.log_dir());
     let started_at = Instant::now();
     let reason = tokio::select! {
         biased;
         end = store.ended() => match end {
             LogEnd::Disk(reason) => reason,
-            LogEnd::Outdated => return put_away(&state_dir, &restart),
+            LogEnd::Outdated => return restart_without_log(&state_dir, &restart),
             LogEnd::Told => return,
             LogEnd::Fault => {
                 tracing::error!("the log has stopped because of an internal error");
@@ -127,19 +127,19 @@ async fn until_it_ends(
                 return;
             }
         },
-        () = keep_reserve(&reserve) => return,
+        () = maintain_reserve(&reserve) => return,
     };
     tracing::error!(reason, "the disk of the log has failed; retrying until it works again");
-    if started_at.elapsed() < RAN_WELL {
-        tokio::time::sleep(FAILED_AGAIN).await;
+    if started_at.elapsed() < STABLE_UPTIME {
+        tokio::time::sleep(RESTART_DELAY).await;
     }
     loop {
         let reserve = reserve.clone();
-        match on_disk(move || reserve.release()).await {
+        match run_on_pool(move || reserve.release()).await {
             Ok(()) => break,
             Err(error) => tracing::debug!(%error, "the disk of the log is still not writable"),
         }
-        tokio::time::sleep(TRY_AGAIN).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
     tracing::warn!("the disk of the log can be written again; the daemon restarts");
     restart.send_replace(true);
@@ -147,7 +147,7 @@ async fn until_it_ends(
 
 /// Restarts the node without its outdated log. The new master may make this node a Raft member
 /// again, and would then mistake the old log for the current one.
-fn put_away(state_dir: &StateDir, restart: &watch::Sender<bool>) {
+fn restart_without_log(state_dir: &StateDir, restart: &watch::Sender<bool>) {
     tracing::warn!("the cluster was recovered without this node's log; moving it aside");
     let saved = state_dir.load_node().and_then(|file| match file {
         Some(file) => {
@@ -165,11 +165,11 @@ fn put_away(state_dir: &StateDir, restart: &watch::Sender<bool>) {
 }
 
 /// Maintains the reserve. Never returns.
-async fn keep_reserve(reserve: &Reserve) {
+async fn maintain_reserve(reserve: &Reserve) {
     let mut has_warned = false;
     loop {
         let task_reserve = reserve.clone();
-        match on_disk(move || task_reserve.keep()).await {
+        match run_on_pool(move || task_reserve.allocate()).await {
             Ok(()) => has_warned = false,
             Err(error) if !has_warned => {
                 let dir = reserve.file.display();
@@ -179,7 +179,7 @@ async fn keep_reserve(reserve: &Reserve) {
             }
             Err(_) => {}
         }
-        tokio::time::sleep(RESERVE_AGAIN).await;
+        tokio::time::sleep(RESERVE_INTERVAL).await;
     }
 }
 
@@ -190,11 +190,11 @@ mod tests {
     #[test]
     fn the_reserve_can_be_allocated_and_released_repeatedly() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let reserve = Reserve::beside(dir.path());
+        let reserve = Reserve::in_dir(dir.path());
         let before = DiskSpace::of(dir.path()).expect("measured").free_bytes;
         assert!(before > 2 * RESERVE_BYTES, "this test needs free space");
         for _ in 0..2 {
-            reserve.keep().expect("enough free space");
+            reserve.allocate().expect("enough free space");
             let size = std::fs::metadata(&reserve.file).expect("exists").len();
             assert_eq!(size, RESERVE_BYTES);
         }

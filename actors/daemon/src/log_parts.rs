@@ -27,7 +27,7 @@ pub struct LogParts {
     /// The real disk or a simulated one.
     pub disk: DiskKind,
     /// The thread that the log runs on.
-    pub home: Home,
+    pub thread: Home,
     /// The supported state levels. A simulation narrows them to imitate an older release.
     pub levels: Levels,
 }
@@ -36,24 +36,24 @@ impl LogParts {
     /// A log on the real disk, running on its own thread.
     #[must_use]
     pub fn real(dir: PathBuf, in_use: bool) -> Self {
-        Self { dir, in_use, disk: DiskKind::Real, home: Home::OwnThread, levels: STATE_LEVELS }
+        Self { dir, in_use, disk: DiskKind::Real, thread: Home::OwnThread, levels: STATE_LEVELS }
     }
 
     /// Creates a log with `node` as its only member and `first` as its first entry.
     ///
     /// # Errors
-    /// [`DaemonError::Part`] if the log already contains a cluster or the disk fails.
+    /// [`DaemonError::Component`] if the log already contains a cluster or the disk fails.
     pub async fn bootstrap(
         &self,
         node: NodeUuid,
         platform: &Platform,
         first: InitCluster,
     ) -> Result<(), DaemonError> {
-        let config = self.store_config(node, platform, Arc::new(Alone));
-        let store = Store::open(config).await.map_err(DaemonError::part("create the log"))?;
+        let config = self.store_config(node, platform, Arc::new(NoTransport));
+        let store = Store::open(config).await.map_err(DaemonError::context("create the log"))?;
         let done = store.bootstrap(first).await;
-        let done = done.map_err(DaemonError::part("write the first entry"));
-        let closed = store.shutdown().await.map_err(DaemonError::part("close the log"));
+        let done = done.map_err(DaemonError::context("write the first entry"));
+        let closed = store.shutdown().await.map_err(DaemonError::context("close the log"));
         done.and(closed)
     }
 
@@ -73,7 +73,7 @@ impl LogParts {
             clock: Arc::new(move || Timestamp(u64::try_from(clock.wall_us()).unwrap_or_default())),
             transport,
             disk: self.disk.clone(),
-            home: self.home,
+            home: self.thread,
             timing: RaftTiming::default(),
             compaction: Compaction::default(),
             levels: self.levels,
@@ -83,9 +83,9 @@ impl LogParts {
 }
 
 /// The transport of a log with a single member. Every send fails.
-pub(crate) struct Alone;
+pub(crate) struct NoTransport;
 
-impl RaftTransport for Alone {
+impl RaftTransport for NoTransport {
     fn send(
         &self,
         _to: NodeUuid,

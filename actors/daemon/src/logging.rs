@@ -32,13 +32,13 @@ pub struct TraceSink {
 /// of tracing's `Targets`) says otherwise. Later calls do nothing.
 pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink>) {
     let from_env = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
-    let mut filter = from_env.unwrap_or_else(|| usual(level, debug));
+    let mut filter = from_env.unwrap_or_else(|| default_filter(level, debug));
     if let Some(traces) = &traces {
         filter = filter.with_target(traces.target, Level::DEBUG);
     }
     let export = traces.map(|traces| traces.layer);
     let layer = tracing_subscriber::fmt::layer()
-        .with_writer(|| Named(std::io::stderr()))
+        .with_writer(|| NameWriter(std::io::stderr()))
         // Internal errors are printed with `eprintln!`, which panics if stderr is not writable. A
         // full disk under the log file would then kill the daemon's threads.
         .log_internal_errors(false)
@@ -48,7 +48,7 @@ pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink
     let layer = match (json, is_journal) {
         // JSON is read by programs, so it keeps the IDs.
         (true, true) => {
-            layer.with_writer(std::io::stderr).json().map_event_format(Prioritised).boxed()
+            layer.with_writer(std::io::stderr).json().map_event_format(PriorityPrefix).boxed()
         }
         (true, false) => layer.with_writer(std::io::stderr).json().boxed(),
         (false, true) => for_journal(layer).boxed(),
@@ -61,7 +61,7 @@ pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink
 /// Builds the filter for the command-line options. openraft's details are of no use to operators.
 /// Its API also logs the errors that it returns, such as one per request during shutdown; the store
 /// reports those where it handles them.
-fn usual(level: Option<&str>, debug: u8) -> Targets {
+fn default_filter(level: Option<&str>, debug: u8) -> Targets {
     const RAFT: &str = "openraft=error,openraft::raft=off";
     let text = match (level, debug) {
         (Some("debug"), _) | (None, 1) => "debug,openraft=warn".to_owned(),
@@ -74,20 +74,20 @@ fn usual(level: Option<&str>, debug: u8) -> Targets {
 }
 
 /// The state in which the names of nodes and instances are looked up for log lines.
-static KNOWN: RwLock<Option<Snapshot>> = RwLock::new(None);
+static NAME_SOURCE: RwLock<Option<Snapshot>> = RwLock::new(None);
 
 /// Makes log lines use the node and instance names in `state`.
-pub(crate) fn know(state: Snapshot) {
-    *KNOWN.write().unwrap_or_else(PoisonError::into_inner) = Some(state);
+pub(crate) fn set_name_source(state: Snapshot) {
+    *NAME_SOURCE.write().unwrap_or_else(PoisonError::into_inner) = Some(state);
 }
 
 /// A writer that replaces IDs with names.
-struct Named<W>(W);
+struct NameWriter<W>(W);
 
-impl<W: io::Write> io::Write for Named<W> {
+impl<W: io::Write> io::Write for NameWriter<W> {
     /// Always writes all of `line`, which is one event.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let snapshot = KNOWN.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let snapshot = NAME_SOURCE.read().unwrap_or_else(PoisonError::into_inner).clone();
         let name = |id| snapshot.as_ref().and_then(|state| state.name_of(id));
         self.0.write_all(with_names(&String::from_utf8_lossy(line), name).as_bytes())?;
         Ok(line.len())
@@ -101,12 +101,12 @@ impl<W: io::Write> io::Write for Named<W> {
 /// Formats lines for the systemd journal.
 fn for_journal<S, W>(
     layer: Layer<S, format::DefaultFields, format::Format, W>,
-) -> Layer<S, format::DefaultFields, Prioritised<format::Format<format::Full, ()>>, W>
+) -> Layer<S, format::DefaultFields, PriorityPrefix<format::Format<format::Full, ()>>, W>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'writer> MakeWriter<'writer> + 'static,
 {
-    layer.with_ansi(false).without_time().map_event_format(Prioritised)
+    layer.with_ansi(false).without_time().map_event_format(PriorityPrefix)
 }
 
 /// Whether `file` is the stream with the ID `DEVICE:INODE`. The variable alone proves nothing,
@@ -117,9 +117,9 @@ fn is_stream(stream_id: &str, file: impl AsFd) -> bool {
 }
 
 /// A format whose lines begin with their priority.
-struct Prioritised<F>(F);
+struct PriorityPrefix<F>(F);
 
-impl<S, N, F> FormatEvent<S, N> for Prioritised<F>
+impl<S, N, F> FormatEvent<S, N> for PriorityPrefix<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -195,7 +195,7 @@ mod tests {
         let builder =
             tracing_subscriber::fmt::layer().with_target(false).with_writer(move || writer.clone());
         tracing::subscriber::with_default(
-            registry().with(for_journal(builder)).with(usual(None, 0)),
+            registry().with(for_journal(builder)).with(default_filter(None, 0)),
             || {
                 tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
                 tracing::error!(target: "openraft::core::raft_core", "cannot write");

@@ -29,15 +29,15 @@ pub(crate) struct NodeMembership {
     /// The master according to the last [`FollowMaster`] message.
     pub(crate) master: watch::Sender<NodeUuid>,
     /// The revocation list from the same message.
-    pub(crate) distrust: watch::Sender<Distrust>,
+    pub(crate) revocations: watch::Sender<Distrust>,
     /// Present if the node is a Raft member in this run.
     pub(crate) keyring: Option<Arc<Keyring>>,
     /// Set when the node must restart because its Raft membership or its cluster has changed.
-    pub(crate) change: watch::Sender<bool>,
+    pub(crate) restart: watch::Sender<bool>,
     /// The token of the cluster that the node joins before it starts again.
     pub(crate) next_cluster: watch::Sender<Option<JoinToken>>,
     /// Serializes changes.
-    pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) change_lock: tokio::sync::Mutex<()>,
 }
 
 impl NodeMembership {
@@ -48,7 +48,7 @@ impl NodeMembership {
         certificates: Arc<Certificates>,
         keyring: Option<Arc<Keyring>>,
         leave: watch::Sender<bool>,
-        change: watch::Sender<bool>,
+        restart: watch::Sender<bool>,
     ) -> Self {
         Self {
             state_dir: state_dir.clone(),
@@ -56,27 +56,27 @@ impl NodeMembership {
             leave,
             certificates,
             master: watch::Sender::new(file.master),
-            distrust: watch::Sender::new(file.distrust.clone()),
+            revocations: watch::Sender::new(file.distrust.clone()),
             keyring,
-            change,
+            restart,
             next_cluster: watch::Sender::new(None),
-            changing: tokio::sync::Mutex::default(),
+            change_lock: tokio::sync::Mutex::default(),
         }
     }
 
     /// The node's Raft membership and cluster key in this run, as reported to the master.
-    fn held(&self) -> LogHeld {
+    fn log_status(&self) -> LogHeld {
         let keyring = self.keyring.as_ref();
         LogHeld {
             holds: keyring.is_some(),
-            key: keyring.and_then(|keys| keys.newest()),
-            is_restarting: *self.change.borrow(),
+            key: keyring.and_then(|keys| keys.newest_generation()),
+            is_restarting: *self.restart.borrow(),
         }
     }
 
-    async fn follow(&self, message: FollowMaster) -> Result<LogHeld, Fault> {
+    async fn handle_follow_master(&self, message: FollowMaster) -> Result<LogHeld, Fault> {
         let FollowMaster { master, address, own_address, hold_log, distrust, .. } = message;
-        let _changing = self.changing.lock().await;
+        let _changing = self.change_lock.lock().await;
         let failed = |error: StateDirError| {
             Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
         };
@@ -87,29 +87,29 @@ impl NodeMembership {
             file.address = own_address;
             self.state_dir.save_node(&file).map_err(failed)?;
         }
-        self.certificates.know(master, &address).await;
+        self.certificates.register_address(master, &address).await;
         if (file.master, &file.master_address, &file.distrust) != (master, &address, &distrust) {
             file.master = master;
             file.master_address = address;
             file.distrust = distrust;
             self.state_dir.save_node(&file).map_err(failed)?;
-            self.distrust.send_replace(file.distrust.clone());
+            self.revocations.send_replace(file.distrust.clone());
             // A Raft member gets revocations from the log, which may be more recent.
             if self.keyring.is_none() {
-                self.certificates.refuse(&file.distrust.revoked);
+                self.certificates.set_revoked(&file.distrust.revoked);
             }
         }
         if file.distrust.revoked.contains_key(&file.node.into()) {
             // If this node is a candidate again, it may become the master and must be trusted. The
             // master repeats its message until the node has the cluster key, which requires a new
             // certificate.
-            self.certificates.nudge.notify_one();
+            self.certificates.check_now.notify_one();
         }
         self.master.send_if_modified(|known| std::mem::replace(known, master) != master);
         // A node that was marked offline may still have a certificate for a lesser role.
         let is_certified = !hold_log || self.certificates.is_candidate();
         if file.holds_log == hold_log && is_certified {
-            return Ok(self.held());
+            return Ok(self.log_status());
         }
         // Get the certificate first: a member that its peers do not accept would be useless.
         let role = if hold_log { Role::Candidate } else { Role::Node };
@@ -128,8 +128,8 @@ impl NodeMembership {
             self.state_dir.save_node(&file).map_err(failed)?;
         }
         tracing::info!(hold_log, "this node's role has changed; restarting its actors");
-        self.change.send_replace(true);
-        Ok(self.held())
+        self.restart.send_replace(true);
+        Ok(self.log_status())
     }
 }
 
@@ -152,7 +152,7 @@ impl Membership for NodeMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        self.certificates.trust(bundle).boxed()
+        self.certificates.set_ca_bundle(bundle).boxed()
     }
 
     fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>> {
@@ -172,7 +172,7 @@ impl Membership for NodeMembership {
     }
 
     fn follow_master(&self, message: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
-        self.follow(message).boxed()
+        self.handle_follow_master(message).boxed()
     }
 
     fn move_to(&self, token: &str) -> Result<(), Fault> {
@@ -180,7 +180,7 @@ impl Membership for NodeMembership {
             Fault::from_error(FaultCode::WrongInput, "read the join token", &error)
         })?;
         self.next_cluster.send_replace(Some(token));
-        self.change.send_replace(true);
+        self.restart.send_replace(true);
         Ok(())
     }
 

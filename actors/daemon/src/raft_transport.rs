@@ -18,17 +18,17 @@ fn raft_path() -> ActorPath {
 }
 
 /// The sending side.
-pub(crate) struct RaftCarrier {
+pub(crate) struct LinkRaftTransport {
     system: System,
 }
 
-impl RaftCarrier {
+impl LinkRaftTransport {
     pub(crate) fn new(system: System) -> Self {
         Self { system }
     }
 }
 
-impl RaftTransport for RaftCarrier {
+impl RaftTransport for LinkRaftTransport {
     fn send(
         &self,
         to: NodeUuid,
@@ -86,11 +86,11 @@ impl Handler<RaftRequest> for RaftActor {
 }
 
 /// Spawns the actor that receives Raft requests.
-pub(crate) fn receive(system: &System, store: &Store) -> Result<(), DaemonError> {
+pub(crate) fn spawn_receiver(system: &System, store: &Store) -> Result<(), DaemonError> {
     let store = store.clone();
     let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
     system
         .spawn(raft_path(), options, move || RaftActor { store: store.clone() })
         .map(drop)
-        .map_err(DaemonError::part("start the transport of the log"))
+        .map_err(DaemonError::context("start the transport of the log"))
 }

@@ -24,28 +24,28 @@ use gantry_store::{KeptLog, copy_history};
 use gantry_wire::Role;
 
 use crate::error::DaemonError;
-use crate::log_parts::{Alone, LogParts};
+use crate::log_parts::{LogParts, NoTransport};
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// Decodes a file that `gantry state export` has written.
 ///
 /// # Errors
-/// [`DaemonError::Part`] if the file is damaged or has an unsupported state level.
+/// [`DaemonError::Component`] if the file is damaged or has an unsupported state level.
 pub fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
-    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
+    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::context("decode the state"))
 }
 
 /// How long a node may take to report that the cluster has a master. A lower value could miss one
 /// on a slow network. If all nodes are dead, the command waits this long.
-const MASTER_TIME_MAX: Duration = Duration::from_secs(5);
+const MASTER_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum size of an exported state: the snapshot size limit plus the header line.
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024 + 4096;
 
 fn platform() -> Result<Platform, DaemonError> {
     Platform::real(gantry_runtime::RealConfig::default())
-        .map_err(DaemonError::part("start the threads"))
+        .map_err(DaemonError::context("start the threads"))
 }
 
 /// Reads the log of a stopped node.
@@ -53,7 +53,7 @@ fn platform() -> Result<Platform, DaemonError> {
 /// # Errors
 /// - [`DaemonError::NotANode`] or [`DaemonError::Input`] if there is no node or no log.
 /// - [`DaemonError::StateDir`] if the daemon is running.
-/// - [`DaemonError::Part`] if the log cannot be read.
+/// - [`DaemonError::Component`] if the log cannot be read.
 pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, KeptLog), DaemonError> {
     let _lock = lock(state_dir)?;
     read_locked(state_dir, &platform()?)
@@ -80,9 +80,9 @@ fn read_locked(
         );
         return Err(DaemonError::Input(text));
     }
-    let log = LogParts::real(state_dir.log(), file.log_in_use);
-    let config = log.store_config(file.node, platform, Arc::new(Alone));
-    let contents = KeptLog::read(&config).map_err(DaemonError::part("read the log"))?;
+    let log = LogParts::real(state_dir.log_dir(), file.log_in_use);
+    let config = log.store_config(file.node, platform, Arc::new(NoTransport));
+    let contents = KeptLog::read(&config).map_err(DaemonError::context("read the log"))?;
     if contents.is_empty() {
         let text = format!("the log of node {} has no cluster in it yet", file.name);
         return Err(DaemonError::Input(text));
@@ -103,7 +103,7 @@ pub fn has_cluster_key(state_dir: &StateDir, state: &ClusterState) -> Result<boo
 /// The last entry that a stopped node has acted on; `None` if its journal is missing or damaged.
 ///
 /// # Errors
-/// [`DaemonError::Part`] if the journal cannot be read for another reason.
+/// [`DaemonError::Component`] if the journal cannot be read for another reason.
 pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
     if !state_dir.has_journal() {
         return Ok(None);
@@ -111,7 +111,7 @@ pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonEr
     match Journal::open(&state_dir.journal()).and_then(|journal| journal.revision()) {
         Ok(revision) => Ok(Some(revision)),
         Err(error) if error.is_damage() => Ok(None),
-        Err(error) => Err(DaemonError::part("read the journal")(error)),
+        Err(error) => Err(DaemonError::context("read the journal")(error)),
     }
 }
 
@@ -120,7 +120,7 @@ pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonEr
 ///
 /// # Errors
 /// - [`DaemonError::Input`] if there is nothing to recover or the cluster still has a master.
-/// - [`DaemonError::Part`] if the new log cannot be created.
+/// - [`DaemonError::Component`] if the new log cannot be created.
 /// - The errors of [`read_log`].
 pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let _lock = lock(state_dir)?;
@@ -133,23 +133,23 @@ pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
             format!("node {} is the only voting node, so there is nothing to recover", file.name);
         return Err(DaemonError::Input(text));
     }
-    check_is_dead(state_dir, &log.state, "start the daemon of this node instead").await?;
+    check_no_master(state_dir, &log.state, "start the daemon of this node instead").await?;
     let store_config = |dir, in_use| {
-        LogParts::real(dir, in_use).store_config(file.node, &platform, Arc::new(Alone))
+        LogParts::real(dir, in_use).store_config(file.node, &platform, Arc::new(NoTransport))
     };
-    let old = store_config(state_dir.log(), true);
-    let new = store_config(state_dir.log_in_making(), false);
-    state_dir.clear_log_in_making()?;
-    log.begin_anew(&new, None).map_err(DaemonError::part("begin a new log"))?;
-    copy_history(&old, &new).map_err(DaemonError::part("copy the history"))?;
+    let old = store_config(state_dir.log_dir(), true);
+    let new = store_config(state_dir.staging_log_dir(), false);
+    state_dir.clear_staging_log()?;
+    log.begin_anew(&new, None).map_err(DaemonError::context("begin a new log"))?;
+    copy_history(&old, &new).map_err(DaemonError::context("copy the history"))?;
     file.master = file.node;
     file.master_address.clone_from(&file.address);
     if known.is_none() {
-        state_dir.remove_useless_journal()?;
+        state_dir.remove_damaged_journal()?;
         file.journal_in_use = false;
     }
     state_dir.save_node(&file)?;
-    state_dir.log_is_made()?;
+    state_dir.commit_recovered_log()?;
     let old_log = state_dir.finish_recovery()?;
     Ok(old_log.unwrap_or_else(|| state_dir.path().to_owned()))
 }
@@ -171,14 +171,14 @@ pub struct ImportOptions {
 /// # Errors
 /// - [`DaemonError::Input`] if the directory belongs to a cluster, the node is not in the state, or
 ///   the cluster still has a master.
-/// - [`DaemonError::Part`] if the state cannot be read or the key does not match it.
+/// - [`DaemonError::Component`] if the state cannot be read or the key does not match it.
 /// - [`DaemonError::StateDir`] if the directory is in use or cannot be written.
 pub async fn import(
     state_dir: &StateDir,
     options: &ImportOptions,
 ) -> Result<(NodeFile, Vec<NodeName>), DaemonError> {
     let exported = KeptLog::from_document(&read_document(&options.file)?, STATE_LEVELS)
-        .map_err(DaemonError::part("read the saved state"))?;
+        .map_err(DaemonError::context("read the saved state"))?;
     let node = find_node(&exported.state, &options.node_name)?;
     let Some(cluster) = exported.state.cluster.clone() else {
         return Err(DaemonError::Input("there is no cluster in the saved state".into()));
@@ -197,20 +197,21 @@ pub async fn import(
     state_dir.check_no_log()?;
     let _lock = state_dir.lock()?;
     let platform = platform()?;
-    certify(state_dir, &exported.state, &node, &options.cluster_key, &platform)?;
+    issue_certificates(state_dir, &exported.state, &node, &options.cluster_key, &platform)?;
     let advice = "to test a backup, use a machine that cannot reach any of the nodes";
-    if let Err(error) = check_is_dead(state_dir, &exported.state, advice).await {
+    if let Err(error) = check_no_master(state_dir, &exported.state, advice).await {
         state_dir.destroy_keys()?;
         return Err(error);
     }
     let address = options.address.clone().unwrap_or_else(|| node.address.clone());
     let others = exported.state.node_names.iter().filter(|(_, uuid)| **uuid != node.uuid);
     let others = others.map(|(name, _)| name.clone()).collect();
-    state_dir.clear_log_in_making()?;
-    let log = state_dir.log_in_making();
-    let config = LogParts::real(log, false).store_config(node.uuid, &platform, Arc::new(Alone));
+    state_dir.clear_staging_log()?;
+    let log = state_dir.staging_log_dir();
+    let config =
+        LogParts::real(log, false).store_config(node.uuid, &platform, Arc::new(NoTransport));
     let created = exported.begin_anew(&config, Some(address.clone()));
-    created.map_err(DaemonError::part("begin a new log"))?;
+    created.map_err(DaemonError::context("begin a new log"))?;
     let file = NodeFile {
         version: NodeFile::VERSION,
         cluster: cluster.uuid,
@@ -228,13 +229,13 @@ pub async fn import(
         distrust: Distrust::default(),
     };
     state_dir.write_storage_paths(&file)?;
-    state_dir.first_log_is_made()?;
+    state_dir.install_first_log()?;
     state_dir.save_node(&file)?;
     Ok((file, others))
 }
 
 /// Fails if any node still has a master, because the nodes would switch to a second one.
-async fn check_is_dead(
+async fn check_no_master(
     state_dir: &StateDir,
     state: &ClusterState,
     advice: &str,
@@ -245,7 +246,7 @@ async fn check_is_dead(
         client.cluster().await.ok().map(|cluster| (node.name.clone(), cluster.master.name))
     });
     let answers = futures_util::future::join_all(
-        probes.map(|answer| tokio::time::timeout(MASTER_TIME_MAX, answer)),
+        probes.map(|answer| tokio::time::timeout(MASTER_PROBE_TIMEOUT, answer)),
     );
     let Some((node, master)) = answers.await.into_iter().find_map(|answer| answer.ok().flatten())
     else {
@@ -259,12 +260,12 @@ async fn check_is_dead(
 }
 
 fn read_document(path: &Path) -> Result<Vec<u8>, DaemonError> {
-    let size = std::fs::metadata(path).map_err(DaemonError::part("read the saved state"))?.len();
+    let size = std::fs::metadata(path).map_err(DaemonError::context("read the saved state"))?.len();
     if size > DOCUMENT_BYTES_MAX {
         let text = format!("{} has {size} bytes: this is not a saved state", path.display());
         return Err(DaemonError::Input(text));
     }
-    std::fs::read(path).map_err(DaemonError::part("read the saved state"))
+    std::fs::read(path).map_err(DaemonError::context("read the saved state"))
 }
 
 fn find_node(state: &ClusterState, name: &NodeName) -> Result<Arc<Node>, DaemonError> {
@@ -280,7 +281,7 @@ fn find_node(state: &ClusterState, name: &NodeName) -> Result<Arc<Node>, DaemonE
 }
 
 /// Issues the node and operator certificates with the CA in the exported state.
-fn certify(
+fn issue_certificates(
     state_dir: &StateDir,
     state: &ClusterState,
     node: &Node,
@@ -289,7 +290,7 @@ fn certify(
 ) -> Result<(), DaemonError> {
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));
-    dir.take_cluster_keys(cluster_key).map_err(DaemonError::part("read the cluster key"))?;
+    dir.take_cluster_keys(cluster_key).map_err(DaemonError::context("read the cluster key"))?;
     let Some(cluster) = state.cluster.as_ref().map(|cluster| LinkCluster(cluster.uuid.0)) else {
         return Err(DaemonError::Input("there is no cluster in the saved state".into()));
     };
@@ -298,7 +299,7 @@ fn certify(
         let key = NodeKey::generate().map_err(failed)?;
         let csr = key.request().map_err(failed)?;
         let chain = keyring.sign(state, role, node.uuid.0, &csr);
-        let chain = chain.map_err(DaemonError::part("open the cluster's authority"))?;
+        let chain = chain.map_err(DaemonError::context("open the cluster's authority"))?;
         dir.save_credentials(&key.certified(chain).map_err(failed)?).map_err(failed)?;
     }
     let trust = Trust::from_pem(cluster, &state.trust.bundle()).map_err(failed)?;

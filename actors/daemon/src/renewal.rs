@@ -11,24 +11,24 @@ use gantry_model::errors::Fault;
 use gantry_runtime::Platform;
 use tokio::sync::{Notify, watch};
 
-use crate::assembly::becomes_true;
+use crate::assembly::wait_until_set;
 
 /// Interval of the periodic check. Certificates are valid for a year and due four months before
 /// they expire, so days would do. A shorter interval adds needless requests; a longer one leaves
 /// fewer attempts if the clock jumps or the master is unreachable.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
 /// Initial delay before checking again after a failure or a change. A shorter one would hammer a
 /// master that is restarting.
-const RETRY_FIRST: Duration = Duration::from_millis(200);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 
 /// Maximum delay between attempts. A longer one delays a node that missed a rotation and came back
 /// before the master; a shorter one adds noise to the log.
-const RETRY_MAX: Duration = Duration::from_secs(300);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// How often a daemon checks whether its certificate has expired, as it can when the clock jumps.
 /// Higher keeps the node out of the cluster for longer.
-const EXPIRY_CHECK: Duration = Duration::from_secs(20);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Failed renewals are logged as warnings once less than this remains of the certificate's
 /// lifetime. By then, half of the four-month renewal period has passed.
@@ -39,7 +39,7 @@ const JITTER_PERCENT: u64 = 20;
 
 /// Whether a certificate is due for renewal, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum RenewalDue {
     No,
     /// Two thirds of its lifetime have passed.
     Age,
@@ -49,9 +49,9 @@ pub(crate) enum Due {
     Revoked,
 }
 
-impl Due {
+impl RenewalDue {
     /// Decides from the certificate's lifetime and issuer. Never returns `Revoked`.
-    pub(crate) fn of(
+    pub(crate) fn evaluate(
         lifetime: CertificateLifetime,
         is_from_signing_ca: bool,
         now_unix_s: u64,
@@ -68,8 +68,8 @@ impl Due {
 
 /// The outcome of a certificate check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Looked {
-    Well,
+pub(crate) enum CheckOutcome {
+    UpToDate,
     /// A certificate or the CA bundle was replaced, so another check should follow.
     Changed,
 }
@@ -77,63 +77,63 @@ pub(crate) enum Looked {
 /// Checks and renews the certificates of a node.
 pub(crate) trait Renewer: Send + Sync {
     /// Checks the certificates and renews those that are due.
-    fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>>;
+    fn check(&self) -> BoxFuture<'_, Result<CheckOutcome, Fault>>;
 
     /// The remaining lifetime of the node's own certificate; zero if it has expired.
-    fn remaining(&self) -> Duration;
+    fn remaining_lifetime(&self) -> Duration;
 }
 
 /// Checks immediately and then periodically, until `stop` is set. `check_now` triggers an early
 /// check.
-pub(crate) async fn keep_fresh(
+pub(crate) async fn run_renewal(
     renewer: &dyn Renewer,
     platform: &Platform,
     check_now: &Notify,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut backoff = RETRY_FIRST;
+    let mut backoff = RETRY_DELAY_MIN;
     loop {
         let outcome = tokio::select! {
             biased;
-            () = becomes_true(&mut stop) => return,
-            outcome = renewer.look() => outcome,
+            () = wait_until_set(&mut stop) => return,
+            outcome = renewer.check() => outcome,
         };
         let wait = match outcome {
-            Ok(Looked::Well) => {
-                backoff = RETRY_FIRST;
-                LOOK_INTERVAL
+            Ok(CheckOutcome::UpToDate) => {
+                backoff = RETRY_DELAY_MIN;
+                CHECK_INTERVAL
             }
-            Ok(Looked::Changed) | Err(_) => {
+            Ok(CheckOutcome::Changed) | Err(_) => {
                 let wait = backoff;
-                backoff = (backoff * 2).min(RETRY_MAX);
+                backoff = (backoff * 2).min(RETRY_DELAY_MAX);
                 wait
             }
         };
         if let Err(fault) = outcome {
-            complain(&fault, renewer.remaining());
+            log_failure(&fault, renewer.remaining_lifetime());
         }
         tokio::select! {
             biased;
-            () = becomes_true(&mut stop) => return,
+            () = wait_until_set(&mut stop) => return,
             // The cause of the earlier failures may be gone, so reset the backoff.
-            () = check_now.notified() => backoff = RETRY_FIRST,
+            () = check_now.notified() => backoff = RETRY_DELAY_MIN,
             () = platform.clock().sleep(jittered(wait, platform)) => {}
-            () = expires(renewer, platform) => {}
+            () = wait_for_expiry(renewer, platform) => {}
         }
     }
 }
 
 /// Waits until the node's certificate expires. Never returns if it has expired already.
-async fn expires(renewer: &dyn Renewer, platform: &Platform) {
-    if renewer.remaining().is_zero() {
+async fn wait_for_expiry(renewer: &dyn Renewer, platform: &Platform) {
+    if renewer.remaining_lifetime().is_zero() {
         return std::future::pending().await;
     }
-    while !renewer.remaining().is_zero() {
-        platform.clock().sleep(EXPIRY_CHECK).await;
+    while !renewer.remaining_lifetime().is_zero() {
+        platform.clock().sleep(EXPIRY_CHECK_INTERVAL).await;
     }
 }
 
-fn complain(fault: &Fault, remaining: Duration) {
+fn log_failure(fault: &Fault, remaining: Duration) {
     let fault = fault.one_line();
     let days = remaining.as_secs() / (24 * 3600);
     if remaining.is_zero() {

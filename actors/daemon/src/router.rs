@@ -13,45 +13,45 @@ use gantry_wire::{ActorPath, Role};
 use tokio::sync::{Notify, watch};
 
 /// Maximum number of master candidates named in a message; enough to find one that is up.
-const DOORS_MAX: usize = 3;
+const CANDIDATE_NAMES_MAX: usize = 3;
 
 /// The [`Router`] of a cluster node.
 pub(crate) struct ClusterRouter {
-    this: NodeUuid,
+    own_node: NodeUuid,
     /// `None` unless this node is a Raft member.
     store: Option<Store>,
     master: RwLock<Option<NodeUuid>>,
     /// The revocation list from the master. Used only if there is no store.
-    distrust: watch::Receiver<Distrust>,
+    revocations: watch::Receiver<Distrust>,
     /// Notified when the master changes.
     moves: Arc<Notify>,
     /// Used to check which nodes are connected.
     link: OnceLock<Weak<dyn Link>>,
     /// The last master that this node was connected to.
-    reached: RwLock<Option<NodeUuid>>,
+    connected_master: RwLock<Option<NodeUuid>>,
 }
 
 impl ClusterRouter {
     pub(crate) fn new(
-        this: NodeUuid,
+        own_node: NodeUuid,
         store: Option<Store>,
         master: NodeUuid,
-        distrust: watch::Receiver<Distrust>,
+        revocations: watch::Receiver<Distrust>,
     ) -> Arc<Self> {
         let master = RwLock::new(Some(master));
         let moves = Arc::default();
         let link = OnceLock::new();
-        let reached = RwLock::default();
-        Arc::new(Self { this, store, master, distrust, moves, link, reached })
+        let connected_master = RwLock::default();
+        Arc::new(Self { own_node, store, master, revocations, moves, link, connected_master })
     }
 
     /// Sets the link. Later calls have no effect.
-    pub(crate) fn look_through(&self, link: &Arc<dyn Link>) {
+    pub(crate) fn set_link(&self, link: &Arc<dyn Link>) {
         let _already_set = self.link.set(Arc::downgrade(link));
     }
 
     /// Explains to the user why no master is available.
-    fn why_no_master(&self) -> String {
+    fn no_master_reason(&self) -> String {
         let Some(store) = &self.store else { return "no connection to the master".to_owned() };
         let voters: BTreeSet<NodeUuid> = store.members().voters.into_iter().flatten().collect();
         if voters.is_empty() {
@@ -59,7 +59,7 @@ impl ClusterRouter {
                 .to_owned();
         }
         let unreachable: Vec<NodeUuid> =
-            voters.iter().filter(|node| !self.sees(**node)).copied().collect();
+            voters.iter().filter(|node| !self.is_connected(**node)).copied().collect();
         if 2 * (voters.len() - unreachable.len()) > voters.len() {
             return "the voting nodes are electing one".to_owned();
         }
@@ -88,32 +88,33 @@ impl ClusterRouter {
     /// immediately, while this node's own messages wait for a new connection.
     fn master(&self, from: Option<&Peer>) -> Location {
         let Some(master) = *self.master.read().unwrap_or_else(PoisonError::into_inner) else {
-            return Location::Unknown(self.why_no_master());
+            return Location::Unknown(self.no_master_reason());
         };
         let was_reached =
-            *self.reached.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
-        if self.sees(master) {
+            *self.connected_master.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
+        if self.is_connected(master) {
             if !was_reached {
-                *self.reached.write().unwrap_or_else(PoisonError::into_inner) = Some(master);
+                *self.connected_master.write().unwrap_or_else(PoisonError::into_inner) =
+                    Some(master);
             }
         } else if (was_reached || self.store.is_some()) && from.is_some() {
             // The master connects to the Raft members, so they need not dial it.
-            return Location::Unknown(self.why_no_master());
+            return Location::Unknown(self.no_master_reason());
         }
-        self.on(master)
+        self.location_of(master)
     }
 
     /// Whether a node is this one or connected to it.
-    fn sees(&self, node: NodeUuid) -> bool {
+    fn is_connected(&self, node: NodeUuid) -> bool {
         let link = self.link.get().and_then(Weak::upgrade);
-        node == self.this || link.is_some_and(|link| link.is_connected(node.into()))
+        node == self.own_node || link.is_some_and(|link| link.is_connected(node.into()))
     }
 
-    fn on(&self, node: NodeUuid) -> Location {
-        if node == self.this { Location::Here } else { Location::Node(node.into()) }
+    fn location_of(&self, node: NodeUuid) -> Location {
+        if node == self.own_node { Location::Here } else { Location::Node(node.into()) }
     }
 
-    fn instance(&self, path: &ActorPath, from: Option<&Peer>) -> Location {
+    fn locate_instance(&self, path: &ActorPath, from: Option<&Peer>) -> Location {
         // A Raft member has already routed the message, either as the master for a job (whose
         // instance may not be in the configuration yet) or for a client. Other nodes only forward.
         if from.is_some_and(|peer| peer.role == Role::Candidate) {
@@ -126,7 +127,7 @@ impl ClusterRouter {
             return self.master(from);
         }
         match uuid.and_then(|uuid| state.instances.get(&uuid)) {
-            Some(instance) => self.on(instance.primary),
+            Some(instance) => self.location_of(instance.primary),
             None => Location::Unknown(format!("there is no such instance: {path}")),
         }
     }
@@ -139,7 +140,7 @@ pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) 
 }
 
 /// The effective role of a peer, on a node that has only the master's revocation list.
-fn standing_without_log(distrust: &Distrust, from: &Peer) -> Role {
+fn effective_role_without_log(distrust: &Distrust, from: &Peer) -> Role {
     if is_revoked(&distrust.revoked, from) {
         return Role::Joiner;
     }
@@ -148,22 +149,22 @@ fn standing_without_log(distrust: &Distrust, from: &Peer) -> Role {
 }
 
 /// Whether the actor at `path` runs only on the master.
-fn is_masters(path: &ActorPath) -> bool {
+fn is_master_path(path: &ActorPath) -> bool {
     matches!(path.kind(), "cluster" | "locks" | "job")
 }
 
 impl Router for ClusterRouter {
     /// A master without its lease may be partitioned and stale, so it must not answer peers.
     fn refusal(&self, path: &ActorPath, _from: &Peer) -> Option<String> {
-        let store = self.store.as_ref().filter(|_| is_masters(path))?;
-        (!store.holds_lease()).then(|| self.why_no_master())
+        let store = self.store.as_ref().filter(|_| is_master_path(path))?;
+        (!store.holds_lease()).then(|| self.no_master_reason())
     }
 
     /// The master takes a node's role from the current configuration. Other nodes may not know a
     /// newly added node yet, so they rely on revocations.
     fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
         let Some(store) = &self.store else {
-            return standing_without_log(&self.distrust.borrow(), from);
+            return effective_role_without_log(&self.revocations.borrow(), from);
         };
         // Raft checks the sender itself, and its reply tells a node that its log is outdated.
         if path.kind() == "raft" {
@@ -175,7 +176,7 @@ impl Router for ClusterRouter {
         if !matches!(from.role, Role::Candidate | Role::Node) {
             return if is_revoked { Role::Joiner } else { from.role };
         }
-        let is_master = is_masters(path) || store.holds_lease();
+        let is_master = is_master_path(path) || store.holds_lease();
         match state.nodes.get(&node) {
             // The node was removed or never existed.
             None if is_master || is_revoked => Role::Joiner,
@@ -197,14 +198,15 @@ impl Router for ClusterRouter {
     fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
         path.kind() == "instance"
             && self.store.is_some()
-            && matches!(self.instance(path, Some(from)), Location::Node(_))
+            && matches!(self.locate_instance(path, Some(from)), Location::Node(_))
     }
 
     fn doors(&self) -> String {
         let Some(store) = &self.store else { return "a master candidate".to_owned() };
         let state = store.snapshot();
         let candidates = state.nodes.values().filter(|node| node.role() == NodeRole::Candidate);
-        let names: Vec<&str> = candidates.map(|node| node.name.as_str()).take(DOORS_MAX).collect();
+        let names: Vec<&str> =
+            candidates.map(|node| node.name.as_str()).take(CANDIDATE_NAMES_MAX).collect();
         names.join(" or ")
     }
 
@@ -214,10 +216,10 @@ impl Router for ClusterRouter {
 
     fn locate(&self, path: &ActorPath, from: Option<&Peer>) -> Location {
         match path.kind() {
-            _ if is_masters(path) => self.master(from),
-            "instance" => self.instance(path, from),
+            _ if is_master_path(path) => self.master(from),
+            "instance" => self.locate_instance(path, from),
             "node" => match path.segments().nth(1).and_then(|id| id.parse::<NodeUuid>().ok()) {
-                Some(node) => self.on(node),
+                Some(node) => self.location_of(node),
                 None => Location::Unknown(format!("{path} names no node")),
             },
             _ => Location::Here,

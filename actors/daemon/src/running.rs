@@ -21,7 +21,7 @@ use gantry_wire::{BootId, ErrorChain, Role};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
-use crate::assembly::{Assembly, CandidateParts, NodeParts, becomes_true};
+use crate::assembly::{Assembly, CandidateParts, NodeParts, wait_until_set};
 use crate::certificates::{Certificates, NodeRenewer};
 use crate::error::DaemonError;
 use crate::failpoints::CrashPoint;
@@ -29,21 +29,21 @@ use crate::local_access::{self, LocalGroups};
 use crate::log_parts::LogParts;
 use crate::membership::NodeMembership;
 use crate::metrics::{MetricsServer, Sources};
-use crate::renewal::keep_fresh;
+use crate::renewal::run_renewal;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
 use crate::{backends, log_end, logging};
 
 /// How long a node keeps answering after it has left or the cluster was destroyed, so that the
 /// client that waits for the job sees it finish.
-const FAREWELL: Duration = Duration::from_secs(2);
+const LEAVE_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a node keeps answering before it restarts for a role change, so that its reply reaches
 /// the leader. With less, the leader has to ask again; more delays the change.
-const CHANGE_GRACE: Duration = Duration::from_millis(200);
+const RESTART_GRACE: Duration = Duration::from_millis(200);
 
 /// Delay before a Raft member that lacks the cluster key requests it again.
-const KEY_AGAIN: Duration = Duration::from_secs(1);
+const KEY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Options for starting a node.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ impl NodeOptions {
 
 /// Why a node stopped running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum NodeExit {
     /// It was told to stop; it is still a node of its cluster.
     Stopped,
     /// It left its cluster, or the cluster was destroyed.
@@ -85,28 +85,28 @@ pub enum Ending {
 pub struct RunningNode {
     state_dir: StateDir,
     assembly: Assembly,
-    up: Up,
+    serving: ServingParts,
     left: watch::Receiver<bool>,
-    changed: watch::Receiver<bool>,
+    restart_requested: watch::Receiver<bool>,
     next_cluster: watch::Receiver<Option<JoinToken>>,
     lock: FileLock,
 }
 
 /// The parts of a node that exist once it is serving requests.
-struct Up {
+struct ServingParts {
     file: NodeFile,
     /// The address at which the node is reachable.
-    bound: SocketAddr,
+    address: SocketAddr,
     local: Option<LocalListener>,
     metrics: Option<MetricsServer>,
     /// Set when the log has stopped because of a bug.
-    broken: watch::Receiver<bool>,
+    log_failed: watch::Receiver<bool>,
     /// Stops the certificate renewal tasks.
-    keeping: watch::Sender<bool>,
+    stop_renewal: watch::Sender<bool>,
 }
 
 /// A node whose actors run, but which is not reachable yet.
-struct Begun {
+struct StartingNode {
     state_dir: StateDir,
     file: NodeFile,
     listen: Option<SocketAddr>,
@@ -115,42 +115,43 @@ struct Begun {
     crash_at: Option<CrashPoint>,
     platform: Platform,
     boot: BootId,
-    change: watch::Sender<bool>,
+    restart: watch::Sender<bool>,
 }
 
-impl Begun {
+impl StartingNode {
     /// Opens the network endpoint and the local socket. Returns when the node is serving requests.
     async fn connect(
         &self,
         assembly: &mut Assembly,
         certificates: &Arc<Certificates>,
         keyring: Option<Arc<Keyring>>,
-    ) -> Result<Up, DaemonError> {
+    ) -> Result<ServingParts, DaemonError> {
         let Self { state_dir, platform, boot, .. } = self;
-        let file = memory_is_used(state_dir, self.file.clone())?;
+        let file = mark_log_and_journal_in_use(state_dir, self.file.clone())?;
         if let (Some(crash_at), Some(store)) = (self.crash_at, assembly.store()) {
-            crash_at.watch(store);
+            crash_at.install(store);
         }
-        let broken = log_end::look_after(assembly, state_dir.clone(), self.change.clone());
+        let log_failed = log_end::spawn_monitor(assembly, state_dir.clone(), self.restart.clone());
         let system = assembly.system();
         let link = start_link(state_dir, &file, certificates, system, *boot, self.listen).await?;
         certificates.connect(assembly.system().clone(), link.clone());
-        certificates.refuse(&file.distrust.revoked);
+        certificates.set_revoked(&file.distrust.revoked);
         assembly.connect(link.clone());
-        let keeping = keep_certificates(certificates, keyring, assembly, &link, platform);
-        let bound = reached_at(link.local_addr(), &file).await?;
+        let stop_renewal =
+            spawn_certificate_tasks(certificates, keyring, assembly, &link, platform);
+        let bound = reachable_address(link.local_addr(), &file).await?;
         let node = &file.name;
         let cluster = &file.cluster_name;
         let listen_address = link.local_addr();
         tracing::info!(%node, %cluster, address = %bound, %listen_address, "node is up");
         // Clients take the endpoint file as a sign of readiness, so wait for a master first.
-        until_known(assembly).await;
+        wait_for_master(assembly).await;
         let groups = self.groups.clone();
         let local = local_access::listen(state_dir, &file, groups, assembly.system()).await?;
         state_dir.save_endpoint(&bound.to_string())?;
-        let server = self.metrics.map(|address| answer_metrics(address, &file, assembly));
+        let server = self.metrics.map(|address| start_metrics_server(address, &file, assembly));
         let metrics = server.transpose()?;
-        Ok(Up { file, bound, local, metrics, broken, keeping })
+        Ok(ServingParts { file, address: bound, local, metrics, log_failed, stop_renewal })
     }
 }
 
@@ -161,23 +162,23 @@ impl RunningNode {
     /// - [`DaemonError::NotANode`] if the directory contains no node.
     /// - [`DaemonError::StateDir`] if it is unusable or another daemon uses it.
     /// - [`DaemonError::LogLost`] or [`DaemonError::JournalLost`] if the node has lost either.
-    /// - [`DaemonError::Part`] if a component cannot start.
+    /// - [`DaemonError::Component`] if a component cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
         let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
         let Some(file) = state_dir.load_node()? else {
-            state_dir.end_leaving()?;
+            state_dir.finish_leaving()?;
             state_dir.check_no_log()?;
             return Err(DaemonError::NotANode { state_dir: state_dir.path().to_owned() });
         };
         let lock = state_dir.lock()?;
-        let file = state_dir.without_outdated_log(file)?;
-        check_memory(&state_dir, &file)?;
-        let crash_at = crash_at.as_deref().map(read_crash_point).transpose()?;
+        let file = state_dir.archive_outdated_log(file)?;
+        check_log_and_journal(&state_dir, &file)?;
+        let crash_at = crash_at.as_deref().map(parse_crash_point).transpose()?;
         let platform = Platform::real(RealConfig::default())
-            .map_err(DaemonError::part("start the threads"))?;
+            .map_err(DaemonError::context("start the threads"))?;
         let boot = BootId(platform.random_uuid());
         let (leave, left) = watch::channel(false);
-        let (change, changed) = watch::channel(false);
+        let (restart, restart_requested) = watch::channel(false);
         let keyring = load_keys(&state_dir, &file, &platform)?;
         let certificates = load_certificates(&state_dir, &file, &platform)?;
         let membership = NodeMembership::new(
@@ -186,27 +187,44 @@ impl RunningNode {
             certificates.clone(),
             keyring.clone(),
             leave.clone(),
-            change.clone(),
+            restart.clone(),
         );
         let next_cluster = membership.next_cluster.subscribe();
-        let log = LogParts::real(state_dir.log(), file.log_in_use);
+        let log = LogParts::real(state_dir.log_dir(), file.log_in_use);
         let parts = NodeParts {
             platform: platform.clone(),
             node: file.node,
             boot,
             master: membership.master.clone(),
-            distrust: membership.distrust.subscribe(),
+            revocations: membership.revocations.subscribe(),
             candidate: keyring.clone().map(|signer| CandidateParts { log, signer }),
             node_config: node_config(&state_dir, &file, crash_at, membership)?,
             leave,
         };
-        let starting =
-            Begun { state_dir, file, listen, groups, metrics, crash_at, platform, boot, change };
+        let starting = StartingNode {
+            state_dir,
+            file,
+            listen,
+            groups,
+            metrics,
+            crash_at,
+            platform,
+            boot,
+            restart,
+        };
         let mut assembly = Assembly::start(parts).await?;
         match starting.connect(&mut assembly, &certificates, keyring).await {
-            Ok(up) => {
-                let Begun { state_dir, .. } = starting;
-                Ok(Self { state_dir, assembly, up, left, changed, next_cluster, lock })
+            Ok(serving) => {
+                let StartingNode { state_dir, .. } = starting;
+                Ok(Self {
+                    state_dir,
+                    assembly,
+                    serving,
+                    left,
+                    restart_requested,
+                    next_cluster,
+                    lock,
+                })
             }
             Err(error) => {
                 // Release the log and the address for the next attempt.
@@ -224,19 +242,19 @@ impl RunningNode {
     /// The node's identity, from `node.json`.
     #[must_use]
     pub fn file(&self) -> &NodeFile {
-        &self.up.file
+        &self.serving.file
     }
 
     /// The address at which the node is reachable.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.up.bound
+        self.serving.address
     }
 
     /// The address of the metrics endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
-        self.up.metrics.as_ref().map(MetricsServer::address)
+        self.serving.metrics.as_ref().map(MetricsServer::address)
     }
 
     /// The actor system, for embedders that add their own actors.
@@ -249,53 +267,54 @@ impl RunningNode {
     /// the node down cleanly.
     ///
     /// # Errors
-    /// - [`DaemonError::LogEnded`] if the log has stopped because of a bug.
-    /// - [`DaemonError::Part`] if the log cannot be closed.
+    /// - [`DaemonError::LogStopped`] if the log has stopped because of a bug.
+    /// - [`DaemonError::Component`] if the log cannot be closed.
     /// - [`DaemonError::StateDir`] if the state of a node that has left cannot be moved aside.
     pub async fn run(
         mut self,
         stop: impl Future<Output = ()> + Send,
-    ) -> Result<Ending, DaemonError> {
+    ) -> Result<NodeExit, DaemonError> {
         let exit = tokio::select! {
             biased;
-            () = stop => Ending::Stopped,
-            () = becomes_true(&mut self.left) => Ending::Left,
-            () = becomes_true(&mut self.changed) => Ending::Changed,
-            () = is_set(&mut self.up.broken) => {
-                let node = self.up.file.name.clone();
+            () = stop => NodeExit::Stopped,
+            () = wait_until_set(&mut self.left) => NodeExit::Left,
+            () = wait_until_set(&mut self.restart_requested) => NodeExit::Changed,
+            () = wait_for_flag(&mut self.serving.log_failed) => {
+                let node = self.serving.file.name.clone();
                 // The node is in an unknown state. Guests keep running without it.
-                self.stop(Ending::Stopped).await?;
-                return Err(DaemonError::LogEnded { node });
+                self.stop(NodeExit::Stopped).await?;
+                return Err(DaemonError::LogStopped { node });
             }
         };
         match exit {
-            Ending::Left => tokio::time::sleep(FAREWELL).await,
-            Ending::Changed => tokio::time::sleep(CHANGE_GRACE).await,
-            Ending::Stopped => {}
+            NodeExit::Left => tokio::time::sleep(LEAVE_GRACE).await,
+            NodeExit::Changed => tokio::time::sleep(RESTART_GRACE).await,
+            NodeExit::Stopped => {}
         }
         self.stop(exit).await
     }
 
-    async fn stop(self, exit: Ending) -> Result<Ending, DaemonError> {
-        tracing::info!(node = %self.up.file.name, ?exit, "node is stopping");
-        self.up.keeping.send_replace(true);
-        drop(self.up.metrics);
+    async fn stop(self, exit: NodeExit) -> Result<NodeExit, DaemonError> {
+        tracing::info!(node = %self.serving.file.name, ?exit, "node is stopping");
+        self.serving.stop_renewal.send_replace(true);
+        drop(self.serving.metrics);
         let is_destroyed = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
         self.assembly.stop().await?;
-        if let Some(local) = self.up.local {
+        if let Some(local) = self.serving.local {
             local.close().await;
         }
         if is_destroyed {
-            free_shared_directory(&self.up.file);
+            free_shared_directory(&self.serving.file);
         }
-        if exit == Ending::Left {
-            let aside = self.state_dir.retire(self.up.file.cluster)?;
+        if exit == NodeExit::Left {
+            let aside = self.state_dir.retire(self.serving.file.cluster)?;
             tracing::info!(aside = %aside.display(), "left the cluster; its state was moved aside");
         }
         let token = self.next_cluster.borrow().clone();
-        if let Some(token) = token.filter(|_| exit == Ending::Changed) {
+        if let Some(token) = token.filter(|_| exit == NodeExit::Changed) {
             drop(self.lock);
-            crate::join::move_over(&self.state_dir, &token, self.up.file.address).await;
+            crate::join::join_merged_cluster(&self.state_dir, &token, self.serving.file.address)
+                .await;
         }
         Ok(exit)
     }
@@ -313,30 +332,30 @@ fn free_shared_directory(file: &NodeFile) {
     }
 }
 
-/// Waits until the flag is set. Unlike [`becomes_true`], never returns if the sender is dropped.
-async fn is_set(flag: &mut watch::Receiver<bool>) {
+/// Waits until the flag is set. Unlike [`wait_until_set`], never returns if the sender is dropped.
+async fn wait_for_flag(flag: &mut watch::Receiver<bool>) {
     if flag.wait_for(|set| *set).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
 /// Waits briefly until the leader is known and has accepted this node's report.
-async fn until_known(assembly: &Assembly) {
-    if !assembly.settle().await {
+async fn wait_for_master(assembly: &Assembly) {
+    if !assembly.wait_for_leader().await {
         tracing::warn!("no master is known yet; commands will wait");
-    } else if !assembly.report().await {
+    } else if !assembly.wait_until_reported().await {
         tracing::warn!(
             "the master has not accepted a report yet; lists show no live data for this node"
         );
     }
 }
 
-fn read_crash_point(text: &str) -> Result<CrashPoint, DaemonError> {
+fn parse_crash_point(text: &str) -> Result<CrashPoint, DaemonError> {
     tracing::warn!(at = text, "this daemon will kill itself, for a test");
-    text.parse().map_err(DaemonError::part("read the crash point"))
+    text.parse().map_err(DaemonError::context("read the crash point"))
 }
 
-fn answer_metrics(
+fn start_metrics_server(
     address: SocketAddr,
     file: &NodeFile,
     assembly: &Assembly,
@@ -364,7 +383,7 @@ fn node_config(
         backends::storage(state_dir, file)?,
         Arc::new(membership),
     );
-    Ok(NodeConfig { crash_points: CrashPoint::of_calls(crash_at), ..config })
+    Ok(NodeConfig { crash_points: CrashPoint::for_node_calls(crash_at), ..config })
 }
 
 fn load_certificates(
@@ -380,7 +399,7 @@ fn load_certificates(
 
 /// Spawns the tasks that renew certificates and, on a Raft member, track the CAs and the cluster
 /// key. Setting the returned flag stops them.
-fn keep_certificates(
+fn spawn_certificate_tasks(
     certificates: &Arc<Certificates>,
     keyring: Option<Arc<Keyring>>,
     assembly: &Assembly,
@@ -392,15 +411,16 @@ fn keep_certificates(
     if let (Some(store), Some(keyring)) = (assembly.store(), keyring) {
         let trust_task = follow_trust(certificates.clone(), store.clone(), stop.clone());
         drop(assembly.system().spawn_task(trust_task));
-        let key_task = keep_key(certificates.clone(), keyring, store.clone(), stop.clone());
+        let key_task =
+            track_cluster_key(certificates.clone(), keyring, store.clone(), stop.clone());
         drop(assembly.system().spawn_task(key_task));
     }
-    let connect_task = nudge_when_connected(link.events(), certificates.clone(), stop.clone());
+    let connect_task = check_on_connect(link.events(), certificates.clone(), stop.clone());
     drop(assembly.system().spawn_task(connect_task));
     let renewer = NodeRenewer { certificates: certificates.clone(), own_authority };
     let platform = platform.clone();
     drop(assembly.system().spawn_task(async move {
-        keep_fresh(&renewer, &platform, &renewer.certificates.nudge, stop).await;
+        run_renewal(&renewer, &platform, &renewer.certificates.check_now, stop).await;
     }));
     stop_tx
 }
@@ -419,10 +439,10 @@ async fn follow_trust(
         if state.divergence().is_some() {
             return tracing::error!("no longer tracking the authorities: the state is wrong");
         }
-        logging::know(state.clone());
+        logging::set_name_source(state.clone());
         let trust = state.trust.clone();
         if applied.as_ref() != Some(&trust) {
-            match certificates.follow(&trust, state.revision).await {
+            match certificates.apply_trust(&trust, state.revision).await {
                 Ok(is_applied) => applied = is_applied.then_some(trust),
                 Err(fault) => {
                     tracing::error!(
@@ -434,14 +454,14 @@ async fn follow_trust(
         }
         tokio::select! {
             biased;
-            () = becomes_true(&mut stop) => return,
+            () = wait_until_set(&mut stop) => return,
             changed = revision.changed() => if changed.is_err() { return },
         }
     }
 }
 
 /// Fetches the cluster key whenever this Raft member lacks the current generation.
-async fn keep_key(
+async fn track_cluster_key(
     certificates: Arc<Certificates>,
     keyring: Arc<Keyring>,
     store: Store,
@@ -463,15 +483,15 @@ async fn keep_key(
         }
         tokio::select! {
             biased;
-            () = becomes_true(&mut stop) => return,
-            () = tokio::time::sleep(KEY_AGAIN), if fetched.is_err() => {}
+            () = wait_until_set(&mut stop) => return,
+            () = tokio::time::sleep(KEY_RETRY_DELAY), if fetched.is_err() => {}
             changed = revision.changed() => if changed.is_err() { return },
         }
     }
 }
 
 /// Triggers a certificate check when a Raft member connects, in case a rotation was missed.
-async fn nudge_when_connected(
+async fn check_on_connect(
     mut events: broadcast::Receiver<PeerEvent>,
     certificates: Arc<Certificates>,
     mut stop: watch::Receiver<bool>,
@@ -479,14 +499,14 @@ async fn nudge_when_connected(
     loop {
         let event = tokio::select! {
             biased;
-            () = becomes_true(&mut stop) => return,
+            () = wait_until_set(&mut stop) => return,
             event = events.recv() => event,
         };
         match event {
             Ok(PeerEvent::Up(peer)) if peer.role == Role::Candidate => {
-                certificates.nudge.notify_one();
+                certificates.check_now.notify_one();
             }
-            Err(RecvError::Lagged(_)) => certificates.nudge.notify_one(),
+            Err(RecvError::Lagged(_)) => certificates.check_now.notify_one(),
             Ok(PeerEvent::Up(_) | PeerEvent::Down { .. }) => {}
             Err(RecvError::Closed) => return,
         }
@@ -506,7 +526,7 @@ async fn start_link(
     let identity = certificates.load_identity().map_err(failed)?;
     let bind = match listen {
         Some(listen) => listen,
-        None => any_of(lookup(&file.address).await?),
+        None => wildcard_address(lookup(&file.address).await?),
     };
     let link = QuicLink::start(QuicConfig {
         bind,
@@ -518,7 +538,7 @@ async fn start_link(
         runtime: system.platform().network(),
         limits: PeerLimits::default(),
     })
-    .map_err(DaemonError::part("open the network"))?;
+    .map_err(DaemonError::context("open the network"))?;
     let link = Arc::new(link);
     if file.master != file.node {
         match lookup(&file.master_address).await {
@@ -534,7 +554,7 @@ async fn start_link(
 }
 
 /// Returns `bound`, with a wildcard IP replaced by the node's own.
-async fn reached_at(bound: SocketAddr, file: &NodeFile) -> Result<SocketAddr, DaemonError> {
+async fn reachable_address(bound: SocketAddr, file: &NodeFile) -> Result<SocketAddr, DaemonError> {
     if !bound.ip().is_unspecified() {
         return Ok(bound);
     }
@@ -543,7 +563,7 @@ async fn reached_at(bound: SocketAddr, file: &NodeFile) -> Result<SocketAddr, Da
 
 /// Returns the wildcard address, so that the master also answers at the floating master IP. A
 /// loopback address is kept, because it means that several nodes share the machine.
-fn any_of(own: SocketAddr) -> SocketAddr {
+fn wildcard_address(own: SocketAddr) -> SocketAddr {
     match own.ip() {
         ip if ip.is_loopback() => own,
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, own.port()).into(),
@@ -554,13 +574,13 @@ fn any_of(own: SocketAddr) -> SocketAddr {
 async fn lookup(address: &str) -> Result<SocketAddr, DaemonError> {
     let mut addrs = tokio::net::lookup_host(address)
         .await
-        .map_err(DaemonError::part("look up the node's address"))?;
+        .map_err(DaemonError::context("look up the node's address"))?;
     addrs.next().ok_or_else(|| DaemonError::Input(format!("{address} has no address")))
 }
 
 /// Checks that the node has not lost its journal or, as a Raft member, its log. Either may be
 /// missing only if it has never been in use.
-fn check_memory(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError> {
+fn check_log_and_journal(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError> {
     state_dir.finish_recovery()?;
     if file.journal_in_use && !state_dir.has_journal() {
         let node = file.name.clone();
@@ -570,12 +590,15 @@ fn check_memory(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError
     if !file.holds_log || !file.log_in_use || state_dir.has_log() {
         return Ok(());
     }
-    Err(DaemonError::LogLost { node: file.name.clone(), log: state_dir.log() })
+    Err(DaemonError::LogLost { node: file.name.clone(), log: state_dir.log_dir() })
 }
 
 /// Records that the log and the journal are in use and must exist from now on. Call this after
 /// opening them and before the node becomes reachable.
-fn memory_is_used(state_dir: &StateDir, file: NodeFile) -> Result<NodeFile, DaemonError> {
+fn mark_log_and_journal_in_use(
+    state_dir: &StateDir,
+    file: NodeFile,
+) -> Result<NodeFile, DaemonError> {
     let log_in_use = file.log_in_use || file.holds_log;
     let used = NodeFile { log_in_use, journal_in_use: true, ..file.clone() };
     if used != file {
@@ -591,7 +614,7 @@ fn load_keys(
     platform: &Platform,
 ) -> Result<Option<Arc<Keyring>>, DaemonError> {
     if !file.holds_log {
-        state_dir.put_log_away()?;
+        state_dir.archive_log()?;
         return Ok(None);
     }
     let cluster = LinkCluster(file.cluster.0);

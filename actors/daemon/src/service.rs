@@ -8,36 +8,36 @@ use gantry_runtime::System;
 use sd_notify::NotifyState;
 
 /// Reports that the daemon is serving requests.
-pub fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+pub fn notify_ready(status: &str) {
+    notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// Reports that the daemon is stopping.
-pub fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("stopping; guests keep running")]);
+pub fn notify_stopping() {
+    notify(&[NotifyState::Stopping, NotifyState::Status("stopping; guests keep running")]);
 }
 
 /// Extends the stop timeout by `time` while the daemon shuts guests down.
-pub fn stopping_for(time: Duration, n_guests: usize) {
+pub fn extend_stop_timeout(time: Duration, n_guests: usize) {
     let status = format!("shutting down {n_guests} guests with the machine");
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-    tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(&status)]);
+    notify(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(&status)]);
 }
 
 /// Starts sending watchdog heartbeats if the service manager expects them. They are sent from the
 /// control actors' thread, so they stop if that thread hangs.
-pub fn keep_alive(system: &System) {
+pub fn start_watchdog(system: &System) {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     let clock = system.platform().clock().clone();
     drop(system.spawn_task(async move {
         loop {
-            tell(&[NotifyState::Watchdog]);
+            notify(&[NotifyState::Watchdog]);
             clock.sleep(timeout / 2).await;
         }
     }));
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "the service manager could not be notified");
     }

@@ -46,7 +46,7 @@ impl Keyring {
 
     /// The generation of the newest stored cluster key.
     #[must_use]
-    pub fn newest(&self) -> Option<KeyGeneration> {
+    pub fn newest_generation(&self) -> Option<KeyGeneration> {
         let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.keys().next_back().copied().map(KeyGeneration)
     }
@@ -57,19 +57,22 @@ impl Keyring {
     /// # Errors
     /// [`SignError`] if the key is malformed or cannot be written.
     pub fn accept_key(&self, received: &ClusterKeyHanded) -> Result<(), SignError> {
-        let key = ClusterKey::from_bytes(&received.key).map_err(|error| refused(&error))?;
-        self.keep(|keys| {
+        let key = ClusterKey::from_bytes(&received.key).map_err(|error| sign_error(&error))?;
+        self.update_keys(|keys| {
             keys.insert(received.generation.0, key);
             keys.retain(|generation, _| *generation >= received.generation.0);
         })
     }
 
-    fn keep(&self, change: impl FnOnce(&mut BTreeMap<u64, ClusterKey>)) -> Result<(), SignError> {
+    fn update_keys(
+        &self,
+        change: impl FnOnce(&mut BTreeMap<u64, ClusterKey>),
+    ) -> Result<(), SignError> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         let mut changed = keys.clone();
         change(&mut changed);
         if *keys != changed {
-            self.dir.save_cluster_keys(&changed).map_err(|error| refused(&error))?;
+            self.dir.save_cluster_keys(&changed).map_err(|error| sign_error(&error))?;
             *keys = changed;
         }
         Ok(())
@@ -84,16 +87,16 @@ impl Keyring {
 
     /// Returns the key of a future generation, and creates and stores it on first use. Repeated
     /// calls must return the same key, because an entry sealed with it may still be committed.
-    fn key_to_come(&self, generation: KeyGeneration) -> Result<ClusterKey, SignError> {
+    fn get_or_create_key(&self, generation: KeyGeneration) -> Result<ClusterKey, SignError> {
         let mut bytes = [0; gantry_link::identity::CLUSTER_KEY_BYTES];
         self.platform.fill_random(&mut bytes);
-        self.keep(|keys| {
+        self.update_keys(|keys| {
             keys.entry(generation.0).or_insert_with(|| ClusterKey::new(bytes));
         })?;
         self.key(generation)
     }
 
-    fn seal_as(
+    fn seal_with_generation(
         &self,
         generation: KeyGeneration,
         name: &SecretName,
@@ -101,9 +104,9 @@ impl Keyring {
     ) -> Result<SealedSecret, SignError> {
         let mut nonce = [0; NONCE_BYTES];
         self.platform.fill_random(&mut nonce);
-        let associated_data = self.place(generation, name);
+        let associated_data = self.associated_data(generation, name);
         let sealed = self.key(generation)?.seal(nonce, &associated_data, secret);
-        let sealed = sealed.map_err(|error| refused(&error))?;
+        let sealed = sealed.map_err(|error| sign_error(&error))?;
         Ok(SealedSecret { generation, nonce: nonce.to_vec(), sealed })
     }
 
@@ -112,18 +115,18 @@ impl Keyring {
             .secrets
             .get(name)
             .ok_or_else(|| SignError { reason: format!("there is no secret {name} in the log") })?;
-        let associated_data = self.place(secret.generation, name);
+        let associated_data = self.associated_data(secret.generation, name);
         self.key(secret.generation)?
             .open(&secret.nonce, &associated_data, &secret.sealed)
             .map_err(|error| SignError { reason: format!("secret {name}: {error}") })
     }
 
     /// The AEAD associated data, which binds a secret to its cluster, key generation and name.
-    fn place(&self, generation: KeyGeneration, name: &SecretName) -> Vec<u8> {
+    fn associated_data(&self, generation: KeyGeneration, name: &SecretName) -> Vec<u8> {
         format!("gantry/{}/{generation}/{name}", self.cluster).into_bytes()
     }
 
-    fn signing(
+    fn signing_authority(
         &self,
         state: &ClusterState,
     ) -> Result<(CertificateAuthority, AuthorityRecord), SignError> {
@@ -131,9 +134,9 @@ impl Keyring {
             reason: "the cluster has no authority in its log".to_owned(),
         })?;
         let pem = self.open_secret(state, &SecretName::authority(&record.fingerprint))?;
-        let pem = String::from_utf8(pem).map_err(|error| refused(&error))?;
+        let pem = String::from_utf8(pem).map_err(|error| sign_error(&error))?;
         let authority = CertificateAuthority::from_pem(self.cluster, &pem);
-        let authority = authority.map_err(|error| refused(&error))?;
+        let authority = authority.map_err(|error| sign_error(&error))?;
         Ok((authority.at_revision(state.revision.0), record))
     }
 
@@ -147,25 +150,27 @@ impl CertificateSigner for Keyring {
         if state.trust.signing.is_some() {
             return Ok(Vec::new());
         }
-        let stored = self.dir.load_authority(self.cluster).map_err(|error| refused(&error))?;
+        let stored = self.dir.load_authority(self.cluster).map_err(|error| sign_error(&error))?;
         let authority = stored.ok_or_else(|| SignError {
             reason: format!(
                 "neither the log nor {} holds the cluster's authority",
                 self.dir.path().display()
             ),
         })?;
-        let record = record_of(&authority, String::new());
+        let record = authority_record(&authority, String::new());
         let name = SecretName::authority(&record.fingerprint);
         let pem = authority.to_pem();
         let current = state.trust.key_generation;
         let sealing = if current == KeyGeneration::default() {
             let next = current.next();
-            self.key_to_come(next)?;
-            let secrets =
-                BTreeMap::from([(name.clone(), self.seal_as(next, &name, pem.as_bytes())?)]);
+            self.get_or_create_key(next)?;
+            let secrets = BTreeMap::from([(
+                name.clone(),
+                self.seal_with_generation(next, &name, pem.as_bytes())?,
+            )]);
             TrustChange::KeyRotate { expected: current, secrets }
         } else {
-            let secret = self.seal_as(current, &name, pem.as_bytes())?;
+            let secret = self.seal_with_generation(current, &name, pem.as_bytes())?;
             TrustChange::SecretSet { name, secret }
         };
         Ok(vec![sealing, TrustChange::AuthorityFound(record)])
@@ -176,10 +181,10 @@ impl CertificateSigner for Keyring {
         for name in state.secrets.keys() {
             self.open_secret(state, name)?;
         }
-        self.signing(state)?;
-        self.dir.remove_authority().map_err(|error| refused(&error))?;
+        self.signing_authority(state)?;
+        self.dir.remove_authority().map_err(|error| sign_error(&error))?;
         let current = state.trust.key_generation;
-        self.keep(|keys| keys.retain(|generation, _| *generation >= current.0))
+        self.update_keys(|keys| keys.retain(|generation, _| *generation >= current.0))
     }
 
     fn sign(
@@ -189,13 +194,13 @@ impl CertificateSigner for Keyring {
         id: Uuid,
         csr_der: &[u8],
     ) -> Result<Vec<Vec<u8>>, SignError> {
-        let (authority, record) = self.signing(state)?;
+        let (authority, record) = self.signing_authority(state)?;
         let issued = authority.issue(csr_der, role, id, self.now_unix_s());
-        let mut chain = issued.map_err(|error| refused(&error))?;
+        let mut chain = issued.map_err(|error| sign_error(&error))?;
         let is_rotating = state.trust.other.is_some() || state.trust.retiring.is_some();
         if is_rotating && !record.cross_certificate.is_empty() {
             let cross = Trust::from_pem(self.cluster, &record.cross_certificate);
-            let cross = cross.map_err(|error| refused(&error))?.authorities;
+            let cross = cross.map_err(|error| sign_error(&error))?.authorities;
             // Insert it before the CA's own certificate, which comes last by convention.
             let index = chain.len().saturating_sub(1);
             chain.splice(index..index, cross.iter().map(|der| der.to_vec()));
@@ -207,16 +212,17 @@ impl CertificateSigner for Keyring {
         &self,
         state: &ClusterState,
     ) -> Result<(AuthorityRecord, SealedSecret), SignError> {
-        let (current, _) = self.signing(state)?;
+        let (current, _) = self.signing_authority(state)?;
         let now = self.now_unix_s();
         let successor =
-            CertificateAuthority::create(self.cluster, now).map_err(|error| refused(&error))?;
-        let cross = current.cross_certify(&successor, now).map_err(|error| refused(&error))?;
+            CertificateAuthority::create(self.cluster, now).map_err(|error| sign_error(&error))?;
+        let cross = current.cross_certify(&successor, now).map_err(|error| sign_error(&error))?;
         let cross = Trust { cluster: self.cluster, authorities: vec![cross], retiring: None };
-        let record = record_of(&successor, cross.to_pem());
+        let record = authority_record(&successor, cross.to_pem());
         let name = SecretName::authority(&record.fingerprint);
         let pem = successor.to_pem();
-        let secret = self.seal_as(state.trust.key_generation, &name, pem.as_bytes())?;
+        let secret =
+            self.seal_with_generation(state.trust.key_generation, &name, pem.as_bytes())?;
         Ok((record, secret))
     }
 
@@ -236,23 +242,26 @@ impl CertificateSigner for Keyring {
         name: &SecretName,
         secret: &[u8],
     ) -> Result<SealedSecret, SignError> {
-        self.seal_as(state.trust.key_generation, name, secret)
+        self.seal_with_generation(state.trust.key_generation, name, secret)
     }
 
     fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
         let expected = state.trust.key_generation;
         let next = expected.next();
-        self.key_to_come(next)?;
+        self.get_or_create_key(next)?;
         let mut secrets = BTreeMap::new();
         for name in state.secrets.keys() {
             let secret = self.open_secret(state, name)?;
-            secrets.insert(name.clone(), self.seal_as(next, name, &secret)?);
+            secrets.insert(name.clone(), self.seal_with_generation(next, name, &secret)?);
         }
         Ok(TrustChange::KeyRotate { expected, secrets })
     }
 }
 
-fn record_of(authority: &CertificateAuthority, cross_certificate: String) -> AuthorityRecord {
+fn authority_record(
+    authority: &CertificateAuthority,
+    cross_certificate: String,
+) -> AuthorityRecord {
     AuthorityRecord {
         fingerprint: Fingerprint::of(authority.certificate()).to_string(),
         certificate: authority.trust().to_pem(),
@@ -260,7 +269,7 @@ fn record_of(authority: &CertificateAuthority, cross_certificate: String) -> Aut
     }
 }
 
-fn refused(error: &(dyn std::error::Error + 'static)) -> SignError {
+fn sign_error(error: &(dyn std::error::Error + 'static)) -> SignError {
     SignError { reason: gantry_wire::ErrorChain(error).to_string() }
 }
 

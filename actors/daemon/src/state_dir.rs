@@ -42,7 +42,7 @@ const NODE_FILE_VERSION: u32 = 1;
 const LOG_FILE: &str = "raft.redb";
 
 /// These allowlists are kept when the node leaves its cluster.
-const ADMINISTRATORS_FILES: [&str; 3] = ["file-storage-paths", "guest-programs", "image-paths"];
+const ALLOWLIST_FILES: [&str; 3] = ["file-storage-paths", "guest-programs", "image-paths"];
 
 /// The complete new log of a recovery, until it replaces the old one.
 const RECOVERED_LOG: &str = "log.recovered";
@@ -85,7 +85,7 @@ pub enum StateDirError {
         path.display(),
         state_dir.display()
     )]
-    NotShared { path: PathBuf, state_dir: PathBuf },
+    SharedDirInside { path: PathBuf, state_dir: PathBuf },
     /// The keys or certificates are not usable.
     #[error("identity in {}", path.display())]
     Identity {
@@ -137,7 +137,7 @@ pub struct StateDir(PathBuf);
 
 /// The field that all formats of `node.json` share.
 #[derive(serde::Deserialize)]
-struct Form {
+struct VersionHeader {
     version: u32,
 }
 
@@ -155,7 +155,7 @@ impl StateDir {
 
     /// Directory of the replicated log.
     #[must_use]
-    pub fn log(&self) -> PathBuf {
+    pub fn log_dir(&self) -> PathBuf {
         self.0.join("log")
     }
 
@@ -163,17 +163,17 @@ impl StateDir {
     /// are moved aside when the node leaves its cluster.
     ///
     /// # Errors
-    /// [`StateDirError::NotShared`] if it is inside.
+    /// [`StateDirError::SharedDirInside`] if it is inside.
     pub fn check_outside(&self, shared: &str) -> Result<(), StateDirError> {
         if shared.is_empty() || !Path::new(shared).starts_with(&self.0) {
             return Ok(());
         }
-        Err(StateDirError::NotShared { path: shared.into(), state_dir: self.0.clone() })
+        Err(StateDirError::SharedDirInside { path: shared.into(), state_dir: self.0.clone() })
     }
 
     /// Directory of the guests' runtime files.
     #[must_use]
-    pub fn run(&self) -> PathBuf {
+    pub fn run_dir(&self) -> PathBuf {
         self.0.join("run")
     }
 
@@ -192,16 +192,17 @@ impl StateDir {
         let path = self.storage_paths();
         let existing = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            existing => existing.map_err(|source| self.failed("read", &path, source))?,
+            existing => existing.map_err(|source| self.file_error("read", &path, source))?,
         };
         let directories = [file.file_storage_dir.as_str(), file.shared_file_storage_dir.as_str()];
         let text = AllowedPaths::text(&existing, directories);
-        durable::write(&path, text.as_bytes()).map_err(|source| self.failed("write", &path, source))
+        durable::write(&path, text.as_bytes())
+            .map_err(|source| self.file_error("write", &path, source))
     }
 
     /// Directory of the fake hypervisor and storage.
     #[must_use]
-    pub fn fake(&self) -> PathBuf {
+    pub fn fake_dir(&self) -> PathBuf {
         self.0.join("fake")
     }
 
@@ -220,10 +221,10 @@ impl StateDir {
         use std::os::unix::fs::PermissionsExt;
         let chmod = |path: &Path, mode| {
             std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
-                .map_err(|source| self.failed("set the permissions of", path, source))
+                .map_err(|source| self.file_error("set the permissions of", path, source))
         };
         let dir = self.0.join("socket");
-        durable::create_dir(&dir).map_err(|source| self.failed("create", &dir, source))?;
+        durable::create_dir(&dir).map_err(|source| self.file_error("create", &dir, source))?;
         if !is_shared {
             chmod(&dir, 0o700)?;
             return chmod(&self.0, 0o700);
@@ -231,7 +232,7 @@ impl StateDir {
         for name in self.entries()? {
             let path = self.0.join(&name);
             let metadata = std::fs::symlink_metadata(&path)
-                .map_err(|source| self.failed("examine", &path, source))?;
+                .map_err(|source| self.file_error("examine", &path, source))?;
             let mode = metadata.permissions().mode() & 0o7777;
             if !metadata.is_symlink() && mode & 0o077 != 0 && path != dir {
                 chmod(&path, mode & !0o077)?;
@@ -242,7 +243,7 @@ impl StateDir {
     }
 
     fn entries(&self) -> Result<Vec<String>, StateDirError> {
-        let read_error = |source| self.failed("read", &self.0, source);
+        let read_error = |source| self.file_error("read", &self.0, source);
         let entries = std::fs::read_dir(&self.0).map_err(read_error)?;
         let names = entries.map(|entry| {
             let entry = entry.map_err(read_error)?;
@@ -262,7 +263,7 @@ impl StateDir {
             .recursive(true)
             .mode(0o700)
             .create(&self.0)
-            .map_err(|source| self.failed("create", &self.0, source))
+            .map_err(|source| self.file_error("create", &self.0, source))
     }
 
     /// Opens the node's keys and certificates.
@@ -285,10 +286,11 @@ impl StateDir {
     /// [`StateDirError::File`], [`StateDirError::Damaged`] or [`StateDirError::TooNew`].
     pub fn load_node(&self) -> Result<Option<NodeFile>, StateDirError> {
         let path = self.node_file();
-        let bytes = durable::read(&path).map_err(|source| self.failed("read", &path, source))?;
+        let bytes =
+            durable::read(&path).map_err(|source| self.file_error("read", &path, source))?;
         let Some(bytes) = bytes else { return Ok(None) };
         let damaged = |source| StateDirError::Damaged { path: path.clone(), source };
-        let Form { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+        let VersionHeader { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version > NODE_FILE_VERSION {
             return Err(StateDirError::TooNew { path, version });
         }
@@ -303,7 +305,7 @@ impl StateDir {
         let path = self.node_file();
         let bytes = serde_json::to_vec_pretty(file)
             .map_err(|source| StateDirError::Damaged { path: path.clone(), source })?;
-        durable::write(&path, &bytes).map_err(|source| self.failed("write", &path, source))
+        durable::write(&path, &bytes).map_err(|source| self.file_error("write", &path, source))
     }
 
     /// Writes the daemon's address to the endpoint file.
@@ -313,7 +315,7 @@ impl StateDir {
     pub fn save_endpoint(&self, address: &str) -> Result<(), StateDirError> {
         let path = self.0.join(gantry_client::ENDPOINT_FILE);
         durable::write(&path, format!("{address}\n").as_bytes())
-            .map_err(|source| self.failed("write", &path, source))
+            .map_err(|source| self.file_error("write", &path, source))
     }
 
     /// Locks the directory against other daemons until the returned lock is dropped.
@@ -323,7 +325,7 @@ impl StateDir {
     pub fn lock(&self) -> Result<durable::FileLock, StateDirError> {
         let path = self.0.join("lock");
         durable::FileLock::try_acquire(&path)
-            .map_err(|source| self.failed("lock", &path, source))?
+            .map_err(|source| self.file_error("lock", &path, source))?
             .ok_or_else(|| StateDirError::InUse { path: self.0.clone() })
     }
 
@@ -333,12 +335,12 @@ impl StateDir {
     /// [`StateDirError::File`] if it cannot be moved.
     pub fn forget_node(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
         let from = self.node_file();
-        let aside = self.aside(cluster)?;
+        let aside = self.create_archive_dir(cluster)?;
         if !from.exists() {
             return Ok(());
         }
         durable::rename(&from, &aside.join("node.json"))
-            .map_err(|source| self.failed("move aside", &from, source))
+            .map_err(|source| self.file_error("move aside", &from, source))
     }
 
     /// Removes all keys when the node leaves its cluster.
@@ -353,7 +355,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::Identity`] if a key cannot be removed.
-    pub fn end_leaving(&self) -> Result<(), StateDirError> {
+    pub fn finish_leaving(&self) -> Result<(), StateDirError> {
         let has_left = |name: &String| name.starts_with("left-");
         if !self.0.exists() || !self.entries()?.iter().any(has_left) {
             return Ok(());
@@ -366,9 +368,9 @@ impl StateDir {
         if self.load_node()?.is_none() { self.destroy_keys() } else { Ok(()) }
     }
 
-    fn aside(&self, cluster: ClusterUuid) -> Result<PathBuf, StateDirError> {
+    fn create_archive_dir(&self, cluster: ClusterUuid) -> Result<PathBuf, StateDirError> {
         let aside = self.0.join(format!("left-{cluster}"));
-        durable::create_dir(&aside).map_err(|source| self.failed("create", &aside, source))?;
+        durable::create_dir(&aside).map_err(|source| self.file_error("create", &aside, source))?;
         Ok(aside)
     }
 
@@ -380,10 +382,10 @@ impl StateDir {
     /// [`StateDirError::File`] if a file cannot be moved.
     pub fn retire(&self, cluster: ClusterUuid) -> Result<PathBuf, StateDirError> {
         self.forget_node(cluster)?;
-        let aside = self.aside(cluster)?;
+        let aside = self.create_archive_dir(cluster)?;
         let stays = |name: &str| {
             name.starts_with("left-")
-                || ADMINISTRATORS_FILES.contains(&name)
+                || ALLOWLIST_FILES.contains(&name)
                 || ["run", "lock", gantry_client::SERVING_FILE].contains(&name)
         };
         for name in self.entries()?.into_iter().filter(|name| !stays(name)) {
@@ -394,10 +396,10 @@ impl StateDir {
             }
             if to.is_dir() {
                 std::fs::remove_dir_all(&to)
-                    .map_err(|source| self.failed("remove", &to, source))?;
+                    .map_err(|source| self.file_error("remove", &to, source))?;
             }
             durable::rename(&from, &to)
-                .map_err(|source| self.failed("move aside", &from, source))?;
+                .map_err(|source| self.file_error("move aside", &from, source))?;
         }
         Ok(aside)
     }
@@ -407,20 +409,21 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be moved or removed.
-    pub fn put_log_away(&self) -> Result<(), StateDirError> {
-        let log = self.log();
+    pub fn archive_log(&self) -> Result<(), StateDirError> {
+        let log = self.log_dir();
         let aside = self.0.join("log-of-before");
         if !log.exists() {
             return Ok(());
         }
         if aside.exists() {
             std::fs::remove_dir_all(&aside)
-                .map_err(|source| self.failed("remove", &aside, source))?;
+                .map_err(|source| self.file_error("remove", &aside, source))?;
         }
         let identity = self.identity()?;
         // Root may administer the cluster only on master candidates.
         identity.remove_credentials(Role::Admin).map_err(|error| self.identity_error(error))?;
-        durable::rename(&log, &aside).map_err(|source| self.failed("move aside", &log, source))?;
+        durable::rename(&log, &aside)
+            .map_err(|source| self.file_error("move aside", &log, source))?;
         identity.save_cluster_keys(&BTreeMap::new()).map_err(|error| self.identity_error(error))
     }
 
@@ -428,13 +431,13 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be changed.
-    pub fn without_outdated_log(&self, file: NodeFile) -> Result<NodeFile, StateDirError> {
-        if !self.log().join(OUTDATED_FILE).exists() {
+    pub fn archive_outdated_log(&self, file: NodeFile) -> Result<NodeFile, StateDirError> {
+        if !self.log_dir().join(OUTDATED_FILE).exists() {
             return Ok(file);
         }
         let file = NodeFile { log_in_use: false, ..file };
         self.save_node(&file)?;
-        self.put_log_away()?;
+        self.archive_log()?;
         Ok(file)
     }
 
@@ -449,13 +452,13 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be removed.
-    pub fn remove_useless_journal(&self) -> Result<(), StateDirError> {
+    pub fn remove_damaged_journal(&self) -> Result<(), StateDirError> {
         let journal = self.journal();
         let is_damaged = || Journal::open(&journal).is_err_and(|error| error.is_damage());
         if self.has_journal() && !is_damaged() {
             return Ok(());
         }
-        durable::remove(&journal).map_err(|source| self.failed("remove", &journal, source))
+        durable::remove(&journal).map_err(|source| self.file_error("remove", &journal, source))
     }
 
     /// Moves the journal aside, because its master terms and job IDs are invalid in another
@@ -463,13 +466,13 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be moved.
-    pub fn put_journal_away(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
+    pub fn archive_journal(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
         let from = self.journal();
-        let to = self.aside(cluster)?.join(gantry_node::JOURNAL_FILE);
+        let to = self.create_archive_dir(cluster)?.join(gantry_node::JOURNAL_FILE);
         if !from.exists() {
             return Ok(());
         }
-        durable::rename(&from, &to).map_err(|source| self.failed("move aside", &from, source))
+        durable::rename(&from, &to).map_err(|source| self.file_error("move aside", &from, source))
     }
 
     /// Whether there is a journal. A new one is renamed into place, so a valid one is never empty.
@@ -481,7 +484,7 @@ impl StateDir {
     /// Whether there is a log.
     #[must_use]
     pub fn has_log(&self) -> bool {
-        self.log().join(LOG_FILE).exists()
+        self.log_dir().join(LOG_FILE).exists()
     }
 
     /// Checks that a directory without `node.json` has no log that a new cluster would overwrite.
@@ -489,22 +492,22 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError::Orphaned`] if there is a log.
     pub fn check_no_log(&self) -> Result<(), StateDirError> {
-        if self.has_log() { Err(StateDirError::Orphaned { path: self.log() }) } else { Ok(()) }
+        if self.has_log() { Err(StateDirError::Orphaned { path: self.log_dir() }) } else { Ok(()) }
     }
 
     /// Moves the completed first log of a new cluster from the staging directory into place.
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be renamed.
-    pub fn first_log_is_made(&self) -> Result<(), StateDirError> {
-        let staging = self.log_in_making();
-        durable::rename(&staging, &self.log())
-            .map_err(|source| self.failed("rename", &staging, source))
+    pub fn install_first_log(&self) -> Result<(), StateDirError> {
+        let staging = self.staging_log_dir();
+        durable::rename(&staging, &self.log_dir())
+            .map_err(|source| self.file_error("rename", &staging, source))
     }
 
     /// The staging directory in which a recovery or a new cluster builds its log.
     #[must_use]
-    pub fn log_in_making(&self) -> PathBuf {
+    pub fn staging_log_dir(&self) -> PathBuf {
         self.0.join("log.new")
     }
 
@@ -512,11 +515,11 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be removed.
-    pub fn clear_log_in_making(&self) -> Result<(), StateDirError> {
-        let path = self.log_in_making();
+    pub fn clear_staging_log(&self) -> Result<(), StateDirError> {
+        let path = self.staging_log_dir();
         match std::fs::remove_dir_all(&path) {
             Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                Err(self.failed("remove", &path, source))
+                Err(self.file_error("remove", &path, source))
             }
             _ => Ok(()),
         }
@@ -527,11 +530,11 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateDirError::File`] if it cannot be renamed.
-    pub fn log_is_made(&self) -> Result<(), StateDirError> {
-        let staging = self.log_in_making();
+    pub fn commit_recovered_log(&self) -> Result<(), StateDirError> {
+        let staging = self.staging_log_dir();
         let recovered = self.0.join(RECOVERED_LOG);
         durable::rename(&staging, &recovered)
-            .map_err(|source| self.failed("rename", &staging, source))
+            .map_err(|source| self.file_error("rename", &staging, source))
     }
 
     /// Replaces the old log with a recovered one, if there is one, and returns the old log's new
@@ -541,7 +544,7 @@ impl StateDir {
     /// [`StateDirError::File`] if a directory cannot be moved.
     pub fn finish_recovery(&self) -> Result<Option<PathBuf>, StateDirError> {
         let recovered = self.0.join(RECOVERED_LOG);
-        let log = self.log();
+        let log = self.log_dir();
         if !recovered.exists() {
             return Ok(None);
         }
@@ -550,10 +553,10 @@ impl StateDir {
         let aside = self.0.join(format!("log-before-recovery-{number}"));
         if log.exists() {
             durable::rename(&log, &aside)
-                .map_err(|source| self.failed("move aside", &log, source))?;
+                .map_err(|source| self.file_error("move aside", &log, source))?;
         }
         durable::rename(&recovered, &log)
-            .map_err(|source| self.failed("rename", &recovered, source))?;
+            .map_err(|source| self.file_error("rename", &recovered, source))?;
         Ok(Some(aside))
     }
 
@@ -573,7 +576,12 @@ impl StateDir {
         self.0.join("node.json")
     }
 
-    fn failed(&self, action: &'static str, path: &Path, source: std::io::Error) -> StateDirError {
+    fn file_error(
+        &self,
+        action: &'static str,
+        path: &Path,
+        source: std::io::Error,
+    ) -> StateDirError {
         StateDirError::File { action, path: path.to_owned(), source }
     }
 }

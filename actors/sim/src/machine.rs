@@ -181,7 +181,7 @@ impl Machine {
             dir: PathBuf::from(format!("simulated-{}", self.name)),
             in_use: self.log_in_use,
             disk: DiskKind::Backend(Arc::new(self.log.clone())),
-            home: Home::Caller,
+            thread: Home::Caller,
             levels: self.levels,
         }
     }
@@ -230,7 +230,7 @@ impl Machine {
             candidate,
             node_config: self.node_config(env, &power, leave.clone(), master),
             leave,
-            distrust: self.distrust.subscribe(),
+            revocations: self.distrust.subscribe(),
         };
         let assembly = Assembly::start(parts).await?;
         let role = if self.holds_log { Role::Candidate } else { Role::Node };
@@ -249,7 +249,7 @@ impl Machine {
     /// Waits until the daemon knows the leader, or has given up waiting for one.
     pub async fn settle(&self) {
         if let Some(running) = &self.running {
-            running.assembly.settle().await;
+            running.assembly.wait_for_leader().await;
         }
     }
 

@@ -129,14 +129,14 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }
     let setup_error =
-        |part| move |error| refused("run the gateway")(DaemonError::part(part)(error));
+        |part| move |error| refused("run the gateway")(DaemonError::context(part)(error));
     let mut terminate =
         signal(SignalKind::terminate()).map_err(setup_error("listen for SIGTERM"))?;
     // Ganeti scripts send SIGHUP after editing the users. Ignore it: such edits apply immediately.
     let _ignored = (!std::io::stderr().is_terminal()).then(|| signal(SignalKind::hangup()));
     let stop = async move {
         // The gateway first polls this future when all its services are listening.
-        gantry_daemon::service::ready("serving");
+        gantry_daemon::service::notify_ready("serving");
         tokio::select! {
             biased;
             _ = terminate.recv() => {}

@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_daemon::backends::hypervisors;
-use gantry_daemon::host_shutdown::{machine_goes_down, shut_guests_down};
+use gantry_daemon::host_shutdown::{is_host_shutting_down, shut_guests_down};
 use gantry_daemon::local_access::LocalGroups;
 use gantry_daemon::recovery::{
     ImportOptions, has_cluster_key, import, known_revision, read_log, recover,
 };
 use gantry_daemon::{
-    DaemonError, Ending, InitOptions, NodeFile, NodeOptions, RunningNode, StateDir, StateDirError,
-    init, join, service,
+    DaemonError, InitOptions, NodeExit, NodeFile, NodeOptions, RunningNode, StateDir,
+    StateDirError, init, join, service,
 };
 use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
@@ -80,7 +80,7 @@ impl Machine for LocalMachine {
         Box::pin(async move {
             let read = absolute(state_dir).and_then(|dir| read_log(&StateDir::new(dir)));
             let document = read.and_then(|(_, saved)| {
-                saved.to_document().map_err(DaemonError::part("encode the state"))
+                saved.to_document().map_err(DaemonError::context("encode the state"))
             });
             document.map(Vec::from).map_err(refused("read the log of this node"))
         })
@@ -121,7 +121,7 @@ impl Machine for LocalMachine {
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
         Box::pin(async move {
             let disks = gantry_storage::machine_disks(&RealRunner).await;
-            disks.map_err(DaemonError::part("list the disks")).map_err(refused("list the disks"))
+            disks.map_err(DaemonError::context("list the disks")).map_err(refused("list the disks"))
         })
     }
 
@@ -133,7 +133,7 @@ impl Machine for LocalMachine {
         Box::pin(async move {
             let result = gantry_storage::create_group(Arc::new(RealRunner), &name, &disks).await;
             let attempted = "create the volume group";
-            result.map_err(DaemonError::part(attempted)).map_err(refused(attempted))
+            result.map_err(DaemonError::context(attempted)).map_err(refused(attempted))
         })
     }
 
@@ -162,9 +162,9 @@ impl Machine for LocalMachine {
 async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate =
-        signal(SignalKind::terminate()).map_err(DaemonError::part("listen for SIGTERM"))?;
+        signal(SignalKind::terminate()).map_err(DaemonError::context("listen for SIGTERM"))?;
     let mut upgrade =
-        signal(SignalKind::user_defined2()).map_err(DaemonError::part("listen for SIGUSR2"))?;
+        signal(SignalKind::user_defined2()).map_err(DaemonError::context("listen for SIGUSR2"))?;
     let mut is_upgraded = false;
     let options = NodeOptions {
         state_dir: StateDir::new(absolute(args.state_dir)?),
@@ -178,13 +178,13 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         crash_at: std::env::var(CRASH_AT_VARIABLE).ok(),
     };
     adopt_orphans();
-    let mut serving = gantry_daemon::local_access::announce(&options.state_dir);
+    let mut serving = gantry_daemon::local_access::lock_serving_file(&options.state_dir);
     let mut has_run = false;
     loop {
         let node = match RunningNode::start(options.clone()).await {
             Ok(node) => node,
             // The node ran a moment ago, so it should start again, e.g. once the disk has space.
-            Err(error) if has_run && error.may_pass() => {
+            Err(error) if has_run && error.is_transient() => {
                 tracing::error!(error = %ErrorChain(&error), "could not restart the node yet");
                 tokio::select! {
                     biased;
@@ -197,8 +197,8 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         has_run = true;
         serving.take_if(|_| !options.state_dir.socket().exists());
         let file = node.file();
-        service::ready(&format!("node {} of cluster {}", file.name, file.cluster_name));
-        service::keep_alive(node.system());
+        service::notify_ready(&format!("node {} of cluster {}", file.name, file.cluster_name));
+        service::start_watchdog(node.system());
         let stop = async {
             tokio::select! {
                 biased;
@@ -207,12 +207,12 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
                 // Do not notify the service manager: from its view, the daemon keeps running.
                 _ = upgrade.recv() => return is_upgraded = true,
             }
-            service::stopping();
+            service::notify_stopping();
         };
         match node.run(stop).await? {
-            Ending::Changed => {}
-            Ending::Left => return Ok(()),
-            Ending::Stopped => break,
+            NodeExit::Changed => {}
+            NodeExit::Left => return Ok(()),
+            NodeExit::Stopped => break,
         }
     }
     drop(serving);
@@ -220,7 +220,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     if is_upgraded && terminate.recv().now_or_never().is_none() {
         tracing::info!("starting the installed program");
         let Err(error) = gantry_host::start_again();
-        return Err(DaemonError::part("start the installed program")(error));
+        return Err(DaemonError::context("start the installed program")(error));
     }
     end_with_machine(&options.state_dir).await
 }
@@ -238,7 +238,7 @@ fn adopt_orphans() {
 /// Shuts the guests down if the machine goes down.
 async fn end_with_machine(state_dir: &StateDir) -> Result<(), DaemonError> {
     let Some(file) = state_dir.load_node()? else { return Ok(()) };
-    if machine_goes_down(&RealRunner).await {
+    if is_host_shutting_down(&RealRunner).await {
         shut_guests_down(&hypervisors(state_dir, &file)?).await;
     }
     Ok(())
@@ -319,7 +319,7 @@ async fn import_here(args: ImportArgs) -> Result<Imported, DaemonError> {
 }
 
 async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
-    let token: JoinToken = args.token.parse().map_err(DaemonError::part("read the token"))?;
+    let token: JoinToken = args.token.parse().map_err(DaemonError::context("read the token"))?;
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let (address, is_address_guessed) = match (args.address, state_dir.load_node()?) {
         // The cluster may know a newer address.
@@ -344,13 +344,14 @@ fn wall_clock() -> Duration {
 
 /// Guests are found again by their paths, which must not depend on the working directory.
 fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
-    std::path::absolute(path).map_err(DaemonError::part("find the state directory"))
+    std::path::absolute(path).map_err(DaemonError::context("find the state directory"))
 }
 
 fn host_name() -> Result<NodeName, DaemonError> {
-    let name = nix::unistd::gethostname().map_err(DaemonError::part("ask for the host's name"))?;
+    let name =
+        nix::unistd::gethostname().map_err(DaemonError::context("ask for the host's name"))?;
     NodeName::new(&name.to_string_lossy())
-        .map_err(DaemonError::part("use the host name as the node name; give another name"))
+        .map_err(DaemonError::context("use the host name as the node name; give another name"))
 }
 
 /// Returns the permanent damage to the node's files that `error` indicates, and the node's name.
@@ -361,7 +362,7 @@ fn damage(error: &DaemonError) -> Option<(Damage, &str)> {
         DaemonError::StateDir(StateDirError::Identity { source, .. }) if source.is_loss() => {
             Some((Damage::Keys, "NAME"))
         }
-        DaemonError::Part { source, .. } => Some((damage_of_part(source.as_ref())?, "NAME")),
+        DaemonError::Component { source, .. } => Some((damage_of_part(source.as_ref())?, "NAME")),
         _ => None,
     }
 }
@@ -448,7 +449,7 @@ pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> Ma
                 hints.push("or join one with 'gantry join'".to_owned());
                 MachineErrorKind::NotACluster
             }
-            DaemonError::Belongs { node, .. } => {
+            DaemonError::AlreadyInCluster { node, .. } => {
                 let rejoin = "to join again, get a token with 'gantry node add --readd NAME'";
                 hints.push(rejoin.replace("NAME", node.as_str()));
                 hints.push("or use another --state-dir".to_owned());
@@ -458,13 +459,14 @@ pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> Ma
                 hints.push(HOOKS_HINT.to_owned());
                 MachineErrorKind::Failed
             }
-            DaemonError::Input(_) | DaemonError::StateDir(StateDirError::NotShared { .. }) => {
+            DaemonError::Input(_)
+            | DaemonError::StateDir(StateDirError::SharedDirInside { .. }) => {
                 MachineErrorKind::WrongInput
             }
             DaemonError::StateDir(_)
             | DaemonError::Refused { .. }
-            | DaemonError::LogEnded { .. }
-            | DaemonError::Part { .. } => MachineErrorKind::Failed,
+            | DaemonError::LogStopped { .. }
+            | DaemonError::Component { .. } => MachineErrorKind::Failed,
         };
         MachineError {
             kind,

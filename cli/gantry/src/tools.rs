@@ -40,7 +40,7 @@ impl Tools for LocalMachine {
         // Opening an identity directory would create it.
         let load = || IdentityDir::open(directory)?.load_credentials(Role::Admin);
         let credentials = directory.join(gantry_client::ADMIN_FILE).exists().then(load).transpose();
-        let credentials = credentials.map_err(DaemonError::part("read the certificate"));
+        let credentials = credentials.map_err(DaemonError::context("read the certificate"));
         let credentials = credentials.map_err(refused("find the other cluster"))?.flatten();
         credentials.map(|credentials| ClusterUuid(credentials.name().cluster.0)).ok_or_else(|| {
             MachineError {
@@ -101,12 +101,12 @@ impl Tools for LocalMachine {
 
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
         let creating = async move {
-            if accounts::group_named(name).map_err(DaemonError::part("look it up"))?.is_some() {
+            if accounts::group_named(name).map_err(DaemonError::context("look it up"))?.is_some() {
                 return Ok(false);
             }
             let command = Command::new("/usr/sbin/groupadd").args(["--system", name]);
             let created = RealRunner.run(command.timeout(ADD_TIME)).await;
-            created.map(|_| true).map_err(DaemonError::part("run groupadd"))
+            created.map(|_| true).map_err(DaemonError::context("run groupadd"))
         };
         Box::pin(async { creating.await.map_err(refused("create a group")) })
     }
@@ -117,14 +117,15 @@ impl Tools for LocalMachine {
         group: &'static str,
     ) -> BoxFuture<'_, Result<bool, MachineError>> {
         let creating = async move {
-            if accounts::account_named(name).map_err(DaemonError::part("look it up"))?.is_some() {
+            if accounts::account_named(name).map_err(DaemonError::context("look it up"))?.is_some()
+            {
                 return Ok(false);
             }
             let command = Command::new("/usr/sbin/useradd").args(["--system", "--gid", group]);
             let command =
                 command.args(["--home-dir", "/nonexistent", "--shell", "/bin/false", name]);
             let created = RealRunner.run(command.timeout(ADD_TIME)).await;
-            created.map(|_| true).map_err(DaemonError::part("run useradd"))
+            created.map(|_| true).map_err(DaemonError::context("run useradd"))
         };
         Box::pin(async { creating.await.map_err(refused("create a user")) })
     }

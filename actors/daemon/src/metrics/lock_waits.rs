@@ -10,16 +10,16 @@ use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use super::page::gauge;
+use super::page::add_gauge;
 
 /// Registers the wait times since the daemon started and the current lock counts.
 pub(super) fn add(stats: &LockWaitsSeen, registry: &mut Registry) {
     let histogram = WaitHistogram(stats.clone());
     let help = "Time that jobs waited for locks while this node was the master";
     registry.register("lock_wait_seconds", help, histogram);
-    gauge(registry, "lock_waiters", "Jobs currently waiting for locks", stats.waiting);
+    add_gauge(registry, "lock_waiters", "Jobs currently waiting for locks", stats.waiting);
     let help = "Locks currently held on the master, counted once per job";
-    gauge(registry, "locks_granted", help, stats.held);
+    add_gauge(registry, "locks_granted", help, stats.held);
 }
 
 #[derive(Debug)]

@@ -23,30 +23,30 @@ use super::{Sources, lock_waits};
 type Seconds = Gauge<f64, AtomicU64>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfState {
+struct StateLabels {
     state: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfKind {
+struct KindLabels {
     kind: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfPeer {
+struct PeerLabels {
     peer: String,
     role: String,
 }
 
 /// Has no `instance` label, because Prometheus reserves that for the scraped address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfInstance {
+struct InstanceLabels {
     name: String,
     node: String,
 }
 
 /// Renders all metrics in the OpenMetrics text format.
-pub(super) fn page(sources: &Sources) -> Result<String, fmt::Error> {
+pub(super) fn render_page(sources: &Sources) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("gantry");
     let info = Info::new(vec![
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
@@ -63,7 +63,7 @@ pub(super) fn page(sources: &Sources) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
+pub(super) fn add_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let gauge = Gauge::<i64>::default();
     gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
     registry.register(name, help, gauge);
@@ -72,17 +72,17 @@ pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64)
 fn add_process(registry: &mut Registry) {
     // Omit the metric if it cannot be read.
     if let Ok(bytes) = own_memory_bytes() {
-        gauge(registry, "memory_bytes", "Resident memory of the daemon", bytes);
+        add_gauge(registry, "memory_bytes", "Resident memory of the daemon", bytes);
     }
 }
 
 fn add_actors(sources: &Sources, registry: &mut Registry) {
-    let actors = Family::<OfKind, Gauge>::default();
-    let waiting = Family::<OfKind, Gauge>::default();
+    let actors = Family::<KindLabels, Gauge>::default();
+    let waiting = Family::<KindLabels, Gauge>::default();
     // Gauges rather than counters, because the sums drop when an actor stops.
-    let [handled, restarts, stalls] = [(); 3].map(|()| Family::<OfKind, Gauge>::default());
+    let [handled, restarts, stalls] = [(); 3].map(|()| Family::<KindLabels, Gauge>::default());
     for actor in sources.system.actors() {
-        let labels = OfKind { kind: actor.kind.to_owned() };
+        let labels = KindLabels { kind: actor.kind.to_owned() };
         actors.get_or_create(&labels).inc();
         let messages = i64::try_from(actor.mailbox_messages).unwrap_or(i64::MAX);
         waiting.get_or_create(&labels).inc_by(messages);
@@ -98,11 +98,11 @@ fn add_actors(sources: &Sources, registry: &mut Registry) {
 }
 
 fn add_links(sources: &Sources, registry: &mut Registry) {
-    let up = Family::<OfPeer, Gauge>::default();
-    let rtt = Family::<OfPeer, Seconds>::default();
-    let sent = Family::<OfPeer, Counter>::default();
-    let received = Family::<OfPeer, Counter>::default();
-    let lost = Family::<OfPeer, Counter>::default();
+    let up = Family::<PeerLabels, Gauge>::default();
+    let rtt = Family::<PeerLabels, Seconds>::default();
+    let sent = Family::<PeerLabels, Counter>::default();
+    let received = Family::<PeerLabels, Counter>::default();
+    let lost = Family::<PeerLabels, Counter>::default();
     let links = sources.system.link().map(|link| link.traffic()).unwrap_or_default();
     // Skip clients: each has its own ID and would create a new time series.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
@@ -112,7 +112,7 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
             .as_ref()
             .map(|store| store.snapshot().name_of_node(link.peer.node.into()));
         let peer = name.unwrap_or_else(|| link.peer.node.to_string());
-        let labels = OfPeer { peer, role: link.peer.role.to_string() };
+        let labels = PeerLabels { peer, role: link.peer.role.to_string() };
         up.get_or_create(&labels).set(1);
         if let Some(counts) = link.counts {
             rtt.get_or_create(&labels).set(counts.rtt.as_secs_f64());
@@ -153,23 +153,28 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     let Some(store) = &sources.store else { return };
     let state = store.snapshot();
     let is_leader = matches!(*store.leadership().borrow(), gantry_store::Leadership::Leader);
-    gauge(registry, "is_master", "Whether this node is the master", u64::from(is_leader));
-    gauge(registry, "log_revision", "The last entry of the log that is applied", state.revision.0);
+    add_gauge(registry, "is_master", "Whether this node is the master", u64::from(is_leader));
+    add_gauge(
+        registry,
+        "log_revision",
+        "The last entry of the log that is applied",
+        state.revision.0,
+    );
     add_flushes(store, registry);
     lock_waits::add(&sources.lock_waits.seen(), registry);
-    gauge(registry, "instances", "Instances of the cluster", state.instances.len() as u64);
-    gauge(registry, "nodes", "Nodes of the cluster", state.nodes.len() as u64);
-    let jobs = Family::<OfState, Gauge>::default();
+    add_gauge(registry, "instances", "Instances of the cluster", state.instances.len() as u64);
+    add_gauge(registry, "nodes", "Nodes of the cluster", state.nodes.len() as u64);
+    let jobs = Family::<StateLabels, Gauge>::default();
     for status in JobStatus::ALL {
-        jobs.get_or_create(&OfState { state: status.as_str().to_owned() }).set(0);
+        jobs.get_or_create(&StateLabels { state: status.as_str().to_owned() }).set(0);
     }
     for job in state.jobs.values() {
-        jobs.get_or_create(&OfState { state: job.status().as_str().to_owned() }).inc();
+        jobs.get_or_create(&StateLabels { state: job.status().as_str().to_owned() }).inc();
     }
     registry.register("jobs", "Jobs that are not archived, by their status in the log", jobs);
     let held: usize = state.locks.values().map(|locks| locks.len()).sum();
-    gauge(registry, "locks_held", "Locks of jobs, as recorded in the log", held as u64);
-    let guests = Family::<OfState, Gauge>::default();
+    add_gauge(registry, "locks_held", "Locks of jobs, as recorded in the log", held as u64);
+    let guests = Family::<StateLabels, Gauge>::default();
     for guest in state.guests.values() {
         let label = match guest.last.state {
             Some(GuestState::Running) => "running",
@@ -179,7 +184,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
             Some(GuestState::Shutdown) => "shutdown",
             None => "none",
         };
-        guests.get_or_create(&OfState { state: label.to_owned() }).inc();
+        guests.get_or_create(&StateLabels { state: label.to_owned() }).inc();
     }
     registry.register("guests", "Guests of the cluster, by their last transition", guests);
     add_instances(sources, store, is_leader, registry);
@@ -196,9 +201,9 @@ fn add_instances(sources: &Sources, store: &Store, is_leader: bool, registry: &m
         };
         state.nodes.get(&node).is_some_and(|node| !node.offline) && (!is_leader || is_connected())
     };
-    let [running, admin_up] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
+    let [running, admin_up] = [(); 2].map(|()| Family::<InstanceLabels, Gauge>::default());
     for instance in state.instances.values() {
-        let labels = OfInstance {
+        let labels = InstanceLabels {
             name: instance.name.to_string(),
             node: state.name_of_node(instance.primary),
         };
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn each_metric_has_its_type_and_help() {
         let mut registry = Registry::with_prefix("gantry");
-        gauge(&mut registry, "nodes", "Nodes of the cluster", 3);
+        add_gauge(&mut registry, "nodes", "Nodes of the cluster", 3);
         add_process(&mut registry);
         let mut text = String::new();
         encode(&mut text, &registry).expect("written");

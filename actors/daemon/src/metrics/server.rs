@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::Sources;
-use super::page::page;
+use super::page::render_page;
 use crate::error::DaemonError;
 
 /// Maximum number of concurrent connections. A scraper needs only one, and a misconfigured client
@@ -27,12 +27,12 @@ const CONNECTIONS_MAX: usize = 16;
 
 /// Timeout for reading a request, and for rendering the page. A lower value fails scrapes on a busy
 /// machine; a higher one lets a stuck client hold its connection permit for longer.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay after `accept` fails, which happens when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPENMETRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Serves metrics until it is dropped.
 pub(crate) struct MetricsServer {
@@ -44,15 +44,15 @@ impl MetricsServer {
     /// Starts listening on `address`.
     ///
     /// # Errors
-    /// [`DaemonError::Part`] if the address cannot be bound.
+    /// [`DaemonError::Component`] if the address cannot be bound.
     pub(crate) fn start(address: SocketAddr, sources: Sources) -> Result<Self, DaemonError> {
         if !address.ip().is_loopback() {
             tracing::warn!(%address, "anyone who reaches this address can read the metrics");
         }
-        let failed = DaemonError::part("listen on the metrics address");
+        let failed = DaemonError::context("listen on the metrics address");
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
-        let address = listener.local_addr().map_err(DaemonError::part("know the address"))?;
-        listener.set_nonblocking(true).map_err(DaemonError::part("listen without blocking"))?;
+        let address = listener.local_addr().map_err(DaemonError::context("know the address"))?;
+        listener.set_nonblocking(true).map_err(DaemonError::context("listen without blocking"))?;
         let task = sources.system.clone().spawn_task(serve(listener, Arc::new(sources)));
         tracing::info!(%address, "serving metrics");
         Ok(Self { address, task })
@@ -81,24 +81,24 @@ async fn serve(listener: std::net::TcpListener, sources: Arc<Sources>) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection for metrics");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let sources = sources.clone();
         drop(sources.system.clone().spawn_task(async move {
-            answer(stream, sources).await;
+            serve_connection(stream, sources).await;
             drop(permit);
         }));
     }
 }
 
-async fn answer(stream: TcpStream, sources: Arc<Sources>) {
+async fn serve_connection(stream: TcpStream, sources: Arc<Sources>) {
     let service = service_fn(move |request| respond(request, sources.clone()));
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIME_MAX)
+        .header_read_timeout(REQUEST_TIMEOUT)
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service)
         .await;
@@ -112,36 +112,38 @@ async fn respond(
     sources: Arc<Sources>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     if request.uri().path() != "/metrics" {
-        return Ok(plain(StatusCode::NOT_FOUND, "see /metrics\n"));
+        return Ok(text_response(StatusCode::NOT_FOUND, "see /metrics\n"));
     }
     if request.method() != Method::GET {
-        return Ok(plain(StatusCode::METHOD_NOT_ALLOWED, "only GET\n"));
+        return Ok(text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET\n"));
     }
     let platform = sources.system.platform().clone();
-    let deadline = platform.clock().now() + REQUEST_TIME_MAX;
+    let deadline = platform.clock().now() + REQUEST_TIMEOUT;
     let rendered = platform
         .blocking(BlockingClass::Quick, "metrics", "the collector", deadline, move || {
-            page(&sources)
+            render_page(&sources)
         })
         .await;
     Ok(match rendered {
         Ok(Ok(text)) => {
             let mut response = Response::new(Full::new(Bytes::from(text)));
-            response.headers_mut().insert(CONTENT_TYPE, TEXT.parse().expect("a plain text"));
+            response
+                .headers_mut()
+                .insert(CONTENT_TYPE, OPENMETRICS_CONTENT_TYPE.parse().expect("a plain text"));
             response
         }
         Ok(Err(error)) => {
             tracing::error!(%error, "the metrics could not be written");
-            plain(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written\n")
+            text_response(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written\n")
         }
         Err(error) => {
             tracing::warn!(%error, "the metrics could not be collected");
-            plain(StatusCode::SERVICE_UNAVAILABLE, "too busy\n")
+            text_response(StatusCode::SERVICE_UNAVAILABLE, "too busy\n")
         }
     })
 }
 
-fn plain(status: StatusCode, text: &'static str) -> Response<Full<Bytes>> {
+fn text_response(status: StatusCode, text: &'static str) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from_static(text.as_bytes())));
     *response.status_mut() = status;
     response

@@ -24,13 +24,13 @@ fn lifetime(from_unix_s: u64) -> CertificateLifetime {
 fn a_certificate_is_due_after_two_thirds_of_its_life_or_when_another_authority_signs() {
     let lifetime = lifetime(1_000);
     let two_thirds = 1_000 + LIFETIME_DAYS * DAY_S / 3 * 2;
-    assert_eq!(Due::of(lifetime, true, two_thirds - 1), Due::No);
-    assert_eq!(Due::of(lifetime, true, two_thirds), Due::Age);
-    assert_eq!(Due::of(lifetime, false, 1_000), Due::Authority);
+    assert_eq!(RenewalDue::evaluate(lifetime, true, two_thirds - 1), RenewalDue::No);
+    assert_eq!(RenewalDue::evaluate(lifetime, true, two_thirds), RenewalDue::Age);
+    assert_eq!(RenewalDue::evaluate(lifetime, false, 1_000), RenewalDue::Authority);
 }
 
 /// A fake node with a certificate on the simulated clock, and a master that may be unreachable.
-struct Node {
+struct FakeNode {
     platform: Platform,
     state: Mutex<State>,
 }
@@ -38,16 +38,20 @@ struct Node {
 struct State {
     lifetime: CertificateLifetime,
     renewed_at: Vec<u64>,
-    looks: u64,
-    away_until: u64,
+    n_checks: u64,
+    unreachable_until: u64,
 }
 
-impl Node {
+impl FakeNode {
     fn new() -> Self {
         let platform = Platform::simulated(3);
         let now = platform.clock().wall().as_secs();
-        let state =
-            State { lifetime: lifetime(now), renewed_at: Vec::new(), looks: 0, away_until: 0 };
+        let state = State {
+            lifetime: lifetime(now),
+            renewed_at: Vec::new(),
+            n_checks: 0,
+            unreachable_until: 0,
+        };
         Self { platform, state: Mutex::new(state) }
     }
 
@@ -55,37 +59,37 @@ impl Node {
         self.platform.clock().wall().as_secs()
     }
 
-    fn see<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
+    fn with_state<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
         action(&mut self.state.lock().expect("no panic inside"))
     }
 
     async fn run_for(&self, check_now: &Notify, time: Duration) {
         let (_stop_tx, stop) = watch::channel(false);
-        let renewal = keep_fresh(self, &self.platform, check_now, stop);
+        let renewal = run_renewal(self, &self.platform, check_now, stop);
         drop(tokio::time::timeout(time, renewal).await);
     }
 }
 
-impl Renewer for Node {
-    fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>> {
+impl Renewer for FakeNode {
+    fn check(&self) -> BoxFuture<'_, Result<CheckOutcome, Fault>> {
         let now = self.now();
-        let outcome = self.see(|state| {
-            state.looks += 1;
-            if now < state.away_until {
+        let outcome = self.with_state(|state| {
+            state.n_checks += 1;
+            if now < state.unreachable_until {
                 return Err(Fault::new(FaultCode::NotDelivered, "no master"));
             }
-            if Due::of(state.lifetime, true, now) == Due::No {
-                return Ok(Looked::Well);
+            if RenewalDue::evaluate(state.lifetime, true, now) == RenewalDue::No {
+                return Ok(CheckOutcome::UpToDate);
             }
             state.lifetime = lifetime(now);
             state.renewed_at.push(now);
-            Ok(Looked::Changed)
+            Ok(CheckOutcome::Changed)
         });
         async move { outcome }.boxed()
     }
 
-    fn remaining(&self) -> Duration {
-        let expiry = self.see(|state| state.lifetime.not_after_unix_s);
+    fn remaining_lifetime(&self) -> Duration {
+        let expiry = self.with_state(|state| state.lifetime.not_after_unix_s);
         Duration::from_secs(expiry.saturating_sub(self.now()))
     }
 }
@@ -97,28 +101,32 @@ fn days(days: u64) -> Duration {
 #[test]
 fn a_node_renews_in_time_repeatedly() {
     simulate(async {
-        let node = Node::new();
+        let node = FakeNode::new();
         let started_at = node.now();
         node.run_for(&Notify::new(), days(3 * LIFETIME_DAYS)).await;
-        let renewed_at = node.see(|state| state.renewed_at.clone());
+        let renewed_at = node.with_state(|state| state.renewed_at.clone());
         assert_eq!(renewed_at.len(), 4, "each after two thirds of its life: {renewed_at:?}");
         let due = LIFETIME_DAYS * DAY_S / 3 * 2;
         let first = renewed_at[0] - started_at;
-        assert!((due..=due + LOOK_INTERVAL.as_secs()).contains(&first), "{first}");
+        assert!((due..=due + CHECK_INTERVAL.as_secs()).contains(&first), "{first}");
     });
 }
 
 #[test]
 fn a_node_without_a_master_retries_with_backoff() {
     simulate(async {
-        let node = Node::new();
+        let node = FakeNode::new();
         let back_at = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
-        node.see(|state| state.away_until = back_at);
+        node.with_state(|state| state.unreachable_until = back_at);
         node.run_for(&Notify::new(), days(LIFETIME_DAYS)).await;
-        let (n_checks, renewed_at) = node.see(|state| (state.looks, state.renewed_at.clone()));
+        let (n_checks, renewed_at) =
+            node.with_state(|state| (state.n_checks, state.renewed_at.clone()));
         assert_eq!(renewed_at.len(), 1, "on the last day");
-        assert!(renewed_at[0] < back_at + RETRY_MAX.as_secs(), "soon after the master was back");
-        let checks_max = LIFETIME_DAYS * DAY_S / (RETRY_MAX.as_secs() * 8 / 10) + 100;
+        assert!(
+            renewed_at[0] < back_at + RETRY_DELAY_MAX.as_secs(),
+            "soon after the master was back"
+        );
+        let checks_max = LIFETIME_DAYS * DAY_S / (RETRY_DELAY_MAX.as_secs() * 8 / 10) + 100;
         assert!(n_checks <= checks_max, "{n_checks} checks, at most {checks_max}");
     });
 }
@@ -126,31 +134,35 @@ fn a_node_without_a_master_retries_with_backoff() {
 #[test]
 fn a_notification_triggers_an_immediate_check() {
     simulate(async {
-        let node = Node::new();
+        let node = FakeNode::new();
         let check_now = Notify::new();
         node.run_for(&check_now, Duration::from_secs(60)).await;
-        assert_eq!(node.see(|state| state.looks), 1);
+        assert_eq!(node.with_state(|state| state.n_checks), 1);
         check_now.notify_one();
         node.run_for(&check_now, Duration::from_secs(60)).await;
-        assert_eq!(node.see(|state| state.looks), 3, "at each start, and for the notification");
+        assert_eq!(
+            node.with_state(|state| state.n_checks),
+            3,
+            "at each start, and for the notification"
+        );
     });
 }
 
 #[test]
 fn a_notification_resets_the_backoff() {
     simulate(async {
-        let node = Node::new();
+        let node = FakeNode::new();
         let check_now = Notify::new();
         let back_at = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
-        node.see(|state| state.away_until = back_at);
+        node.with_state(|state| state.unreachable_until = back_at);
         let too_early = async {
             tokio::time::sleep(Duration::from_secs(back_at - node.now() - 1)).await;
             check_now.notify_one();
         };
         tokio::join!(node.run_for(&check_now, days(LIFETIME_DAYS)), too_early);
-        let renewed_at = node.see(|state| state.renewed_at[0]);
+        let renewed_at = node.with_state(|state| state.renewed_at[0]);
         assert!(
-            renewed_at <= back_at + 4 * RETRY_FIRST.as_secs().max(1),
+            renewed_at <= back_at + 4 * RETRY_DELAY_MIN.as_secs().max(1),
             "{}",
             renewed_at - back_at
         );

@@ -15,13 +15,13 @@ const CLUSTER: LinkCluster = LinkCluster(Uuid::from_u128(7));
 const NODE: Uuid = Uuid::from_u128(9);
 
 /// A master candidate's state directory and replicated state.
-struct Rig {
+struct Fixture {
     dir: tempfile::TempDir,
     platform: Platform,
     state: ClusterState,
 }
 
-impl Rig {
+impl Fixture {
     /// Starts with the CA in a file, as after `init`.
     fn new() -> Self {
         let platform = Platform::simulated(5);
@@ -45,16 +45,16 @@ impl Rig {
     }
 
     /// Starts with the CA sealed in the log, as after the first master term has begun.
-    fn founded() -> Self {
+    fn with_ca_in_log() -> Self {
         let mut fixture = Self::new();
         let keyring = fixture.keyring();
         let changes = keyring.found(&fixture.state).expect("an authority");
-        fixture.change(changes);
+        fixture.apply_changes(changes);
         keyring.settled(&fixture.state).expect("it can be opened");
         fixture
     }
 
-    fn change(&mut self, changes: Vec<TrustChange>) {
+    fn apply_changes(&mut self, changes: Vec<TrustChange>) {
         let deltas = changes.into_iter().map(|change| ConfigDelta::Trust(Box::new(change)));
         let command = Command::Config { reign: self.state.reign, deltas: deltas.collect() };
         let applied = apply(&mut self.state, command);
@@ -76,7 +76,7 @@ fn apply(state: &mut ClusterState, command: Command) -> Applied {
 
 fn cluster_of_one() -> ClusterState {
     let mut state = ClusterState::default();
-    let options = crate::init::tests_options();
+    let options = crate::init::test_options();
     let cluster = ClusterUuid(CLUSTER.0);
     let node = NodeUuid(NODE);
     let platform = Platform::simulated(1);
@@ -87,7 +87,7 @@ fn cluster_of_one() -> ClusterState {
     state
 }
 
-fn key_file(fixture: &Rig) -> std::path::PathBuf {
+fn key_file(fixture: &Fixture) -> std::path::PathBuf {
     fixture.identity().path().join("cluster.key")
 }
 
@@ -99,7 +99,7 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn the_ca_moves_from_its_file_into_the_log() {
     simulate(async {
-        let fixture = Rig::founded();
+        let fixture = Fixture::with_ca_in_log();
         assert!(fixture.identity().load_authority(CLUSTER).expect("readable").is_none());
         assert_eq!(mode(&key_file(&fixture)), 0o600);
         assert!(fixture.state.trust.signing.is_some());
@@ -118,7 +118,7 @@ fn the_ca_moves_from_its_file_into_the_log() {
 #[test]
 fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
     simulate(async {
-        let fixture = Rig::new();
+        let fixture = Fixture::new();
         let keyring = fixture.keyring();
         keyring.found(&fixture.state).expect("an authority");
         keyring.settled(&fixture.state).expect_err("the log has none");
@@ -129,13 +129,13 @@ fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
 #[test]
 fn an_interrupted_ca_import_is_repeated_with_the_same_key() {
     simulate(async {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let lost = fixture.keyring().found(&fixture.state).expect("an authority");
         // The daemon crashes here. Either this entry or the one after the restart may be committed.
         let again = fixture.keyring().found(&fixture.state).expect("an authority");
         for changes in [lost, again] {
             let before = fixture.state.clone();
-            fixture.change(changes);
+            fixture.apply_changes(changes);
             fixture.certify(&fixture.keyring()).expect("either can be opened");
             fixture.state = before;
         }
@@ -145,13 +145,13 @@ fn an_interrupted_ca_import_is_repeated_with_the_same_key() {
 #[test]
 fn the_log_contains_no_plaintext_key() {
     simulate(async {
-        let mut fixture = Rig::new();
+        let mut fixture = Fixture::new();
         let pem =
             fixture.identity().load_authority(CLUSTER).expect("readable").expect("there").to_pem();
         let secret = pem.split("PRIVATE KEY-----\n").nth(1).expect("a key").lines().next();
         let secret = secret.expect("a line").to_owned();
         let changes = fixture.keyring().found(&fixture.state).expect("an authority");
-        fixture.change(changes);
+        fixture.apply_changes(changes);
         let state = serde_json::to_string(&fixture.state).expect("encodes");
         assert!(!state.contains(&secret) && !state.contains("PRIVATE"), "sealed");
     });
@@ -160,7 +160,7 @@ fn the_log_contains_no_plaintext_key() {
 #[test]
 fn after_a_key_rotation_only_the_new_key_opens_secrets() {
     simulate(async {
-        let mut fixture = Rig::founded();
+        let mut fixture = Fixture::with_ca_in_log();
         let demoted = fixture.keyring();
         let keyring = fixture.keyring();
         let first = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
@@ -168,14 +168,14 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
         fixture.certify(&keyring).expect("the old key is good until the new one is in the log");
         for change in [first, again] {
             let before = fixture.state.clone();
-            fixture.change(vec![change]);
+            fixture.apply_changes(vec![change]);
             fixture.certify(&fixture.keyring()).expect("the new one opens it");
             let error = fixture.certify(&demoted).expect_err("it was not told");
             assert!(error.reason.contains("generation 2"), "{error}");
             fixture.state = before;
         }
         let change = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
-        fixture.change(vec![change]);
+        fixture.apply_changes(vec![change]);
         keyring.settled(&fixture.state).expect("it can be opened");
         let contents = std::fs::read_to_string(key_file(&fixture)).expect("the file");
         assert_eq!(contents.lines().count(), 1, "the old key is forgotten");
@@ -185,9 +185,9 @@ fn after_a_key_rotation_only_the_new_key_opens_secrets() {
 #[test]
 fn a_candidate_that_received_the_key_can_sign() {
     simulate(async {
-        let fixture = Rig::founded();
+        let fixture = Fixture::with_ca_in_log();
         let received = fixture.keyring().cluster_key(&fixture.state).expect("it has it");
-        let other = Rig::new();
+        let other = Fixture::new();
         let candidate = other.keyring();
         fixture.certify(&candidate).expect_err("it has no key");
         candidate.accept_key(&received).expect("stored");
@@ -201,12 +201,12 @@ fn a_candidate_that_received_the_key_can_sign() {
 #[test]
 fn a_secret_is_bound_to_its_name() {
     simulate(async {
-        let mut fixture = Rig::founded();
+        let mut fixture = Fixture::with_ca_in_log();
         let keyring = fixture.keyring();
         let (name, secret) = fixture.state.secrets.get_min().cloned().expect("one");
         let secret = secret.as_ref().clone();
         let other = SecretName("another".into());
-        fixture.change(vec![TrustChange::SecretSet { name: other.clone(), secret }]);
+        fixture.apply_changes(vec![TrustChange::SecretSet { name: other.clone(), secret }]);
         keyring.open_secret(&fixture.state, &name).expect("its own");
         keyring.open_secret(&fixture.state, &other).expect_err("passed off as another");
     });
@@ -215,11 +215,11 @@ fn a_secret_is_bound_to_its_name() {
 #[test]
 fn certificates_of_a_new_ca_include_the_cross_certificate() {
     simulate(async {
-        let mut fixture = Rig::founded();
+        let mut fixture = Fixture::with_ca_in_log();
         let keyring = fixture.keyring();
         let (authority, secret) = keyring.new_authority(&fixture.state).expect("an authority");
         let fingerprint = authority.fingerprint.clone();
-        fixture.change(vec![
+        fixture.apply_changes(vec![
             TrustChange::AuthorityAdd { authority, secret },
             TrustChange::AuthoritySwitch { fingerprint: fingerprint.clone() },
         ]);
@@ -234,15 +234,15 @@ fn certificates_of_a_new_ca_include_the_cross_certificate() {
 #[test]
 fn sealed_job_parameters_survive_a_key_rotation() {
     simulate(async {
-        let mut fixture = Rig::founded();
+        let mut fixture = Fixture::with_ca_in_log();
         let keyring = fixture.keyring();
         let name = SecretName::parameters(gantry_wire::RequestId(Uuid::from_u128(3)), 0, 1);
         let secret = keyring.seal(&fixture.state, &name, b"hunter2").expect("sealed");
         assert!(!secret.sealed.windows(7).any(|part| part == b"hunter2"));
-        fixture.change(vec![TrustChange::SecretSet { name: name.clone(), secret }]);
+        fixture.apply_changes(vec![TrustChange::SecretSet { name: name.clone(), secret }]);
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
         let change = keyring.next_cluster_key(&fixture.state).expect("another key");
-        fixture.change(vec![change]);
+        fixture.apply_changes(vec![change]);
         keyring.settled(&fixture.state).expect("all can be opened");
         assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
     });

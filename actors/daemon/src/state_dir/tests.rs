@@ -8,8 +8,8 @@ fn a_node_can_leave_the_same_cluster_again() {
     let state_dir = StateDir::new(dir.path());
     let cluster = ClusterUuid(uuid::Uuid::from_u128(1));
     for text in ["first", "second"] {
-        std::fs::create_dir(state_dir.log()).expect("makes");
-        std::fs::write(state_dir.log().join("raft.redb"), text).expect("writes");
+        std::fs::create_dir(state_dir.log_dir()).expect("makes");
+        std::fs::write(state_dir.log_dir().join("raft.redb"), text).expect("writes");
         let aside = state_dir.retire(cluster).expect("leaves");
         let contents = std::fs::read_to_string(aside.join("log").join("raft.redb"));
         assert_eq!(contents.expect("is there"), text);
@@ -24,14 +24,14 @@ fn only_keys_that_a_node_has_left_behind_are_destroyed() {
     let key = path.join("node.pem");
     state_dir.create().expect("makes");
     std::fs::write(&key, "").expect("writes");
-    state_dir.end_leaving().expect("no node has left");
+    state_dir.finish_leaving().expect("no node has left");
     assert!(key.exists());
     std::fs::create_dir(path.join("left-x")).expect("makes");
     let joining = state_dir.lock().expect("is free");
-    state_dir.end_leaving().expect("another process is at work");
+    state_dir.finish_leaving().expect("another process is at work");
     assert!(key.exists());
     drop(joining);
-    state_dir.end_leaving().expect("removes");
+    state_dir.finish_leaving().expect("removes");
     assert!(!key.exists());
 }
 
@@ -49,8 +49,8 @@ fn a_log_without_its_node_is_not_replaced() {
     let dir = tempfile::tempdir().expect("a directory");
     let state_dir = StateDir::new(dir.path());
     state_dir.check_no_log().expect("there is none");
-    std::fs::create_dir(state_dir.log()).expect("makes");
-    std::fs::write(state_dir.log().join(LOG_FILE), "entries").expect("writes");
+    std::fs::create_dir(state_dir.log_dir()).expect("makes");
+    std::fs::write(state_dir.log_dir().join(LOG_FILE), "entries").expect("writes");
     let error = state_dir.check_no_log().expect_err("a cluster's");
     assert!(matches!(error, StateDirError::Orphaned { .. }), "{error}");
 }

@@ -38,8 +38,8 @@ pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
     let (result_tx, result_rx) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
     let run = move || drop(result_tx.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));
-    thread.spawn(run).map_err(DaemonError::part("start a thread"))?;
-    result_rx.await.map_err(DaemonError::part("the simulation has crashed"))?
+    thread.spawn(run).map_err(DaemonError::context("start a thread"))?;
+    result_rx.await.map_err(DaemonError::context("the simulation has crashed"))?
 }
 
 async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
@@ -134,7 +134,7 @@ async fn leave_alone(
             continue;
         }
         let running =
-            sim.around.guests.running().await.map_err(DaemonError::part("list guests"))?;
+            sim.around.guests.running().await.map_err(DaemonError::context("list guests"))?;
         for stopped in moved {
             let id = state.instance_names.get(&stopped.name);
             let node = home(state, stopped);

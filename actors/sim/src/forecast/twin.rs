@@ -205,7 +205,7 @@ impl Twin {
         let store = self.store().ok_or_else(|| broken("there is no master"))?;
         let command = Command::Config { reign: store.snapshot().reign, deltas };
         let attempted = "copy the configuration";
-        match store.propose(command, SOON).await.map_err(DaemonError::part(attempted))?.applied {
+        match store.propose(command, SOON).await.map_err(DaemonError::context(attempted))?.applied {
             Applied::Refused(fault) => Err(DaemonError::Refused { attempted, fault }),
             _ => Ok(()),
         }
@@ -296,7 +296,7 @@ impl Twin {
             let asked = system
                 .actor_ref::<SubmitJobs>(cluster_path())
                 .ask(SubmitJobs { request, jobs, ignores_drain: false }, SOON);
-            let jobs = asked.await.map_err(DaemonError::part("submit jobs"))?;
+            let jobs = asked.await.map_err(DaemonError::context("submit jobs"))?;
             let jobs = jobs.unwrap_or_else(|fault| vec![Err(fault); batch.len()]);
             let have_ended =
                 |state: Snapshot| jobs.iter().flatten().all(|job| !state.unfinished.contains(job));

@@ -116,13 +116,13 @@ struct Heard {
 async fn client(cluster: &Stage) -> Result<Client, DaemonError> {
     let config = ClientConfig::discover(cluster.state_dir(1), None)
         .await
-        .map_err(DaemonError::part("find the daemon of node1"))?;
-    Client::connect(config).await.map_err(DaemonError::part("connect to the daemon of node1"))
+        .map_err(DaemonError::context("find the daemon of node1"))?;
+    Client::connect(config).await.map_err(DaemonError::context("connect to the daemon of node1"))
 }
 
 async fn status(cluster: &Stage, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
     let instance = client(cluster).await?.get::<InstanceStatusView>(name).await;
-    Ok(instance.map_err(DaemonError::part("ask for the instance"))?.status)
+    Ok(instance.map_err(DaemonError::context("ask for the instance"))?.status)
 }
 
 async fn wait_for_status(
@@ -155,7 +155,7 @@ async fn hear(
 ) -> Result<Heard, DaemonError> {
     let client = client(cluster).await?;
     let uuid =
-        client.instance_uuid(name).await.map_err(DaemonError::part("ask for the instance"))?;
+        client.instance_uuid(name).await.map_err(DaemonError::context("ask for the instance"))?;
     let deadline = Instant::now() + BOOT_WAIT;
     let mut seen = String::new();
     while Instant::now() < deadline {
@@ -163,7 +163,7 @@ async fn hear(
         let chunk = client
             .ask(&instance_path(uuid), &read, ANSWER)
             .await
-            .map_err(DaemonError::part("read the console"))?
+            .map_err(DaemonError::context("read the console"))?
             .map_err(|fault| DaemonError::Refused { attempted: "read the console", fault })?;
         offset = chunk.offset + chunk.bytes.len() as u64;
         seen.push_str(&String::from_utf8_lossy(&chunk.bytes));

@@ -40,14 +40,14 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) fn set_up(directory: Option<&Path>, n_nodes: usize) -> Result<Self, DaemonError> {
-        let program = std::env::current_exe().map_err(DaemonError::part("find this program"))?;
+        let program = std::env::current_exe().map_err(DaemonError::context("find this program"))?;
         let (directory, temporary) = match directory {
             Some(directory) => (claim_directory(directory)?, None),
             None => {
                 let temporary = tempfile::Builder::new()
                     .prefix("gantry-demo-")
                     .tempdir()
-                    .map_err(DaemonError::part("make a temporary directory"))?;
+                    .map_err(DaemonError::context("make a temporary directory"))?;
                 (temporary.path().to_owned(), Some(temporary))
             }
         };
@@ -55,10 +55,10 @@ impl Stage {
         let sockets: Vec<UdpSocket> = (0..n_nodes)
             .map(|_| UdpSocket::bind("127.0.0.1:0"))
             .collect::<Result<_, _>>()
-            .map_err(DaemonError::part("find free ports on 127.0.0.1"))?;
+            .map_err(DaemonError::context("find free ports on 127.0.0.1"))?;
         let mut nodes = Vec::new();
         for (idx, socket) in sockets.iter().enumerate() {
-            let addr = socket.local_addr().map_err(DaemonError::part("find a free port"))?;
+            let addr = socket.local_addr().map_err(DaemonError::context("find a free port"))?;
             nodes.push(Actor {
                 state_dir: directory.join(format!("node{}", idx + 1)),
                 address: addr.to_string(),
@@ -81,12 +81,12 @@ impl Stage {
     /// Writes the guest image and adds its directory to each node's allowed image paths.
     pub(super) fn guest_image(&self) -> Result<PathBuf, DaemonError> {
         let path = self.directory.join("tiny.img");
-        let failed = DaemonError::part("write the image of the guest");
+        let failed = DaemonError::context("write the image of the guest");
         std::fs::write(&path, TINY_GUEST_IMAGE).map_err(failed)?;
         let allowed = format!("{}\n", self.directory.display());
         for node in &self.nodes {
             let list = node.state_dir.join(ImagePaths::FILE);
-            std::fs::write(list, &allowed).map_err(DaemonError::part("allow the image"))?;
+            std::fs::write(list, &allowed).map_err(DaemonError::context("allow the image"))?;
         }
         Ok(path)
     }
@@ -194,7 +194,8 @@ impl Stage {
 
     async fn quietly(&self, args: &[String]) -> Result<String, DaemonError> {
         let command = Command::new(&self.program).args(args.iter().cloned()).timeout(COMMAND_WAIT);
-        let output = RealRunner.run(command).await.map_err(DaemonError::part("run a command"))?;
+        let output =
+            RealRunner.run(command).await.map_err(DaemonError::context("run a command"))?;
         let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.push_str(&String::from_utf8_lossy(&output.stderr));
         Ok(text)
@@ -207,7 +208,7 @@ impl Stage {
     ) -> Result<(), DaemonError> {
         let (state, _) = self.of(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
-        self.share_fakes(node).map_err(DaemonError::part("link the directory of the fakes"))?;
+        self.share_fakes(node).map_err(DaemonError::context("link the directory of the fakes"))?;
         // The daemon writes this file when it is ready, so remove the one from the previous run.
         let _absent = std::fs::remove_file(&endpoint);
         let log = self.directory.join(format!("node{node}.log"));
@@ -217,7 +218,7 @@ impl Stage {
         let daemon = RealRunner
             .spawn_daemon(command, &log)
             .await
-            .map_err(DaemonError::part("start a daemon"))?;
+            .map_err(DaemonError::context("start a daemon"))?;
         let pid = daemon.pid;
         self.nodes[node - 1].daemon = Some(daemon);
         print(&format!("$ gantry daemon --state-dir {state} &   (process {pid})"));
@@ -239,7 +240,7 @@ impl Stage {
 
     /// Links the node's fake backend to a shared directory, which migration and replication need.
     fn share_fakes(&self, node: usize) -> std::io::Result<()> {
-        let own = StateDir::new(self.state_dir(node)).fake();
+        let own = StateDir::new(self.state_dir(node)).fake_dir();
         let shared = self.directory.join("fake");
         std::fs::create_dir_all(&shared)?;
         if own.exists() { Ok(()) } else { std::os::unix::fs::symlink(shared, own) }
@@ -252,11 +253,11 @@ impl Stage {
     ) -> Result<(), DaemonError> {
         let Some(daemon) = self.nodes[node - 1].daemon.take() else { return Ok(()) };
         print(&format!("$ kill -9 {}", daemon.pid));
-        daemon.kill().map_err(DaemonError::part("kill the daemon"))?;
+        daemon.kill().map_err(DaemonError::context("kill the daemon"))?;
         daemon
             .wait_gone(STOP_WAIT)
             .await
-            .map_err(DaemonError::part("wait for the daemon to exit"))?;
+            .map_err(DaemonError::context("wait for the daemon to exit"))?;
         Ok(())
     }
 
@@ -331,17 +332,17 @@ impl Stage {
         let daemons: Vec<ProcessIdentity> =
             self.nodes.iter_mut().filter_map(|node| node.daemon.take()).collect();
         for daemon in &daemons {
-            daemon.terminate().map_err(DaemonError::part("stop a daemon"))?;
+            daemon.terminate().map_err(DaemonError::context("stop a daemon"))?;
         }
         for daemon in &daemons {
             let gone = daemon.wait_gone(STOP_WAIT).await;
-            if !gone.map_err(DaemonError::part("wait for a daemon to exit"))? {
+            if !gone.map_err(DaemonError::context("wait for a daemon to exit"))? {
                 print(&format!("daemon {} did not stop in time and is killed", daemon.pid));
-                daemon.kill().map_err(DaemonError::part("kill a daemon"))?;
+                daemon.kill().map_err(DaemonError::context("kill a daemon"))?;
             }
         }
         if let Some(temporary) = self.temporary.take() {
-            temporary.close().map_err(DaemonError::part("remove the directory of the demo"))?;
+            temporary.close().map_err(DaemonError::context("remove the directory of the demo"))?;
         }
         Ok(())
     }
@@ -350,7 +351,7 @@ impl Stage {
 /// Creates the directory, or accepts an empty one that only this user can write. Otherwise another
 /// user could plant links or a gateway login, and the suggested `rm -r` would delete other files.
 fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
-    let failed = || DaemonError::part("prepare the directory of the cluster");
+    let failed = || DaemonError::context("prepare the directory of the cluster");
     let refuse = |reason| Err(DaemonError::Input(format!("{} {reason}", directory.display())));
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(directory).map_err(failed())?;
@@ -367,7 +368,7 @@ fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
 
 fn token_of(json: &str) -> Result<String, DaemonError> {
     let value: serde_json::Value =
-        serde_json::from_str(json).map_err(DaemonError::part("read the join token"))?;
+        serde_json::from_str(json).map_err(DaemonError::context("read the join token"))?;
     value
         .get("token")
         .and_then(serde_json::Value::as_str)

@@ -56,7 +56,8 @@ pub(crate) async fn virtual_cluster(
     let setup = async {
         let prelude = prelude(&cluster)?;
         cluster.make_cluster(HypervisorKind::Fake, &mut |_| {}).await?;
-        write_scripts(&cluster, n_nodes, &prelude).map_err(DaemonError::part("write the scripts"))
+        write_scripts(&cluster, n_nodes, &prelude)
+            .map_err(DaemonError::context("write the scripts"))
     };
     if let Err(error) = setup.await {
         return cluster.tear_down(print).await.and(Err(error));

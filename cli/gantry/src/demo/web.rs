@@ -27,11 +27,11 @@ impl WebInterface {
         let directory = cluster.directory().join("gateway");
         let password = gantry_gateway::secret();
         let user = UserChange::Set { password: Some(password.clone()), rights: "write".into() };
-        change_user(&directory, USER, user).map_err(DaemonError::part("add the web user"))?;
+        change_user(&directory, USER, user).map_err(DaemonError::context("add the web user"))?;
 
         let address = TcpListener::bind("127.0.0.1:0")
             .and_then(|listener| listener.local_addr())
-            .map_err(DaemonError::part("find a free port"))?;
+            .map_err(DaemonError::context("find a free port"))?;
         let command = Command::new(cluster.program())
             .args(["gateway", "run", "--no-tls", "--listen", &address.to_string()])
             .arg("--directory")
@@ -42,12 +42,12 @@ impl WebInterface {
         let process = RealRunner
             .spawn_daemon(command, &log)
             .await
-            .map_err(DaemonError::part("start the gateway"))?;
+            .map_err(DaemonError::context("start the gateway"))?;
 
         let deadline = Instant::now() + START_WAIT;
         while TcpStream::connect(address).await.is_err() {
             if !process.is_alive().unwrap_or(true) || Instant::now() > deadline {
-                process.kill().map_err(DaemonError::part("stop the gateway"))?;
+                process.kill().map_err(DaemonError::context("stop the gateway"))?;
                 let log = std::fs::read_to_string(&log).unwrap_or_default();
                 let text = format!("the gateway did not come up; its log:\n{log}");
                 return Err(DaemonError::Input(text));
