@@ -4,16 +4,16 @@
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
-use crate::rig::{Cluster, Finished, eventually};
+use crate::rig::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake -n node1.t web1.t";
 
-pub(crate) fn run(cluster: &Cluster, line: &str) -> Finished {
+pub(crate) fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Defines the OS `tiny` with these export and import scripts on the first `n_nodes` nodes.
-fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
+fn define_os(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
     for node in 1..=n_nodes {
         let dir = cluster.node(node).state_dir.join("os/tiny");
         std::fs::create_dir_all(&dir).expect("made");
@@ -29,98 +29,98 @@ fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
     }
 }
 
-pub(crate) fn disk_of(cluster: &Cluster, instance: &str) -> PathBuf {
+pub(crate) fn disk_path(cluster: &Cluster, instance: &str) -> PathBuf {
     let mut files = cluster.disk_files().into_iter();
     files.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
 }
 
-pub(crate) fn content(cluster: &Cluster, instance: &str) -> Vec<u8> {
-    std::fs::read(disk_of(cluster, instance)).expect("reads")
+pub(crate) fn read_disk(cluster: &Cluster, instance: &str) -> Vec<u8> {
+    std::fs::read(disk_path(cluster, instance)).expect("reads")
 }
 
 /// Adds `web1.t`, and returns the content of its disk.
-fn add(cluster: &Cluster, options: &str) -> Vec<u8> {
+fn add_instance(cluster: &Cluster, options: &str) -> Vec<u8> {
     run(cluster, &format!("{ADD} {options}")).success();
     let disk =
-        std::fs::File::options().write(true).open(disk_of(cluster, "web1.t")).expect("opens");
+        std::fs::File::options().write(true).open(disk_path(cluster, "web1.t")).expect("opens");
     let data: Vec<u8> =
         (0..1_500_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     disk.write_all_at(&data, 1 << 20).expect("written");
-    content(cluster, "web1.t")
+    read_disk(cluster, "web1.t")
 }
 
-fn listed(cluster: &Cluster) -> String {
+fn list_exports(cluster: &Cluster) -> String {
     run(cluster, "backup list --no-headers --separator=:").success().to_owned()
 }
 
-fn exports(cluster: &Cluster, node: usize) -> PathBuf {
+fn export_dir(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.node(node).state_dir.join("export")
 }
 
 // covers: S72 S75 S76 S77 C1 C3 C4 C5 O60 O61 O104 X57 X203
 #[test]
 fn export_and_import_keep_the_disk_and_the_parameters() {
-    let cluster = Cluster::of(2);
-    let data = add(&cluster, "--no-install -B vcpus=3 --tags a,b");
+    let cluster = Cluster::with_nodes(2);
+    let data = add_instance(&cluster, "--no-install -B vcpus=3 --tags a,b");
     run(&cluster, "backup export -n node1.t web1.t").success();
     run(&cluster, "backup export -n node2.t --transport-compression gzip web1.t").success();
-    assert_eq!(listed(&cluster), "node2.t:web1.t\n");
+    assert_eq!(list_exports(&cluster), "node2.t:web1.t\n");
     let import = "backup import -t file --src-dir web1.t";
     assert!(run(&cluster, &format!("{import} web2.t")).failure(1).contains("already in use"));
     for (name, node) in [("web2.t", 1), ("web3.t", 2)] {
         let options = format!("--net 0:mac=generate -B memory=256 -n node{node}.t {name}");
         run(&cluster, &format!("{import} {options}")).success();
-        assert!(content(&cluster, name) == data, "{name}");
+        assert!(read_disk(&cluster, name) == data, "{name}");
     }
     let list = "instance list --no-headers --separator=: -o status,be/vcpus,be/maxmem,tags web2.t";
     assert_eq!(run(&cluster, list).success(), "running:3:256:a,b\n");
     run(&cluster, "backup remove web1.t").success();
-    assert_eq!(listed(&cluster), "");
+    assert_eq!(list_exports(&cluster), "");
 }
 
 #[test]
 fn nodes_that_share_their_directory_keep_the_new_export() {
-    let cluster = Cluster::of(2);
-    add(&cluster, "--no-install --no-nics");
+    let cluster = Cluster::with_nodes(2);
+    add_instance(&cluster, "--no-install --no-nics");
     run(&cluster, "backup export -n node1.t web1.t").success();
-    std::os::unix::fs::symlink(exports(&cluster, 1), exports(&cluster, 2)).expect("linked");
+    std::os::unix::fs::symlink(export_dir(&cluster, 1), export_dir(&cluster, 2)).expect("linked");
     run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();
-    assert_eq!(listed(&cluster), "node1.t:web1.t\nnode2.t:web1.t\n");
+    assert_eq!(list_exports(&cluster), "node1.t:web1.t\nnode2.t:web1.t\n");
 }
 
 // covers: X76
 #[test]
 fn the_scripts_of_the_os_write_and_read_the_dump() {
-    let cluster = Cluster::of(2);
+    let cluster = Cluster::with_nodes(2);
     let export = r#"echo 1 >&$EXP_SIZE_FD; echo "disk $EXPORT_INDEX"; cat "$EXPORT_DEVICE""#;
     let import = r#"read line; [ "$line" = "disk $IMPORT_INDEX" ]; cat 1<>"$IMPORT_DEVICE""#;
-    define(&cluster, 2, export, import);
-    let data = add(&cluster, "-o tiny --no-nics");
+    define_os(&cluster, 2, export, import);
+    let data = add_instance(&cluster, "-o tiny --no-nics");
     run(&cluster, "backup export -n node2.t --remove-instance -f web1.t").success();
     let imported = run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
     assert!(imported.success().contains("from web1.t to web2.t"));
-    assert!(content(&cluster, "web2.t") == data && cluster.disk_files().len() == 1);
+    assert!(read_disk(&cluster, "web2.t") == data && cluster.disk_files().len() == 1);
 }
 
 #[test]
 fn private_parameters_are_exported_only_on_request() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "echo dump", r#"printf %s "$OSP_KEY" 1<>"$IMPORT_DEVICE""#);
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "echo dump", r#"printf %s "$OSP_KEY" 1<>"$IMPORT_DEVICE""#);
     run(&cluster, "os modify -O key=usual tiny").success();
-    add(&cluster, "-o tiny --no-nics --os-parameters-private key=sesame");
-    let config = || std::fs::read_to_string(exports(&cluster, 1).join("web1.t/config.ini"));
+    add_instance(&cluster, "-o tiny --no-nics --os-parameters-private key=sesame");
+    let config = || std::fs::read_to_string(export_dir(&cluster, 1).join("web1.t/config.ini"));
     assert!(run(&cluster, "backup export -n node1.t web1.t").success().contains("lacks"));
     assert!(!config().expect("reads").contains("sesame"));
     run(&cluster, "backup export -n node1.t --include-private web1.t").success();
     run(&cluster, "backup import -t file --src-dir web1.t web2.t").success();
-    assert!(content(&cluster, "web2.t").starts_with(b"sesame"));
+    assert!(read_disk(&cluster, "web2.t").starts_with(b"sesame"));
     assert!(cluster.jobs().iter().all(|job| !cluster.job(job.0).to_string().contains("sesame")));
 }
 
 #[test]
 fn a_running_guest_without_snapshots_needs_long_sleep_and_runs_afterwards() {
-    let cluster = Cluster::of_one();
-    add(&cluster, "--no-install --no-nics");
+    let cluster = Cluster::with_one_node();
+    add_instance(&cluster, "--no-install --no-nics");
     run(&cluster, "instance startup web1.t").success();
     for options in ["web1.t", "--noshutdown web1.t"] {
         let refused = run(&cluster, &format!("backup export -n node1.t {options}"));
@@ -132,14 +132,14 @@ fn a_running_guest_without_snapshots_needs_long_sleep_and_runs_afterwards() {
 
 #[test]
 fn a_failed_import_leaves_no_instance() {
-    let cluster = Cluster::of(2);
-    define(&cluster, 2, r#"cat "$EXPORT_DEVICE""#, "");
-    add(&cluster, "-o tiny --no-nics");
+    let cluster = Cluster::with_nodes(2);
+    define_os(&cluster, 2, r#"cat "$EXPORT_DEVICE""#, "");
+    add_instance(&cluster, "-o tiny --no-nics");
     run(&cluster, "instance grow-disk --ignore-ipolicy web1.t 0 4M").success();
     run(&cluster, "backup export -n node2.t web1.t").success();
     let import = || run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
     assert!(import().failure(1).contains("did not read the whole dump"));
-    let files = std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
+    let files = std::fs::read_dir(export_dir(&cluster, 2).join("web1.t")).expect("lists").flatten();
     let mut dumps = files.map(|entry| entry.path()).filter(|path| path.extension().is_none());
     let dump = dumps.next().expect("one");
     let small =
@@ -154,25 +154,28 @@ fn a_failed_import_leaves_no_instance() {
 
 /// Calls `interrupt` while a second export is half written, and returns the export's error message.
 /// The export script waits for the file `go`.
-fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
-    let mut cluster = Cluster::of(2);
-    define(&cluster, 2, "echo first", "");
-    add(&cluster, "-o tiny --no-nics");
+fn interrupt_export(interrupt: fn(&mut Cluster)) -> String {
+    let mut cluster = Cluster::with_nodes(2);
+    define_os(&cluster, 2, "echo first", "");
+    add_instance(&cluster, "-o tiny --no-nics");
     let export = ["backup", "export", "-n", "node2.t", "--remove-instance", "-f", "web1.t"];
     cluster.gantry(&[&export[..4], &export[6..]].concat()).success();
     let script =
         r#"cat "$EXPORT_DEVICE"; : >half; until [ -e go ]; do sleep 0.05; done; exit $(cat go)"#;
-    define(&cluster, 2, script, "");
+    define_os(&cluster, 2, script, "");
     let client = cluster.spawn(1, &export);
     let os = cluster.node(1).state_dir.join("os/tiny");
     eventually("the script runs", || os.join("half").exists().then_some(()));
     interrupt(&mut cluster);
-    let message = client.finish().failure(1).to_owned();
-    assert_eq!((listed(&cluster).as_str(), cluster.instances().len()), ("node2.t:web1.t\n", 1));
+    let message = client.wait().failure(1).to_owned();
+    assert_eq!(
+        (list_exports(&cluster).as_str(), cluster.instances().len()),
+        ("node2.t:web1.t\n", 1)
+    );
     let mut files =
-        std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
+        std::fs::read_dir(export_dir(&cluster, 2).join("web1.t")).expect("lists").flatten();
     assert!(files.any(|file| std::fs::read(file.path()).is_ok_and(|bytes| bytes == b"first\n")));
-    assert!(!exports(&cluster, 2).join(".new/web1.t").exists());
+    assert!(!export_dir(&cluster, 2).join(".new/web1.t").exists());
     message
 }
 
@@ -183,12 +186,12 @@ fn end_script(cluster: &Cluster, code: &str) {
 
 #[test]
 fn an_export_whose_script_fails_leaves_the_previous_one() {
-    assert!(interrupted_by(|cluster| end_script(cluster, "3")).contains("script export"));
+    assert!(interrupt_export(|cluster| end_script(cluster, "3")).contains("script export"));
 }
 
 #[test]
 fn an_export_that_is_canceled_leaves_the_previous_one() {
-    let message = interrupted_by(|cluster| {
+    let message = interrupt_export(|cluster| {
         let job = cluster.jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
@@ -197,7 +200,7 @@ fn an_export_that_is_canceled_leaves_the_previous_one() {
 
 #[test]
 fn an_export_whose_source_dies_leaves_the_previous_one() {
-    interrupted_by(|cluster| {
+    interrupt_export(|cluster| {
         cluster.kill(1);
         cluster.start(1);
     });
@@ -205,7 +208,7 @@ fn an_export_whose_source_dies_leaves_the_previous_one() {
 
 #[test]
 fn an_export_whose_target_dies_leaves_the_previous_one() {
-    interrupted_by(|cluster| {
+    interrupt_export(|cluster| {
         cluster.kill(2);
         cluster.start(2);
         end_script(cluster, "0");
@@ -213,8 +216,8 @@ fn an_export_whose_target_dies_leaves_the_previous_one() {
 }
 
 /// Runs `backup move` with these options from the cluster `old` to the cluster `new`.
-fn move_to(old: &Cluster, new: &Cluster, options: &str) -> Finished {
-    let dir = new.disks().with_file_name("certificate");
+fn move_to_cluster(old: &Cluster, new: &Cluster, options: &str) -> Output {
+    let dir = new.disk_dir().with_file_name("certificate");
     if !dir.exists() {
         let issue = format!("cluster issue-certificate --role admin --out {} old", dir.display());
         run(new, &issue).success();
@@ -226,17 +229,18 @@ fn move_to(old: &Cluster, new: &Cluster, options: &str) -> Finished {
 // covers: O59 O105 X206 C257
 #[test]
 fn an_instance_moves_to_another_cluster() {
-    let old = Cluster::of_one();
-    let new = Cluster::of(2);
-    let data = add(&old, "--no-install -o tiny -B vcpus=3 --os-parameters-private key=sesame");
+    let old = Cluster::with_one_node();
+    let new = Cluster::with_nodes(2);
+    let data =
+        add_instance(&old, "--no-install -o tiny -B vcpus=3 --os-parameters-private key=sesame");
     run(&old, "instance startup web1.t").success();
-    move_to(&old, &new, "--dest-primary-node node2.t --compress gzip web1").success();
-    assert!(content(&new, "web1.t") == data);
+    move_to_cluster(&old, &new, "--dest-primary-node node2.t --compress gzip web1").success();
+    assert!(read_disk(&new, "web1.t") == data);
     let list = "instance list --no-headers --separator=: -o status,be/vcpus,os,pnode";
     assert_eq!(run(&new, list).success(), "running:3:tiny:node2.t\n");
     assert!(old.instances().is_empty() && old.disk_files().is_empty());
     run(&new, "backup export --raw --include-private --long-sleep -n node1.t web1.t").success();
-    let config = std::fs::read_to_string(exports(&new, 1).join("web1.t/config.ini"));
+    let config = std::fs::read_to_string(export_dir(&new, 1).join("web1.t/config.ini"));
     assert!(config.expect("reads").contains("key = sesame"));
     for cluster in [&old, &new] {
         let jobs = cluster.jobs().into_iter().map(|(id, _)| cluster.job(id).to_string());
@@ -249,23 +253,23 @@ fn an_instance_moves_to_another_cluster() {
 
 #[test]
 fn a_guest_that_the_other_cluster_could_not_start_is_not_stopped() {
-    let old = Cluster::of_one();
-    let new = Cluster::of_one();
-    add(&old, "--no-install");
+    let old = Cluster::with_one_node();
+    let new = Cluster::with_one_node();
+    add_instance(&old, "--no-install");
     run(&old, "instance startup web1.t").success();
-    let refused = move_to(&old, &new, "--ignore-ipolicy -B memory=100T web1.t");
+    let refused = move_to_cluster(&old, &new, "--ignore-ipolicy -B memory=100T web1.t");
     assert!(refused.failure(1).contains("memory") && refused.failure(1).contains("not touched"));
     assert!(!run(&old, "job list").success().contains("SHUTDOWN"));
 }
 
 #[test]
 fn an_instance_whose_copy_fails_runs_again() {
-    let old = Cluster::of_one();
-    let new = Cluster::of_one();
-    add(&old, "--no-install");
+    let old = Cluster::with_one_node();
+    let new = Cluster::with_one_node();
+    add_instance(&old, "--no-install");
     run(&old, "instance startup web1.t").success();
-    std::fs::remove_file(disk_of(&old, "web1.t")).expect("removed");
-    let refused = move_to(&old, &new, "web1.t");
+    std::fs::remove_file(disk_path(&old, "web1.t")).expect("removed");
+    let refused = move_to_cluster(&old, &new, "web1.t");
     assert!(refused.failure(1).contains("instance web1.t stays here"));
     assert!(run(&old, "job list").success().matches("INSTANCE_STARTUP").count() == 2);
     assert!(new.instances().is_empty() && new.disk_files().is_empty());
@@ -274,24 +278,24 @@ fn an_instance_whose_copy_fails_runs_again() {
 #[test]
 #[ignore = "needs qemu-img"]
 fn an_export_survives_a_round_trip_through_an_ova() {
-    let cluster = Cluster::of_one();
-    let data = add(&cluster, "--no-install -B vcpus=3");
+    let cluster = Cluster::with_one_node();
+    let data = add_instance(&cluster, "--no-install -B vcpus=3");
     run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();
-    let from = exports(&cluster, 1).join("web1.t/config.ini");
-    let to = cluster.disks().join("..");
+    let from = export_dir(&cluster, 1).join("web1.t/config.ini");
+    let to = cluster.disk_dir().join("..");
     let pack = format!("ovf export --ova -f vmdk --output-dir {} {}", to.display(), from.display());
     let package = run(&cluster, &pack).success().trim().to_owned();
     run(&cluster, &format!("ovf import -n web2.t {package}")).success();
     run(&cluster, "backup import -t file web2.t").success();
-    assert!(content(&cluster, "web2.t") == data);
+    assert!(read_disk(&cluster, "web2.t") == data);
 }
 
 #[test]
 fn an_instance_is_not_removed_after_an_empty_dump() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "", "");
-    let data = add(&cluster, "-o tiny");
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "", "");
+    let data = add_instance(&cluster, "-o tiny");
     let refused = run(&cluster, "backup export -f --remove-instance -n node1.t web1.t");
     assert!(refused.failure(1).contains("wrote nothing"), "{refused}");
-    assert!(content(&cluster, "web1.t") == data && !listed(&cluster).contains("web1.t"));
+    assert!(read_disk(&cluster, "web1.t") == data && !list_exports(&cluster).contains("web1.t"));
 }

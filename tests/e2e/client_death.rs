@@ -6,8 +6,8 @@ use crate::rig::{Cluster, eventually, require_qemu};
 #[ignore = "needs QEMU"]
 fn a_job_continues_after_its_client_is_killed() {
     require_qemu();
-    let cluster = Cluster::of_one();
-    let args = cluster.add_words(1, "web1.t", &["--print-jobid"]);
+    let cluster = Cluster::with_one_node();
+    let args = cluster.add_instance_args(1, "web1.t", &["--print-jobid"]);
     let mut client = cluster.spawn(1, &args.iter().map(String::as_str).collect::<Vec<_>>());
     let job = eventually("the job ID", || {
         let stdout = client.stdout();
@@ -16,6 +16,6 @@ fn a_job_continues_after_its_client_is_killed() {
     client.kill();
     cluster.gantry(&["job", "wait", &job.to_string()]).success();
     assert_eq!(cluster.jobs(), [(job, "success".to_owned())]);
-    cluster.wait_status("web1.t", "running");
-    cluster.wait_no_locks();
+    cluster.wait_for_status("web1.t", "running");
+    cluster.wait_until_unlocked();
 }

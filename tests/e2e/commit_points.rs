@@ -8,7 +8,7 @@ use gantry_host::Pool;
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-use crate::rig::{Cluster, Finished, Launch, Program, eventually, require_qemu};
+use crate::rig::{Cluster, LaunchOptions, Output, Program, eventually, require_qemu};
 
 /// A test fails after this many commits. No command here needs even half as many.
 const COMMITS_MAX: u64 = 60;
@@ -16,19 +16,19 @@ const COMMITS_MAX: u64 = 60;
 const NAME: &str = "web1.t";
 
 /// The outcome of a command that ran while the daemon was set to crash.
-enum Ended {
+enum Outcome {
     /// The daemon killed itself and was restarted, and the command continued.
-    Crashed(Finished),
+    Crashed(Output),
     /// The command finished first, because it has fewer commits.
-    Lived(Finished),
+    Survived(Output),
 }
 
 /// Runs a command while the daemon is set to crash, and restarts the daemon.
-fn run(cluster: &mut Cluster, args: &[&str]) -> Ended {
+fn run(cluster: &mut Cluster, args: &[&str]) -> Outcome {
     let mut client = cluster.spawn(1, args);
     let first = eventually("the daemon or the command ends", || {
-        let died = cluster.has_ended(1);
-        let output = client.ended();
+        let died = cluster.has_exited(1);
+        let output = client.try_wait();
         (died || output.is_some()).then_some((died, output))
     });
     match first {
@@ -37,23 +37,23 @@ fn run(cluster: &mut Cluster, args: &[&str]) -> Ended {
         (false, Some(output)) => {
             cluster.kill(1);
             cluster.start(1);
-            Ended::Lived(output)
+            Outcome::Survived(output)
         }
         (_, output) => {
-            let dead = cluster.wait_end(1);
+            let dead = cluster.wait_for_exit(1);
             assert_eq!(dead.signal(), Some(9), "it should have killed itself: {dead}");
             cluster.start(1);
-            Ended::Crashed(output.unwrap_or_else(|| wait(client)))
+            Outcome::Crashed(output.unwrap_or_else(|| wait(client)))
         }
     }
 }
 
-fn wait(client: Program) -> Finished {
-    client.finish()
+fn wait(client: Program) -> Output {
+    client.wait()
 }
 
 /// Asserts that the command added exactly one job, which succeeded once, and that no lock is held.
-fn assert_one_good_job(cluster: &Cluster, n_before: usize, output: &Finished) {
+fn assert_one_successful_job(cluster: &Cluster, n_before: usize, output: &Output) {
     let args = ["job", "list", "--no-headers", "--separator=|", "-o", "id,status,end_ts"];
     let jobs = || cluster.gantry(&args).success().lines().map(str::to_owned).collect::<Vec<_>>();
     let ended = jobs();
@@ -61,12 +61,12 @@ fn assert_one_good_job(cluster: &Cluster, n_before: usize, output: &Finished) {
     let last = ended.last().expect("a job");
     assert!(last.contains("|success|["), "{last}\n{output}");
     output.success();
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
     assert_eq!(jobs(), ended, "the job ended only once");
 }
 
 /// Asserts that the fake backends have no violations and these numbers of disks and running guests.
-fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
+fn assert_fake_backends(cluster: &Cluster, n_disks: usize, n_running: usize) {
     let directory = cluster.node(1).state_dir.join("fake");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
@@ -83,26 +83,26 @@ fn assert_worlds(cluster: &Cluster, n_disks: usize, n_running: usize) {
 
 /// Crashes the daemon at each commit of a command in turn. `prepare` creates what the command needs
 /// and cleans up after the previous round; `check` verifies the result of the command.
-fn at_every_commit(
+fn crash_at_every_commit(
     when: &str,
     args: &[&str],
     prepare: impl Fn(&Cluster),
     check: impl Fn(&Cluster),
 ) {
-    let mut cluster = Cluster::of_one();
+    let mut cluster = Cluster::with_one_node();
     for number in 1..=COMMITS_MAX {
         prepare(&cluster);
         let n_before = cluster.jobs().len();
         cluster.kill(1);
-        cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{when}")));
+        cluster.start_with(1, &LaunchOptions::crash_at("commit", &format!("{number}:{when}")));
         let outcome = run(&mut cluster, args);
         match &outcome {
-            Ended::Crashed(output) | Ended::Lived(output) => {
-                assert_one_good_job(&cluster, n_before, output);
+            Outcome::Crashed(output) | Outcome::Survived(output) => {
+                assert_one_successful_job(&cluster, n_before, output);
             }
         }
         check(&cluster);
-        if let Ended::Lived(_) = outcome {
+        if let Outcome::Survived(_) = outcome {
             // The submission, the steps and the end are commits. With fewer, nothing was tested.
             assert!(number > 3, "only {} commits were reached", number - 1);
             return;
@@ -111,93 +111,98 @@ fn at_every_commit(
     panic!("{args:?} has more than {COMMITS_MAX} commits");
 }
 
-fn remove_if_there(cluster: &Cluster) {
+fn remove_if_exists(cluster: &Cluster) {
     if !cluster.instances().is_empty() {
         cluster.gantry(&["instance", "remove", "-f", NAME]).success();
     }
-    assert_worlds(cluster, 0, 0);
+    assert_fake_backends(cluster, 0, 0);
 }
 
-fn creating(when: &str) {
-    at_every_commit(when, &Cluster::fake_words(NAME), remove_if_there, |cluster| {
-        cluster.wait_status(NAME, "running");
-        assert_worlds(cluster, 1, 1);
-    });
+fn crash_during_create(when: &str) {
+    crash_at_every_commit(
+        when,
+        &Cluster::add_fake_instance_args(NAME),
+        remove_if_exists,
+        |cluster| {
+            cluster.wait_for_status(NAME, "running");
+            assert_fake_backends(cluster, 1, 1);
+        },
+    );
 }
 
-fn starting(when: &str) {
+fn crash_during_startup(when: &str) {
     let prepare = |cluster: &Cluster| {
         if cluster.instances().is_empty() {
-            let mut args = Cluster::fake_words(NAME);
+            let mut args = Cluster::add_fake_instance_args(NAME);
             args.push("--no-start");
             cluster.gantry(&args).success();
         } else {
             cluster.gantry(&["instance", "shutdown", "--timeout", "0", NAME]).success();
         }
-        assert_worlds(cluster, 1, 0);
+        assert_fake_backends(cluster, 1, 0);
     };
-    at_every_commit(when, &["instance", "startup", NAME], prepare, |cluster| {
-        cluster.wait_status(NAME, "running");
-        assert_worlds(cluster, 1, 1);
+    crash_at_every_commit(when, &["instance", "startup", NAME], prepare, |cluster| {
+        cluster.wait_for_status(NAME, "running");
+        assert_fake_backends(cluster, 1, 1);
     });
 }
 
-fn removing(when: &str) {
+fn crash_during_remove(when: &str) {
     let prepare = |cluster: &Cluster| {
-        cluster.gantry(&Cluster::fake_words(NAME)).success();
-        assert_worlds(cluster, 1, 1);
+        cluster.gantry(&Cluster::add_fake_instance_args(NAME)).success();
+        assert_fake_backends(cluster, 1, 1);
     };
     let args = ["instance", "remove", "-f", "--shutdown-timeout", "1", NAME];
-    at_every_commit(when, &args, prepare, |cluster| {
+    crash_at_every_commit(when, &args, prepare, |cluster| {
         assert_eq!(cluster.instances(), []);
-        assert_worlds(cluster, 0, 0);
+        assert_fake_backends(cluster, 0, 0);
     });
 }
 
 #[test]
 fn create_survives_a_crash_before_every_commit() {
-    creating("before");
+    crash_during_create("before");
 }
 
 #[test]
 fn create_survives_a_crash_after_every_commit() {
-    creating("after");
+    crash_during_create("after");
 }
 
 #[test]
 fn startup_survives_a_crash_before_every_commit() {
-    starting("before");
+    crash_during_startup("before");
 }
 
 #[test]
 fn startup_survives_a_crash_after_every_commit() {
-    starting("after");
+    crash_during_startup("after");
 }
 
 #[test]
 fn remove_survives_a_crash_before_every_commit() {
-    removing("before");
+    crash_during_remove("before");
 }
 
 #[test]
 fn remove_survives_a_crash_after_every_commit() {
-    removing("after");
+    crash_during_remove("after");
 }
 
 /// Crashes while creating a real guest. The guest counts its boots on its disk, so a second boot
 /// would be noticed.
-fn a_real_guest_at(number: u64, when: &str) {
+fn crash_with_real_guest(number: u64, when: &str) {
     require_qemu();
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{when}")));
-    let args = cluster.add_words(1, NAME, &[]);
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &LaunchOptions::crash_at("commit", &format!("{number}:{when}")));
+    let args = cluster.add_instance_args(1, NAME, &[]);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match run(&mut cluster, &args) {
-        Ended::Crashed(output) => assert_one_good_job(&cluster, 0, &output),
-        Ended::Lived(output) => panic!("no commit {number}: {output}"),
+        Outcome::Crashed(output) => assert_one_successful_job(&cluster, 0, &output),
+        Outcome::Survived(output) => panic!("no commit {number}: {output}"),
     }
-    cluster.wait_status(NAME, "running");
-    cluster.one_qemu(1);
+    cluster.wait_for_status(NAME, "running");
+    cluster.wait_for_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
     assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
     assert_eq!(cluster.disk_files().len(), 1, "{:?}", cluster.disk_files());
@@ -206,11 +211,11 @@ fn a_real_guest_at(number: u64, when: &str) {
 #[test]
 #[ignore = "needs QEMU"]
 fn a_real_guest_survives_a_crash_before_the_third_commit() {
-    a_real_guest_at(3, "before");
+    crash_with_real_guest(3, "before");
 }
 
 #[test]
 #[ignore = "needs QEMU"]
 fn a_real_guest_survives_a_crash_after_the_sixth_commit() {
-    a_real_guest_at(6, "after");
+    crash_with_real_guest(6, "after");
 }

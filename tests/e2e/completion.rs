@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use crate::rig::{Cluster, GANTRY, Program, path};
+use crate::rig::{Cluster, GANTRY, Program, path_str};
 
 /// Partial command lines and their completions, sorted because each shell has its own order.
 const EXPECTED: &[(&str, &[&str])] = &[
@@ -20,22 +20,22 @@ const EXPECTED: &[(&str, &[&str])] = &[
 ];
 
 /// Returns a cluster with two instances, and a `PATH` that contains `gantry` and `gnt-*` links.
-fn cluster() -> (Cluster, String) {
-    let cluster = Cluster::of_one();
+fn set_up() -> (Cluster, String) {
+    let cluster = Cluster::with_one_node();
     for name in ["web1", "web2"] {
-        cluster.gantry(&Cluster::fake_words(name)).success();
+        cluster.gantry(&Cluster::add_fake_instance_args(name)).success();
     }
-    let bin = cluster.place.join("bin");
+    let bin = cluster.dir.join("bin");
     std::fs::create_dir(&bin).expect("our directory");
     for name in ["gantry", "gnt-instance", "gnt-job"] {
         symlink(GANTRY, bin.join(name)).expect("our directory");
     }
-    let search_path = format!("{}:/usr/bin:/bin", path(&bin));
+    let search_path = format!("{}:/usr/bin:/bin", path_str(&bin));
     (cluster, search_path)
 }
 
 /// Asserts that the shell printed the expected completions, in any order.
-fn check(shell: &str, stdout: &str) {
+fn assert_completions(shell: &str, stdout: &str) {
     let mut lines = stdout.lines();
     for (line, expected) in EXPECTED {
         let answer = lines.next().and_then(|answer| answer.strip_prefix(line)?.strip_prefix('>'));
@@ -48,11 +48,11 @@ fn check(shell: &str, stdout: &str) {
 }
 
 /// Runs a script from `tests/e2e/shells` against a cluster with two instances. Returns its stdout.
-fn in_shell(shell: &str, script: &str, shell_args: &[&str], script_args: &[&str]) -> String {
+fn run_in_shell(shell: &str, script: &str, shell_args: &[&str], script_args: &[&str]) -> String {
     let program = format!("/usr/bin/{shell}");
     assert!(Path::new(&program).exists(), "install the Debian package {shell}");
-    let (cluster, search_path) = cluster();
-    let file = cluster.place.join(script);
+    let (cluster, search_path) = set_up();
+    let file = cluster.dir.join(script);
     let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/e2e/shells");
     std::fs::copy(Path::new(scripts).join(script), &file).expect("our script");
     let mut args: Vec<OsString> = vec![program.into()];
@@ -60,36 +60,36 @@ fn in_shell(shell: &str, script: &str, shell_args: &[&str], script_args: &[&str]
     args.push(file.into());
     args.extend(script_args.iter().map(OsString::from));
     let env = [
-        ("GANTRY_STATE_DIR", path(&cluster.node(1).state_dir).to_owned()),
-        ("HOME", path(cluster.place.path()).to_owned()),
+        ("GANTRY_STATE_DIR", path_str(&cluster.node(1).state_dir).to_owned()),
+        ("HOME", path_str(cluster.dir.path()).to_owned()),
         ("TERM", "dumb".to_owned()),
         ("PATH", search_path),
     ];
-    let output = Program::start(&cluster.place, &args, &env, None).finish();
+    let output = Program::start(&cluster.dir, &args, &env, None).wait();
     output.success().to_owned()
 }
 
-fn ask(shell: &str, script: &str, shell_args: &[&str]) {
+fn test_completion(shell: &str, script: &str, shell_args: &[&str]) {
     let lines: Vec<&str> = EXPECTED.iter().map(|(line, _)| *line).collect();
-    check(shell, &in_shell(shell, script, shell_args, &lines));
+    assert_completions(shell, &run_in_shell(shell, script, shell_args, &lines));
 }
 
 // covers: C217
 #[test]
 fn completion_works_in_bash() {
-    ask("bash", "ask.bash", &["--norc"]);
+    test_completion("bash", "ask.bash", &["--norc"]);
 }
 
 // covers: C217
 #[test]
 #[ignore = "needs fish"]
 fn completion_works_in_fish() {
-    ask("fish", "ask.fish", &["--no-config"]);
+    test_completion("fish", "ask.fish", &["--no-config"]);
 }
 
 // covers: C217
 #[test]
 #[ignore = "needs zsh"]
 fn completion_works_in_zsh() {
-    ask("zsh", "ask.zsh", &["-f"]);
+    test_completion("zsh", "ask.zsh", &["-f"]);
 }

@@ -4,13 +4,13 @@ use crate::rig::{Cluster, Program, eventually};
 
 /// Opens the console through `node`, types `keys` and keeps reading.
 pub(crate) fn open(cluster: &Cluster, node: usize, name: &str, keys: &str) -> Program {
-    let input = cluster.place.join(&format!("keys-{node}-{keys}"));
+    let input = cluster.dir.join(&format!("keys-{node}-{keys}"));
     std::fs::write(&input, keys).expect("the keys");
-    cluster.spawn_with(node, &["instance", "console", name], Some(&input))
+    cluster.spawn_with_stdin(node, &["instance", "console", name], Some(&input))
 }
 
 /// Waits until the guest has printed `expected`.
-pub(crate) fn wait_says(console: &Program, expected: &str) {
+pub(crate) fn wait_for_output(console: &Program, expected: &str) {
     eventually(&format!("the console prints {expected:?}"), || {
         console.stdout().contains(expected).then_some(())
     });

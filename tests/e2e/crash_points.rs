@@ -1,7 +1,7 @@
 //! Crashes the daemon of a single-node cluster at every failpoint of every node call of an instance
 //! operation, and restarts it. The client keeps waiting and gets the result of its job.
 
-use crate::rig::{Cluster, Launch, eventually, require_qemu};
+use crate::rig::{Cluster, LaunchOptions, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -9,25 +9,25 @@ const NAME: &str = "web1.t";
 fn crash(cluster: &mut Cluster, args: &[&str]) {
     let n_jobs = cluster.jobs().len();
     let client = cluster.spawn(1, args);
-    let dead = cluster.wait_end(1);
+    let dead = cluster.wait_for_exit(1);
     assert_eq!(dead.signal(), Some(9), "it should have killed itself: {dead}");
     cluster.start(1);
 
-    let output = client.finish();
+    let output = client.wait();
     let jobs = cluster.jobs();
     assert_eq!(jobs.len(), n_jobs + 1, "one command is one job: {jobs:?}");
     let (id, status) = jobs.last().expect("a job");
     assert_eq!(status, "success", "{}\n{output}", cluster.job(*id));
     output.success();
     let end = cluster.job(*id)["end_us"].clone();
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
     assert_eq!(cluster.job(*id)["end_us"], end, "the job ended only once");
     assert!(cluster.qemus(1).len() <= 1, "a guest runs twice");
 }
 
 fn assert_runs_once(cluster: &Cluster) {
-    cluster.wait_status(NAME, "running");
-    let qemu = cluster.one_qemu(1);
+    cluster.wait_for_status(NAME, "running");
+    let qemu = cluster.wait_for_qemu(1);
     eventually("the guest is up", || (cluster.n_boots() > 0).then_some(()));
     assert_eq!(cluster.n_boots(), 1, "the guest was booted again");
     let files = cluster.disk_files();
@@ -39,28 +39,28 @@ fn assert_runs_once(cluster: &Cluster) {
 
 fn create(call: &str, failpoint: &str) {
     require_qemu();
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, failpoint));
-    let args = cluster.add_words(1, NAME, &[]);
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
+    let args = cluster.add_instance_args(1, NAME, &[]);
     crash(&mut cluster, &args.iter().map(String::as_str).collect::<Vec<_>>());
     assert_runs_once(&cluster);
 }
 
 fn startup(call: &str, failpoint: &str) {
     require_qemu();
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, failpoint));
-    cluster.add(NAME, &["--no-start"]).success();
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
+    cluster.add_instance(NAME, &["--no-start"]).success();
     crash(&mut cluster, &["instance", "startup", NAME]);
     assert_runs_once(&cluster);
 }
 
 fn remove(call: &str, failpoint: &str) {
     require_qemu();
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, failpoint));
-    cluster.add(NAME, &[]).success();
-    cluster.one_qemu(1);
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
+    cluster.add_instance(NAME, &[]).success();
+    cluster.wait_for_qemu(1);
     crash(&mut cluster, &["instance", "remove", "-f", "--shutdown-timeout", "5", NAME]);
     cluster.assert_nothing_left();
 }
@@ -68,9 +68,9 @@ fn remove(call: &str, failpoint: &str) {
 // covers: I21
 fn grow(call: &str, failpoint: &str) {
     require_qemu();
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &Launch::crash_at(call, failpoint));
-    cluster.add(NAME, &[]).success();
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &LaunchOptions::crash_at(call, failpoint));
+    cluster.add_instance(NAME, &[]).success();
     crash(&mut cluster, &["instance", "grow-disk", NAME, "0", "4m"]);
     assert_runs_once(&cluster);
     let disk = cluster.disk_files().pop_last().expect("one");

@@ -6,17 +6,17 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::rig::{Cluster, Finished, Machines, eventually};
+use crate::rig::{Cluster, Machines, Output, eventually};
 
 const N_NODES: usize = 5;
 
 /// Each client has at least this many jobs acknowledged. The interface is set down as soon as one
 /// client has reached this number.
-const JOBS_EACH: usize = 10;
+const JOBS_PER_CLIENT_MIN: usize = 10;
 
 const SUBMIT: [&str; 5] = ["debug", "delay", "--submit", "--print-jobid", "0.01"];
 
-fn job_of(submitted: &Finished) -> u64 {
+fn parse_job_id(submitted: &Output) -> u64 {
     submitted.success().trim().parse().unwrap_or_else(|_| panic!("no job ID: {submitted}"))
 }
 
@@ -28,9 +28,9 @@ fn submit(
     under_way: &AtomicBool,
 ) -> Vec<u64> {
     let mut jobs = Vec::new();
-    while !should_stop.load(Ordering::Relaxed) || jobs.len() < JOBS_EACH {
-        jobs.push(job_of(&cluster.spawn_on(node, &SUBMIT).finish()));
-        if jobs.len() >= JOBS_EACH {
+    while !should_stop.load(Ordering::Relaxed) || jobs.len() < JOBS_PER_CLIENT_MIN {
+        jobs.push(parse_job_id(&cluster.spawn_on(node, &SUBMIT).wait()));
+        if jobs.len() >= JOBS_PER_CLIENT_MIN {
             under_way.store(true, Ordering::Relaxed);
         }
     }
@@ -41,11 +41,11 @@ fn submit(
 #[test]
 #[ignore = "needs iproute2 and root"]
 fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
-    let machines = Machines::made(N_NODES);
-    let cluster = Cluster::of_voters_on(Some(machines), N_NODES);
+    let machines = Machines::create(N_NODES);
+    let cluster = Cluster::with_voters_on(Some(machines), N_NODES);
     let machines = cluster.machines.as_ref().expect("just made");
-    let old = cluster.agreed_master(1, 2);
-    let others = cluster.all_but(old);
+    let old = cluster.wait_for_master(1, 2);
+    let others = cluster.nodes_except(old);
     let before: BTreeSet<u64> = cluster.jobs().into_iter().map(|(job, _)| job).collect();
     let should_stop = AtomicBool::new(false);
     let under_way = AtomicBool::new(false);
@@ -60,27 +60,27 @@ fn a_partitioned_master_is_replaced_and_rejoins_as_a_follower() {
             })
         });
         eventually("jobs are submitted", || under_way.load(Ordering::Relaxed).then_some(()));
-        machines.cut(old);
+        machines.disconnect(old);
         // The old master still accepts the request, but must not acknowledge a job that the other
         // nodes do not know.
         let pending = cluster.spawn_on(old, &SUBMIT);
         eventually("another node is the master", || {
             (cluster.master(others[2]) != old).then_some(())
         });
-        let after = cluster.spawn_on(others[3], &SUBMIT).finish();
+        let after = cluster.spawn_on(others[3], &SUBMIT).wait();
         should_stop.store(true, Ordering::Relaxed);
         let mut acknowledged: BTreeSet<u64> = clients
             .into_iter()
             .flat_map(|client| client.join().expect("its submissions are acknowledged"))
             .collect();
-        assert!(acknowledged.insert(job_of(&after)), "each job has its own ID");
+        assert!(acknowledged.insert(parse_job_id(&after)), "each job has its own ID");
         (acknowledged, pending)
     });
-    machines.mend(old);
-    cluster.agreed_master(old, others[0]);
+    machines.connect(old);
+    cluster.wait_for_master(old, others[0]);
     // The submission at the old master has waited for the partition to end.
     let mut acknowledged = acknowledged;
-    acknowledged.insert(job_of(&pending.finish()));
+    acknowledged.insert(parse_job_id(&pending.wait()));
 
     let jobs = eventually("all jobs have ended", || {
         let jobs = cluster.jobs();

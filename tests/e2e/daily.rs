@@ -3,25 +3,25 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::rig::{Cluster, Finished, eventually, path};
+use crate::rig::{Cluster, Output, eventually, path_str};
 
-fn run(cluster: &Cluster, line: &str) -> Finished {
+fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Adds and starts a fake instance without disks.
-fn add(cluster: &Cluster, node: usize, name: &str, options: &str) {
+fn add_instance(cluster: &Cluster, node: usize, name: &str, options: &str) {
     let command = "instance add -t diskless -H fake --no-nics --no-install -B memory=32";
     run(cluster, &format!("{command} -n node{node}.t {options}{name}")).success();
     run(cluster, &format!("instance startup {name}")).success();
 }
 
-fn list(cluster: &Cluster, options: &str) -> String {
+fn list_instances(cluster: &Cluster, options: &str) -> String {
     let listed = run(cluster, &format!("instance list --no-headers --separator : {options}"));
     listed.success().trim().replace('\n', " ")
 }
 
-fn script(file: &Path, text: &str) {
+fn write_script(file: &Path, text: &str) {
     std::fs::create_dir_all(file.parent().expect("a directory")).expect("made");
     std::fs::write(file, format!("#!/bin/sh\n{text}\n")).expect("written");
     for path in [file, file.parent().expect("a directory")] {
@@ -32,7 +32,7 @@ fn script(file: &Path, text: &str) {
 // covers: S165 C18 T42
 #[test]
 fn a_command_runs_on_all_nodes_and_the_master_is_last() {
-    let cluster = Cluster::of(2);
+    let cluster = Cluster::with_nodes(2);
     let output = cluster.gantry(&["cluster", "command", "-M", "echo out; echo err >&2; exit 3"]);
     let rule = "-".repeat(48);
     let node_output = |n| format!("{rule}\nnode{n}.t: out\nnode{n}.t: err\nreturn code = 3\n");
@@ -49,13 +49,13 @@ fn a_command_runs_on_all_nodes_and_the_master_is_last() {
 #[test]
 fn a_file_of_several_chunks_is_copied_whole_and_does_not_replace_itself() {
     use std::os::unix::fs::MetadataExt as _;
-    let cluster = Cluster::of(2);
-    let file = cluster.place.join("hosts");
+    let cluster = Cluster::with_nodes(2);
+    let file = cluster.dir.join("hosts");
     let content = "0123456789".repeat(100_000);
     std::fs::write(&file, &content).expect("written");
     // The nodes share this machine's files: a copy that differed would replace the original.
     let original = std::fs::File::open(&file).expect("opened");
-    cluster.gantry(&["cluster", "copyfile", "-n", "node2", path(&file)]).success();
+    cluster.gantry(&["cluster", "copyfile", "-n", "node2", path_str(&file)]).success();
     assert_eq!(file.metadata().expect("there").ino(), original.metadata().expect("open").ino());
     assert!(std::fs::read_to_string(&file).expect("read") == content);
 }
@@ -63,8 +63,8 @@ fn a_file_of_several_chunks_is_copied_whole_and_does_not_replace_itself() {
 // covers: C126 O20
 #[test]
 fn a_restricted_command_runs_only_where_it_is_installed() {
-    let cluster = Cluster::of(2);
-    script(&cluster.node(2).state_dir.join("restricted-commands/check"), "echo fine");
+    let cluster = Cluster::with_nodes(2);
+    write_script(&cluster.node(2).state_dir.join("restricted-commands/check"), "echo fine");
     let output = run(&cluster, "node restricted-command -M check node1 node2");
     assert!(output.failure(1).contains("the command failed on node1.t"), "{output}");
     assert!(output.stdout.contains("node2.t: fine\n"), "{output}");
@@ -73,26 +73,26 @@ fn a_restricted_command_runs_only_where_it_is_installed() {
 // covers: C114
 #[test]
 fn a_daemon_with_its_own_directory_does_not_reset_the_machine() {
-    let refused = run(&Cluster::of(2), "node powercycle --yes node2");
+    let refused = run(&Cluster::with_nodes(2), "node powercycle --yes node2");
     assert!(refused.failure(1).contains("resets its machine"), "{refused}");
 }
 
 // covers: C28 T48
 #[test]
 fn epo_stops_the_guests_and_restarts_only_those_that_were_running() {
-    let cluster = Cluster::of(2);
-    let helper = cluster.place.join("oob/helper");
-    let calls = cluster.place.join("calls");
-    script(&helper, &format!("echo $1 $2 >>{}", path(&calls)));
-    let parameter = format!("oob_program={}", path(&helper));
+    let cluster = Cluster::with_nodes(2);
+    let helper = cluster.dir.join("oob/helper");
+    let calls = cluster.dir.join("calls");
+    write_script(&helper, &format!("echo $1 $2 >>{}", path_str(&calls)));
+    let parameter = format!("oob_program={}", path_str(&helper));
     run(&cluster, &format!("cluster modify --node-parameters {parameter}")).success();
-    add(&cluster, 1, "a", "");
-    add(&cluster, 2, "b", "");
-    add(&cluster, 2, "c", "");
+    add_instance(&cluster, 1, "a", "");
+    add_instance(&cluster, 2, "b", "");
+    add_instance(&cluster, 2, "c", "");
     run(&cluster, "instance shutdown c").success();
     run(&cluster, "cluster epo -f --all").success();
     let wait_for_status = |expected: &str| {
-        eventually(expected, || (list(&cluster, "-o status") == expected).then_some(()));
+        eventually(expected, || (list_instances(&cluster, "-o status") == expected).then_some(()));
     };
     wait_for_status("ERROR_down ERROR_down ADMIN_down");
     let partly = run(&cluster, "cluster epo -f --on node1");
@@ -105,38 +105,38 @@ fn epo_stops_the_guests_and_restarts_only_those_that_were_running() {
 
 #[test]
 fn a_stopped_instance_leaves_a_node_for_its_maintenance_and_comes_back() {
-    let cluster = Cluster::of(2);
-    add(&cluster, 2, "a", "");
+    let cluster = Cluster::with_nodes(2);
+    add_instance(&cluster, 2, "a", "");
     run(&cluster, "instance shutdown a").success();
     let planned = run(&cluster, "node maintain --plan node2");
     assert!(planned.success().contains("a        node1.t stopped"), "{planned}");
     let drained = || run(&cluster, "node list --no-headers -o drained node2").success().to_owned();
     assert_eq!(drained(), "N\n");
     run(&cluster, "node maintain -f node2").success();
-    assert_eq!(list(&cluster, "-o pnode,tag/gantry:home"), "node1.t:node2.t");
+    assert_eq!(list_instances(&cluster, "-o pnode,tag/gantry:home"), "node1.t:node2.t");
     assert_eq!(drained(), "Y\n");
     run(&cluster, "node maintain -f --revert node2").success();
-    assert_eq!(list(&cluster, "-o pnode,admin_state,tags"), "node2.t:down:");
+    assert_eq!(list_instances(&cluster, "-o pnode,admin_state,tags"), "node2.t:down:");
     assert_eq!(drained(), "N\n");
 }
 
 #[test]
 fn instances_are_copied_and_changed_by_tag_and_by_filter() {
-    let cluster = Cluster::of_one();
-    add(&cluster, 1, "a", "--tags web ");
+    let cluster = Cluster::with_one_node();
+    add_instance(&cluster, 1, "a", "--tags web ");
     run(&cluster, "instance add --like a -B vcpus=2 b").success();
     run(&cluster, "instance add --like a --tags db c").success();
     run(&cluster, "instance modify --force-multiple --tags web -B memory=48").success();
     run(&cluster, "instance modify --force-multiple --filter be/vcpus<2 -B auto_balance=no")
         .success();
-    let listed = list(&cluster, "-o hypervisor,be/maxmem,be/vcpus,be/auto_balance");
+    let listed = list_instances(&cluster, "-o hypervisor,be/maxmem,be/vcpus,be/auto_balance");
     assert_eq!(listed, "fake:48:1:N fake:48:2:Y fake:32:1:N");
 }
 
 #[test]
 fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
-    let mut cluster = Cluster::of_one();
-    add(&cluster, 1, "a", "");
+    let mut cluster = Cluster::with_one_node();
+    add_instance(&cluster, 1, "a", "");
     run(&cluster, "instance modify -B vcpus=2 --reason ticket-7 a").success();
     let history = cluster.json(&["history", "a"]);
     let changes =
@@ -148,8 +148,9 @@ fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
     cluster.kill(1);
     cluster.start(1);
     let revision = change["revision"].as_u64().expect("a number");
-    let list_at =
-        |revision: u64| list(&cluster, &format!("-o name,be/vcpus,status --at {revision}"));
+    let list_at = |revision: u64| {
+        list_instances(&cluster, &format!("-o name,be/vcpus,status --at {revision}"))
+    };
     assert_eq!([list_at(1), list_at(revision), list_at(revision + 1)], ["", "a:1:?", "a:2:?"]);
     let info = run(&cluster, &format!("instance info --at {revision} a"));
     assert!(info.success().contains("vcpus") && info.stderr.contains("ticket-7"), "{info}");
@@ -158,7 +159,7 @@ fn the_configuration_before_a_change_is_shown_even_after_a_restart() {
 
 #[test]
 fn a_change_without_a_job_is_announced_as_such() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     run(&cluster, "cluster watcher pause 1h").success();
     let history = cluster.json(&["history", "-n", "1", "cluster"]);
     let revision = &history["events"][0]["what"]["change"]["revision"];
@@ -168,13 +169,13 @@ fn a_change_without_a_job_is_announced_as_such() {
 
 #[test]
 fn the_monitor_shows_jobs_changes_and_guests() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let monitor = cluster.spawn(1, &["monitor"]);
     eventually("the monitor follows", || {
         run(&cluster, "debug delay 0.001").success();
         monitor.stdout().contains("TEST_DELAY").then_some(())
     });
-    add(&cluster, 1, "a", "");
+    add_instance(&cluster, 1, "a", "");
     for text in ["instance a is added", "INSTANCE_STARTUP(a) by gnt:", "guest a: started on node1"]
     {
         eventually(text, || monitor.stdout().contains(text).then_some(()));
@@ -184,26 +185,26 @@ fn the_monitor_shows_jobs_changes_and_guests() {
 // covers: C26
 #[test]
 fn new_disks_go_to_another_directory_once_the_node_lists_it() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let add = |name: &str| {
         let command =
             "instance add -t sharedfile -s 1M -H fake --no-nics --no-install -B memory=32";
         run(&cluster, &format!("{command} {name}")).success();
     };
     add("old");
-    let other = cluster.place.join("other");
-    let modify = format!("cluster modify --shared-file-storage-dir {}", path(&other));
+    let other = cluster.dir.join("other");
+    let modify = format!("cluster modify --shared-file-storage-dir {}", path_str(&other));
     assert!(run(&cluster, &modify).failure(1).contains("file-storage-paths"));
     let list = cluster.node(1).state_dir.join("file-storage-paths");
-    let lines = std::fs::read_to_string(&list).expect("read") + path(&other);
+    let lines = std::fs::read_to_string(&list).expect("read") + path_str(&other);
     std::fs::write(list, lines).expect("written");
     assert!(run(&cluster, &modify).failure(1).contains(".gantry-cluster is missing"));
     std::fs::create_dir(&other).expect("made");
-    let markers = [&cluster.shared_disks(), &other].map(|dir| dir.join(".gantry-cluster"));
+    let markers = [&cluster.shared_disk_dir(), &other].map(|dir| dir.join(".gantry-cluster"));
     std::fs::copy(&markers[0], &markers[1]).expect("copied");
     run(&cluster, &modify).success();
     add("new");
-    assert!(other.join("new").is_dir() && cluster.shared_disks().join("old").is_dir());
+    assert!(other.join("new").is_dir() && cluster.shared_disk_dir().join("old").is_dir());
     for name in ["old", "new"] {
         run(&cluster, &format!("instance remove -f {name}")).success();
     }
@@ -214,6 +215,6 @@ fn new_disks_go_to_another_directory_once_the_node_lists_it() {
 #[test]
 fn an_ip_address_that_is_in_use_is_refused() {
     let command = "instance add -t diskless -H fake --no-nics --no-install --name-check --ip-check";
-    let refused = run(&Cluster::of_one(), &format!("{command} localhost"));
+    let refused = run(&Cluster::with_one_node(), &format!("{command} localhost"));
     assert!(refused.failure(1).contains("IP 127.0.0.1 of instance localhost"), "{refused}");
 }

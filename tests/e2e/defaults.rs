@@ -6,7 +6,7 @@ use crate::rig::{Cluster, require_qemu};
 #[ignore = "needs QEMU and root"]
 fn a_default_that_an_instance_could_use_is_accepted() {
     require_qemu();
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     for options in [
         "-H kvm:vnc_bind_address=127.0.0.1",
         "-H kvm:migration_bandwidth=1000",

@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{GANTRY, Place, Program, eventually, path};
+use crate::rig::{GANTRY, Program, TestDir, eventually, path_str};
 
 #[test]
 fn the_demo_runs_to_its_end_as_an_ordinary_user() {
-    let test_dir = Place::new();
+    let test_dir = TestDir::new();
     let everybody = std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(test_dir.path(), everybody).expect("our directory");
     let mut args: Vec<OsString> = Vec::new();
@@ -21,7 +21,7 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
         args.extend(user.map(OsString::from));
     }
     args.extend([program, "demo".into(), "--directory".into(), test_dir.join("d").into()]);
-    let output = Program::start(&test_dir, &args, &[], None).finish();
+    let output = Program::start(&test_dir, &args, &[], None).wait();
     let stdout = output.success();
     assert!(stdout.contains("== Done"), "{output}");
     assert_eq!(test_dir.processes(), [], "the demo leaves processes behind");
@@ -30,12 +30,12 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
 #[test]
 #[ignore = "needs curl"]
 fn demo_with_keep_prints_a_login_and_a_command_to_stop_it() {
-    let test_dir = Place::new();
+    let test_dir = TestDir::new();
     let run = |args: &[&str]| {
         let args: Vec<OsString> = args.iter().map(OsString::from).collect();
-        Program::start(&test_dir, &args, &[], None).finish().success().to_owned()
+        Program::start(&test_dir, &args, &[], None).wait().success().to_owned()
     };
-    let output = run(&[GANTRY, "demo", "--keep", "--directory", path(&test_dir.join("d"))]);
+    let output = run(&[GANTRY, "demo", "--keep", "--directory", path_str(&test_dir.join("d"))]);
     let value =
         |label: &str| output.lines().find_map(|line| line.strip_prefix(label)).expect(label).trim();
     let login = format!("{}:{}", value("User:"), value("Password:"));
@@ -54,11 +54,11 @@ fn demo_with_keep_prints_a_login_and_a_command_to_stop_it() {
 
 #[test]
 fn a_directory_that_is_writable_by_others_or_not_empty_is_refused() {
-    let test_dir = Place::new();
+    let test_dir = TestDir::new();
     let directory = test_dir.join("d");
-    let args = [GANTRY, "demo", "--directory", path(&directory)].map(OsString::from);
+    let args = [GANTRY, "demo", "--directory", path_str(&directory)].map(OsString::from);
     let assert_refused = |reason: &str| {
-        let refused = Program::start(&test_dir, &args, &[], None).finish();
+        let refused = Program::start(&test_dir, &args, &[], None).wait();
         assert!(!refused.is_success() && refused.to_string().contains(reason), "{refused}");
     };
     std::fs::create_dir(&directory).expect("created");

@@ -4,20 +4,20 @@ use std::os::unix::fs::FileExt as _;
 
 use gantry_lab::{DiskModel, Shell, setting};
 
-use crate::backup::{content, disk_of};
+use crate::backup::{disk_path, read_disk};
 use crate::repository::with_instance;
-use crate::rig::{Cluster, GANTRY, path};
+use crate::rig::{Cluster, GANTRY, path_str};
 
 #[test]
 fn random_operations_keep_every_byte() {
-    let cluster = Cluster::of(2);
-    let repository = cluster.place.join("main");
-    cluster.line(&format!(
+    let cluster = Cluster::with_nodes(2);
+    let repository = cluster.dir.join("main");
+    cluster.run_line(&format!(
         "repository add --keep-last 1 --key-file {0}.key main {0}",
-        path(&repository)
+        path_str(&repository)
     ));
     let programs = format!("PATH={}:/usr/bin:/bin", GANTRY.trim_end_matches("/gantry"));
-    let state = format!("GANTRY_STATE_DIR={}", path(&cluster.node(1).state_dir));
+    let state = format!("GANTRY_STATE_DIR={}", path_str(&cluster.node(1).state_dir));
     let shell = Shell::new("host", &["env", &programs, &state, "bash", "-c"]);
 
     let nodes = [("node1.t", &shell), ("node2.t", &shell)];
@@ -30,7 +30,7 @@ fn random_operations_keep_every_byte() {
 /// The disk of `web1.t` has 6 MiB instead of the recorded 4.
 fn with_enlarged_disk() -> Cluster {
     let cluster = with_instance(1);
-    let disk = std::fs::File::options().write(true).open(disk_of(&cluster, "web1.t"));
+    let disk = std::fs::File::options().write(true).open(disk_path(&cluster, "web1.t"));
     disk.and_then(|disk| disk.write_all_at(b"end", (6 << 20) - 3)).expect("written");
     cluster
 }
@@ -44,9 +44,9 @@ fn verify_reports_a_disk_that_is_larger_than_recorded() {
 #[test]
 fn a_template_has_all_of_a_disk_that_is_larger_than_recorded() {
     let cluster = with_enlarged_disk();
-    cluster.line("image capture web1.t base");
-    cluster.line("instance add -t file -s 8M --no-nics -H fake -o image:base web2.t");
-    assert!(content(&cluster, "web2.t").starts_with(&content(&cluster, "web1.t")));
+    cluster.run_line("image capture web1.t base");
+    cluster.run_line("instance add -t file -s 8M --no-nics -H fake -o image:base web2.t");
+    assert!(read_disk(&cluster, "web2.t").starts_with(&read_disk(&cluster, "web1.t")));
 }
 
 /// Marks the end of each disk, reinstalls, and counts the marks that are left.
@@ -63,9 +63,9 @@ fn count_kept_disks(cluster: &Cluster, command: &str) -> usize {
 
 #[test]
 fn a_reinstallation_wipes_other_disks_only_on_request_and_none_if_it_is_refused() {
-    let cluster = Cluster::of_one();
-    cluster.add("web1.t", &["--no-start", "-H", "fake"]).success();
-    cluster.line("instance modify --no-hotplug --disk add:size=1M web1.t");
+    let cluster = Cluster::with_one_node();
+    cluster.add_instance("web1.t", &["--no-start", "-H", "fake"]).success();
+    cluster.run_line("instance modify --no-hotplug --disk add:size=1M web1.t");
     assert_eq!(count_kept_disks(&cluster, "instance reinstall -f -O os-image=/missing web1.t"), 2);
     assert_eq!(count_kept_disks(&cluster, "instance reinstall -f web1.t"), 1);
     assert_eq!(count_kept_disks(&cluster, "instance reinstall -f --wipe-all-disks web1.t"), 0);
@@ -74,8 +74,8 @@ fn a_reinstallation_wipes_other_disks_only_on_request_and_none_if_it_is_refused(
 #[test]
 #[ignore = "needs QEMU, OVMF and swtpm"]
 fn a_reinstallation_wipes_the_tpm_and_the_uefi_variables() {
-    let cluster = Cluster::of_one();
-    cluster.add("web1.t", &["--no-start", "-H", "kvm:firmware=uefi,tpm=true"]).success();
+    let cluster = Cluster::with_one_node();
+    cluster.add_instance("web1.t", &["--no-start", "-H", "kvm:firmware=uefi,tpm=true"]).success();
     assert_eq!(cluster.disk_files().len(), 3);
     assert_eq!(count_kept_disks(&cluster, "instance reinstall -f web1.t"), 0);
 }

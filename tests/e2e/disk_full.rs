@@ -3,17 +3,20 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use crate::rig::{Cluster, Launch, Program, eventually, is_root, path};
+use crate::rig::{Cluster, LaunchOptions, Program, eventually, is_root, path_str};
 
 /// Launch options that ignore `SIGXFSZ`, so that exceeding the file size limit is an I/O error, as
 /// on a full disk, and does not kill the daemon. `extra_args` extends the wrapper command.
-pub(crate) fn limited(extra_args: &[&str]) -> Launch {
+pub(crate) fn launch_ignoring_sigxfsz(extra_args: &[&str]) -> LaunchOptions {
     let mut wrapper = vec!["/bin/sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
     wrapper.extend(extra_args);
-    Launch { through: wrapper.into_iter().map(str::to_owned).collect(), ..Launch::default() }
+    LaunchOptions {
+        wrapper: wrapper.into_iter().map(str::to_owned).collect(),
+        ..LaunchOptions::default()
+    }
 }
 
-fn limit_files(cluster: &Cluster, pid: u32, bytes: &str) {
+fn limit_file_size(cluster: &Cluster, pid: u32, bytes: &str) {
     let args = [
         "/usr/bin/prlimit".to_owned(),
         "--pid".to_owned(),
@@ -21,33 +24,33 @@ fn limit_files(cluster: &Cluster, pid: u32, bytes: &str) {
         format!("--fsize={bytes}:unlimited"),
     ];
     let args: Vec<_> = args.iter().map(Into::into).collect();
-    Program::start(&cluster.place, &args, &[], None).finish().success();
+    Program::start(&cluster.dir, &args, &[], None).wait().success();
 }
 
 #[test]
 #[ignore = "needs QEMU"]
 fn a_disk_that_cannot_be_written_is_rolled_back() {
-    let mut cluster = Cluster::made();
+    let mut cluster = Cluster::create();
     // Enough for the log, too little for the image.
-    cluster.start_as(1, &limited(&["/usr/bin/prlimit", "--fsize=33554432"]));
-    let refused = cluster.add_sized("web1.t", "64M", &[]);
+    cluster.start_with(1, &launch_ignoring_sigxfsz(&["/usr/bin/prlimit", "--fsize=33554432"]));
+    let refused = cluster.add_instance_with_size("web1.t", "64M", &[]);
     let text = refused.failure(1);
     assert!(text.contains("File too large") && text.contains("disk 0"), "{refused}");
     cluster.assert_nothing_left();
     // A disk that fits is still created.
-    cluster.add("web2.t", &["--no-start"]).success();
+    cluster.add_instance("web2.t", &["--no-start"]).success();
 }
 
 #[test]
 #[ignore = "needs root or user namespaces"]
 fn a_full_file_system_refuses_an_instance_and_nothing_is_left() {
-    let mut cluster = Cluster::made();
-    let disks = cluster.disks();
+    let mut cluster = Cluster::create();
+    let disks = cluster.disk_dir();
     std::fs::create_dir_all(&disks).expect("a mount point");
     let mount = format!("mount -t tmpfs -o size=12m tmpfs {}", disks.display());
-    let launch = mounted(&cluster, &mount);
-    cluster.start_as(1, &launch);
-    let add = |name: &str| cluster.add_sized(name, "8M", &["--no-start"]);
+    let launch = launch_with_mounts(&cluster, &mount);
+    cluster.start_with(1, &launch);
+    let add = |name: &str| cluster.add_instance_with_size(name, "8M", &["--no-start"]);
     add("web1.t").success();
     let refused = add("web2.t");
     let text = refused.failure(1);
@@ -63,13 +66,13 @@ fn a_full_file_system_refuses_an_instance_and_nothing_is_left() {
 #[test]
 #[ignore = "needs root or user namespaces"]
 fn disks_are_rolled_back_if_the_file_system_fills_up_during_creation() {
-    let mut cluster = Cluster::made();
-    let disks = cluster.disks();
+    let mut cluster = Cluster::create();
+    let disks = cluster.disk_dir();
     std::fs::create_dir_all(&disks).expect("a mount point");
     // The free space check passes, but there are inodes only for the root, a directory and a disk.
     let mount = format!("mount -t tmpfs -o size=64m,nr_inodes=3 tmpfs {}", disks.display());
-    let launch = mounted(&cluster, &mount);
-    cluster.start_as(1, &launch);
+    let launch = launch_with_mounts(&cluster, &mount);
+    cluster.start_with(1, &launch);
     let add = |name: &str, disks: &[&str]| {
         let mut args = vec!["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file"];
         args.extend(["--no-start", "--no-install", "-o", "noop"]);
@@ -84,13 +87,13 @@ fn disks_are_rolled_back_if_the_file_system_fills_up_during_creation() {
     let n_entries = std::fs::read_dir(inside).expect("the daemon's view").count();
     assert_eq!(n_entries, 0, "half of an instance was left");
     assert_eq!(cluster.instances(), []);
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
     // The rollback has freed the inodes, so one disk fits.
     add("web2.t", &["0:size=4M"]).success();
 }
 
 /// Launch options that run the daemon in its own mount namespace, which `script` sets up.
-fn mounted(cluster: &Cluster, script: &str) -> Launch {
+fn launch_with_mounts(cluster: &Cluster, script: &str) -> LaunchOptions {
     let script = format!("{script} && exec \"$@\"");
     // Without root, become root in a new user namespace if the system allows that.
     let namespaces =
@@ -101,15 +104,15 @@ fn mounted(cluster: &Cluster, script: &str) -> Launch {
     let wrapper: Vec<String> = wrapper.into_iter().map(str::to_owned).collect();
     let mut args: Vec<_> = wrapper.iter().map(Into::into).collect();
     args.push("/bin/true".into());
-    let probe = Program::start(&cluster.place, &args, &[], None).finish();
+    let probe = Program::start(&cluster.dir, &args, &[], None).wait();
     assert!(probe.is_success(), "nothing can be mounted here: {probe}");
-    Launch { through: wrapper, ..Launch::default() }
+    LaunchOptions { wrapper, ..LaunchOptions::default() }
 }
 
-fn copy(cluster: &Cluster, from: &Path, to: &Path) {
-    let args = ["/bin/cp", "-a", &format!("{}/.", from.display()), path(to)];
+fn copy_dir(cluster: &Cluster, from: &Path, to: &Path) {
+    let args = ["/bin/cp", "-a", &format!("{}/.", from.display()), path_str(to)];
     let args: Vec<_> = args.iter().map(Into::into).collect();
-    Program::start(&cluster.place, &args, &[], None).finish().success();
+    Program::start(&cluster.dir, &args, &[], None).wait().success();
 }
 
 /// Writes to `file` until the file system is completely full.
@@ -123,18 +126,18 @@ fn fill(file: &Path) {
 #[test]
 #[ignore = "needs root or user namespaces"]
 fn a_log_on_a_full_file_system_continues_with_its_reserve_and_loses_no_job() {
-    let mut cluster = Cluster::made();
+    let mut cluster = Cluster::create();
     let log = cluster.node(1).state_dir.join("log");
-    let log_copy = cluster.place.join("log-before");
+    let log_copy = cluster.dir.join("log-before");
     let log_text = log.display();
     std::fs::create_dir_all(&log_copy).expect("a directory for the copy");
-    copy(&cluster, &log, &log_copy);
+    copy_dir(&cluster, &log, &log_copy);
     let script = format!(
         "mount -t tmpfs -o size=12m tmpfs {log_text} && cp -a {}/. {log_text}/",
         log_copy.display()
     );
-    let launch = mounted(&cluster, &script);
-    cluster.start_as(1, &launch);
+    let launch = launch_with_mounts(&cluster, &script);
+    cluster.start_with(1, &launch);
     cluster.gantry(&["debug", "delay", "0.01"]).success();
 
     let inside = format!("/proc/{}/root{log_text}", cluster.daemon_pid(1));
@@ -178,55 +181,57 @@ fn a_log_on_a_full_file_system_continues_with_its_reserve_and_loses_no_job() {
     };
     // Copy the log only when it has stopped growing. Otherwise the copy is refused as outdated.
     wait_for_success(&cluster);
-    copy(&cluster, inside, &log);
+    copy_dir(&cluster, inside, &log);
     cluster.kill(1);
     cluster.start(1);
     wait_for_success(&cluster);
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
 }
 
 #[test]
 fn a_log_that_temporarily_cannot_grow_refuses_jobs_and_then_accepts_them_again() {
-    let mut cluster = Cluster::made();
-    cluster.start_as(1, &limited(&[]));
+    let mut cluster = Cluster::create();
+    cluster.start_with(1, &launch_ignoring_sigxfsz(&[]));
     for _ in 0..3 {
         cluster.gantry(&["debug", "delay", "0.01"]).success();
     }
     let before = cluster.jobs();
-    limit_files(&cluster, cluster.daemon_pid(1), "1");
+    limit_file_size(&cluster, cluster.daemon_pid(1), "1");
     let refused = cluster.gantry(&["debug", "delay", "--submit", "--print-jobid", "0.01"]);
     let text = refused.failure(1);
     assert!(text.contains("File too large"), "the reason is missing: {refused}");
     assert_eq!(refused.stdout, "", "a job that is not on disk got an ID");
 
-    limit_files(&cluster, cluster.daemon_pid(1), "unlimited");
+    limit_file_size(&cluster, cluster.daemon_pid(1), "unlimited");
     eventually("the same daemon accepts jobs again", || {
         (cluster.gantry(&["debug", "delay", "0.01"]).code() == Some(0)).then_some(())
     });
     assert_eq!(cluster.jobs()[..before.len()], before[..]);
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
 }
 
 #[test]
 #[ignore = "needs root or user namespaces"]
 fn a_full_repository_can_be_pruned() {
-    let mut cluster = Cluster::made();
-    let mount_point = cluster.place.join("main");
+    let mut cluster = Cluster::create();
+    let mount_point = cluster.dir.join("main");
     std::fs::create_dir(&mount_point).expect("a mount point");
-    let launch =
-        mounted(&cluster, &format!("mount -t tmpfs -o size=8m tmpfs {}", path(&mount_point)));
-    cluster.start_as(1, &launch);
-    cluster.line(&format!(
+    let launch = launch_with_mounts(
+        &cluster,
+        &format!("mount -t tmpfs -o size=8m tmpfs {}", path_str(&mount_point)),
+    );
+    cluster.start_with(1, &launch);
+    cluster.run_line(&format!(
         "repository add --keep-last 1 --key-file {0}.key main {0}/r",
-        path(&mount_point)
+        path_str(&mount_point)
     ));
-    cluster.add("web1.t", &["--no-start", "-H", "fake"]).success();
+    cluster.add_instance("web1.t", &["--no-start", "-H", "fake"]).success();
     for text in ["first", "second"] {
         crate::repository::back_up(&cluster, text);
     }
-    let filler = format!("/proc/{}/root{}/filler", cluster.daemon_pid(1), path(&mount_point));
+    let filler = format!("/proc/{}/root{}/filler", cluster.daemon_pid(1), path_str(&mount_point));
     std::fs::write(filler, vec![1; 8 << 20]).expect_err("it is full");
 
-    cluster.line("backup prune -f");
-    assert_eq!(cluster.line("backup catalog --no-headers -o id web1.t").lines().count(), 1);
+    cluster.run_line("backup prune -f");
+    assert_eq!(cluster.run_line("backup catalog --no-headers -o id web1.t").lines().count(), 1);
 }

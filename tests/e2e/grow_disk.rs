@@ -10,10 +10,10 @@ const SIZES_IMAGE: &[u8] = include_bytes!("../../hv/guest/sizes.img");
 
 /// Returns a cluster that runs this guest on a 4 MiB disk.
 fn cluster_with_guest() -> Cluster {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     // This also allows the other images in the same directory.
     let tiny = cluster.image();
-    let image = cluster.place.join("sizes.img");
+    let image = cluster.dir.join("sizes.img");
     std::fs::write(&image, SIZES_IMAGE).expect("the image of the guest");
     let image = format!("os-image={}", tiny.replace("tiny.img", "sizes.img"));
     let args = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];
@@ -35,17 +35,17 @@ fn a_running_guest_sees_the_new_size_of_its_disk() {
     require_qemu();
     let cluster = cluster_with_guest();
     let console = console::open(&cluster, 1, NAME, "");
-    console::wait_says(&console, "SECTORS 8192\r");
-    let qemu = cluster.one_qemu(1);
+    console::wait_for_output(&console, "SECTORS 8192\r");
+    let qemu = cluster.wait_for_qemu(1);
     cluster.gantry(&["instance", "grow-disk", NAME, "0", "8m"]).success();
-    console::wait_says(&console, "SECTORS 24576\r");
-    assert_eq!(cluster.one_qemu(1), qemu, "the guest was not restarted");
+    console::wait_for_output(&console, "SECTORS 24576\r");
+    assert_eq!(cluster.wait_for_qemu(1), qemu, "the guest was not restarted");
     assert_eq!(disk_bytes(&cluster), 12 << 20);
     // The guest starts again, so the recorded size matches the size on disk.
     cluster
         .gantry(&["instance", "reboot", "-t", "full", "--shutdown-timeout", "0", NAME])
         .success();
-    cluster.wait_status(NAME, "running");
+    cluster.wait_for_status(NAME, "running");
     let refused = cluster.gantry(&["instance", "grow-disk", "--absolute", NAME, "0", "8m"]);
     assert!(refused.failure(1).contains("cannot shrink"), "{refused}");
     assert_eq!(disk_bytes(&cluster), 12 << 20);

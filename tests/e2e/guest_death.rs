@@ -6,9 +6,9 @@ use crate::rig::{Cluster, eventually, require_qemu};
 const NAME: &str = "web1.t";
 
 fn cluster_with_guest() -> Cluster {
-    let cluster = Cluster::of_one();
-    cluster.add(NAME, &[]).success();
-    cluster.wait_status(NAME, "running");
+    let cluster = Cluster::with_one_node();
+    cluster.add_instance(NAME, &[]).success();
+    cluster.wait_for_status(NAME, "running");
     eventually("the guest is up", || (cluster.n_boots() == 1).then_some(()));
     cluster
 }
@@ -19,10 +19,10 @@ fn cluster_with_guest() -> Cluster {
 fn a_killed_qemu_is_noticed_and_started_again() {
     require_qemu();
     let cluster = cluster_with_guest();
-    let first = cluster.one_qemu(1);
+    let first = cluster.wait_for_qemu(1);
     assert!(first.kill().expect("our guest"));
     eventually("the guest is up again", || (cluster.n_boots() == 2).then_some(()));
-    assert_ne!(cluster.one_qemu(1), first);
+    assert_ne!(cluster.wait_for_qemu(1), first);
     let info = cluster.gantry(&["instance", "info", NAME]);
     assert!(info.success().contains("died on node1.t (signal 9)"), "{info}");
 }
@@ -33,8 +33,8 @@ fn a_guest_that_powers_itself_off_is_user_down() {
     require_qemu();
     let cluster = cluster_with_guest();
     let console = console::open(&cluster, 1, NAME, "q");
-    cluster.wait_status(NAME, "USER_down");
-    let ended = console.finish();
+    cluster.wait_for_status(NAME, "USER_down");
+    let ended = console.wait();
     ended.success();
     assert!(ended.stderr.contains("is not running any more"), "{ended}");
     assert_eq!(cluster.qemus(1), []);
@@ -42,7 +42,7 @@ fn a_guest_that_powers_itself_off_is_user_down() {
     let later = cluster.instances();
     assert_eq!(later, [(NAME.to_owned(), "USER_down".to_owned())]);
     cluster.gantry(&["instance", "startup", NAME]).success();
-    cluster.wait_status(NAME, "running");
+    cluster.wait_for_status(NAME, "running");
 }
 
 #[test]
@@ -50,14 +50,14 @@ fn a_guest_that_powers_itself_off_is_user_down() {
 fn a_guest_keeps_running_without_its_daemon() {
     require_qemu();
     let mut cluster = cluster_with_guest();
-    let before = cluster.one_qemu(1);
+    let before = cluster.wait_for_qemu(1);
     cluster.kill(1);
     assert!(before.is_alive().expect("/proc"), "the guest died with its daemon");
     cluster.start(1);
-    cluster.wait_status(NAME, "running");
-    assert_eq!(cluster.one_qemu(1), before);
+    cluster.wait_for_status(NAME, "running");
+    assert_eq!(cluster.wait_for_qemu(1), before);
     let console = console::open(&cluster, 1, NAME, "");
-    console::wait_says(&console, "TICK ");
+    console::wait_for_output(&console, "TICK ");
     assert!(!console.stdout().contains("GANTRY-GUEST UP"), "{}", console.stdout());
     assert_eq!(cluster.n_boots(), 1);
 }
@@ -67,10 +67,10 @@ fn a_guest_keeps_running_without_its_daemon() {
 fn a_guest_that_dies_while_its_daemon_is_down_is_restarted_afterwards() {
     require_qemu();
     let mut cluster = cluster_with_guest();
-    let guest = cluster.one_qemu(1);
+    let guest = cluster.wait_for_qemu(1);
     cluster.kill(1);
     assert!(guest.kill().expect("our guest"));
     cluster.start(1);
-    cluster.wait_status(NAME, "running");
-    assert_ne!(cluster.one_qemu(1), guest);
+    cluster.wait_for_status(NAME, "running");
+    assert_ne!(cluster.wait_for_qemu(1), guest);
 }

@@ -6,8 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
-use crate::backup::{content, disk_of, run};
-use crate::rig::{Cluster, Finished, eventually};
+use crate::backup::{disk_path, read_disk, run};
+use crate::rig::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 
@@ -21,9 +21,9 @@ fn image() -> Vec<u8> {
     bytes
 }
 
-struct Server(TcpListener);
+struct HttpServer(TcpListener);
 
-impl Server {
+impl HttpServer {
     fn new() -> Self {
         // Otherwise the test would wait forever for a request.
         assert!(PathBuf::from("/usr/bin/curl").exists(), "install the Debian package curl");
@@ -46,26 +46,26 @@ impl Server {
 }
 
 /// Submits the download and returns the job ID.
-fn download(cluster: &Cluster, server: &Server, checksum: &str) -> String {
+fn download(cluster: &Cluster, server: &HttpServer, checksum: &str) -> String {
     let line = format!("image add --submit --print-jobid --checksum {checksum} {}", server.url());
     run(cluster, &line).success().lines().next().expect("an id").to_owned()
 }
 
 fn with_image(n_nodes: usize) -> Cluster {
-    let cluster = Cluster::of(n_nodes);
-    let server = Server::new();
+    let cluster = Cluster::with_nodes(n_nodes);
+    let server = HttpServer::new();
     let job = download(&cluster, &server, CHECKSUM);
     server.send(image().len());
     run(&cluster, &format!("job watch {job}")).success();
     cluster
 }
 
-fn stored(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+fn stored_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(cluster.node(node).state_dir.join("image-store"));
     entries.into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }
 
-fn listed(cluster: &Cluster) -> String {
+fn list_images(cluster: &Cluster) -> String {
     run(cluster, "image list --no-headers --separator=: -o name,size,nodes").success().to_owned()
 }
 
@@ -78,23 +78,29 @@ fn write_at(path: &PathBuf, bytes: &[u8], offset: u64) {
 #[ignore = "needs curl"]
 fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
     let cluster = with_image(2);
-    assert_eq!((listed(&cluster).as_str(), stored(&cluster, 2).len()), ("tiny:3:node1.t\n", 0));
+    assert_eq!(
+        (list_images(&cluster).as_str(), stored_files(&cluster, 2).len()),
+        ("tiny:3:node1.t\n", 0)
+    );
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
-    assert!(content(&cluster, "web1.t").starts_with(&image()));
-    assert_eq!(listed(&cluster), "tiny:3:node1.t,node2.t\n");
-    assert!(stored(&cluster, 2)[0].metadata().expect("there").blocks() * 512 < 2 << 20, "holes");
+    assert!(read_disk(&cluster, "web1.t").starts_with(&image()));
+    assert_eq!(list_images(&cluster), "tiny:3:node1.t,node2.t\n");
+    assert!(
+        stored_files(&cluster, 2)[0].metadata().expect("there").blocks() * 512 < 2 << 20,
+        "holes"
+    );
     run(&cluster, "image remove -f tiny").success();
-    assert_eq!([stored(&cluster, 1), stored(&cluster, 2)].concat(), [] as [PathBuf; 0]);
+    assert_eq!([stored_files(&cluster, 1), stored_files(&cluster, 2)].concat(), [] as [PathBuf; 0]);
     run(&cluster, "instance startup web1.t").success();
 }
 
 #[test]
 #[ignore = "needs curl"]
 fn a_published_image_is_downloaded_only_for_the_first_instance() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::with_nodes(1);
     let mirror = "--image-mirror";
     let name = "debian-13-generic-amd64.qcow2";
-    let server = Server::new();
+    let server = HttpServer::new();
     let add = format!("{ADD} -o image:debian-13 {mirror} {}", server.url().replace("tiny.raw", ""));
     let job = run(&cluster, &format!("{add} --submit --print-jobid web1.t"));
     for _ in 0..2 {
@@ -117,7 +123,9 @@ fn a_published_image_is_downloaded_only_for_the_first_instance() {
     drop(server);
     run(&cluster, &format!("job watch {}", job.success().lines().next().expect("an id"))).success();
     run(&cluster, &format!("{add} web2.t")).success();
-    assert!(["web1.t", "web2.t"].iter().all(|name| content(&cluster, name).starts_with(&image())));
+    assert!(
+        ["web1.t", "web2.t"].iter().all(|name| read_disk(&cluster, name).starts_with(&image()))
+    );
     assert!(run(&cluster, "os list").success().ends_with("image:debian-13\n"));
 }
 
@@ -125,25 +133,25 @@ fn a_published_image_is_downloaded_only_for_the_first_instance() {
 #[ignore = "needs QEMU"]
 fn a_compressed_qcow2_image_is_converted() {
     crate::rig::require_qemu();
-    let cluster = Cluster::of(1);
-    let raw = cluster.place.join("tiny");
+    let cluster = Cluster::with_nodes(1);
+    let raw = cluster.dir.join("tiny");
     std::fs::write(&raw, image()).expect("written");
     let pack = r#"qemu-img convert -f raw -O qcow2 "$0" "$0.qcow2" && xz "$0.qcow2""#;
     #[expect(clippy::disallowed_methods, reason = "a test's own tool")]
     let packed = std::process::Command::new("sh").args(["-c", pack]).arg(&raw).status();
     assert!(packed.is_ok_and(|status| status.success()));
     let paths = cluster.node(1).state_dir.join("image-paths");
-    std::fs::write(paths, cluster.place.join("").display().to_string()).expect("written");
+    std::fs::write(paths, cluster.dir.join("").display().to_string()).expect("written");
     run(&cluster, &format!("image add {}.qcow2.xz", raw.display())).success();
-    let stored = stored(&cluster, 1);
+    let stored = stored_files(&cluster, 1);
     assert!(stored.len() == 1 && std::fs::read(&stored[0]).expect("read") == image());
 }
 
 #[test]
 #[ignore = "needs curl"]
 fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
-    let cluster = Cluster::of(1);
-    let server = Server::new();
+    let cluster = Cluster::with_nodes(1);
+    let server = HttpServer::new();
     let wrong = "0".repeat(64);
     for (checksum, n_bytes, message) in
         [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "curl: (18)")]
@@ -154,15 +162,15 @@ fn a_wrong_checksum_or_a_truncated_download_leaves_nothing() {
             run(&cluster, &format!("job watch {job}")).failure(1).contains(message),
             "{message}"
         );
-        assert_eq!((listed(&cluster), stored(&cluster, 1)), (String::new(), Vec::new()));
+        assert_eq!((list_images(&cluster), stored_files(&cluster, 1)), (String::new(), Vec::new()));
     }
 }
 
 #[test]
 #[ignore = "needs curl"]
 fn a_slow_download_reports_its_progress_and_can_be_canceled() {
-    let cluster = Cluster::of(1);
-    let server = Server::new();
+    let cluster = Cluster::with_nodes(1);
+    let server = HttpServer::new();
     let job = download(&cluster, &server, CHECKSUM);
     let client = server.send(3 << 19);
     let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
@@ -172,14 +180,14 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     run(&cluster, &format!("job watch {job}")).failure(1);
     assert_eq!(cluster.jobs().last().expect("one").1, "canceled");
     assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
-    assert_eq!(stored(&cluster, 1), [] as [PathBuf; 0]);
+    assert_eq!(stored_files(&cluster, 1), [] as [PathBuf; 0]);
 }
 
 #[test]
 #[ignore = "needs curl"]
 fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
-    let cluster = Cluster::of(1);
-    let server = Server::new();
+    let cluster = Cluster::with_nodes(1);
+    let server = HttpServer::new();
     let add = "instance add --submit --print-jobid -t file -s 4M -H fake --no-nics --image";
     let submitted = run(&cluster, &format!("{add} {} web1.t", server.url()));
     let job = submitted.success().trim();
@@ -189,21 +197,24 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
     run(&cluster, &format!("job cancel {job}")).success();
     run(&cluster, &format!("job watch {job}")).failure(1);
     assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
-    assert!(cluster.disk_files().is_empty() && stored(&cluster, 1).is_empty());
+    assert!(cluster.disk_files().is_empty() && stored_files(&cluster, 1).is_empty());
 }
 
 #[test]
 #[ignore = "needs curl"]
 fn a_download_restarts_after_a_crash_of_its_daemon() {
-    let mut cluster = Cluster::of(1);
-    let server = Server::new();
+    let mut cluster = Cluster::with_nodes(1);
+    let server = HttpServer::new();
     let job = download(&cluster, &server, CHECKSUM);
     let _orphan = server.send(1 << 20);
     cluster.kill(1);
     cluster.start(1);
     server.send(image().len());
     run(&cluster, &format!("job watch {job}")).success();
-    assert_eq!((listed(&cluster).as_str(), stored(&cluster, 1).len()), ("tiny:3:node1.t\n", 1));
+    assert_eq!(
+        (list_images(&cluster).as_str(), stored_files(&cluster, 1).len()),
+        ("tiny:3:node1.t\n", 1)
+    );
 }
 
 #[test]
@@ -213,23 +224,23 @@ fn a_damaged_copy_does_not_spread() {
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
     let on_third = format!("{ADD} -o image:tiny -n node3.t web2.t");
     for node in [1, 2] {
-        write_at(&stored(&cluster, node)[0], b"x", 0);
+        write_at(&stored_files(&cluster, node)[0], b"x", 0);
     }
     assert!(run(&cluster, &on_third).failure(1).contains("the checksum differs"));
-    assert_eq!(stored(&cluster, 3), [] as [PathBuf; 0]);
-    write_at(&stored(&cluster, 2)[0], &[0], 0);
+    assert_eq!(stored_files(&cluster, 3), [] as [PathBuf; 0]);
+    write_at(&stored_files(&cluster, 2)[0], &[0], 0);
     run(&cluster, &on_third).success();
-    assert!(content(&cluster, "web2.t").starts_with(&image()));
+    assert!(read_disk(&cluster, "web2.t").starts_with(&image()));
 }
 
 #[test]
 fn a_template_is_copied_verbatim_even_if_it_looks_like_qcow2() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::with_nodes(1);
     run(&cluster, &format!("{ADD} --no-install -n node1.t web1.t")).success();
-    write_at(&disk_of(&cluster, "web1.t"), b"QFI\xfb", 0);
+    write_at(&disk_path(&cluster, "web1.t"), b"QFI\xfb", 0);
     run(&cluster, "image capture web1.t base").success();
     run(&cluster, &format!("{ADD} -o image:base -n node1.t web2.t")).success();
-    assert!(content(&cluster, "web2.t") == content(&cluster, "web1.t"));
+    assert!(read_disk(&cluster, "web2.t") == read_disk(&cluster, "web1.t"));
 }
 
 #[test]
@@ -242,12 +253,12 @@ fn a_cloud_guest_is_exported_and_imported_without_its_image() {
     run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t").success();
     let output = run(&cluster, "instance list --no-headers -o os,osparams web2.t");
     assert!(["image:tiny", "admin"].iter().all(|text| output.success().contains(text)));
-    assert!(content(&cluster, "web2.t").starts_with(&image()));
+    assert!(read_disk(&cluster, "web2.t").starts_with(&image()));
 }
 
 #[test]
 fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     run(&cluster, &format!("{ADD} --image {} web1.t", cluster.image())).success();
     let modified = run(&cluster, "instance modify -O user=ann web1.t");
     assert!(modified.success().contains("new ssh host keys"), "{modified}");
@@ -255,18 +266,18 @@ fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
 }
 
 /// Reinstalls an instance whose disk ends in `old`, from a server that sends only `n_bytes`.
-fn reinstall_from_server(n_bytes: usize) -> (Cluster, Finished) {
-    let cluster = Cluster::of_one();
-    let server = Server::new();
+fn reinstall_from_server(n_bytes: usize) -> (Cluster, Output) {
+    let cluster = Cluster::with_one_node();
+    let server = HttpServer::new();
     run(&cluster, &format!("{ADD} --no-install web1.t")).success();
-    write_at(&disk_of(&cluster, "web1.t"), b"old", (4 << 20) - 3);
+    write_at(&disk_path(&cluster, "web1.t"), b"old", (4 << 20) - 3);
     let image = format!("os-image={}", server.url());
     let client = cluster.spawn(1, &["instance", "reinstall", "-f", "-O", &image, "web1.t"]);
     server.send(n_bytes);
     // A second download would fail.
     drop(server);
-    let finished = client.finish();
-    assert_eq!(stored(&cluster, 1), [] as [PathBuf; 0]);
+    let finished = client.wait();
+    assert_eq!(stored_files(&cluster, 1), [] as [PathBuf; 0]);
     (cluster, finished)
 }
 
@@ -275,7 +286,7 @@ fn reinstall_from_server(n_bytes: usize) -> (Cluster, Finished) {
 fn a_reinstallation_downloads_its_image_once_and_wipes_the_rest() {
     let (cluster, finished) = reinstall_from_server(image().len());
     finished.success();
-    assert!(content(&cluster, "web1.t") == [image(), vec![0; 1 << 20]].concat());
+    assert!(read_disk(&cluster, "web1.t") == [image(), vec![0; 1 << 20]].concat());
 }
 
 #[test]
@@ -283,6 +294,6 @@ fn a_reinstallation_downloads_its_image_once_and_wipes_the_rest() {
 fn a_reinstallation_whose_download_fails_leaves_the_disk_usable() {
     let (cluster, finished) = reinstall_from_server(1000);
     finished.failure(1);
-    assert!(content(&cluster, "web1.t").ends_with(b"old"));
+    assert!(read_disk(&cluster, "web1.t").ends_with(b"old"));
     run(&cluster, "instance startup web1.t").success();
 }

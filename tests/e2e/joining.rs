@@ -8,8 +8,8 @@ use crate::rig::{Cluster, eventually};
 /// the secret to join instead of the new machine.
 #[test]
 fn a_token_is_only_sent_to_the_nodes_that_it_names() {
-    let mut cluster = Cluster::of(2);
-    let joiner = cluster.add_place_for_node();
+    let mut cluster = Cluster::with_nodes(2);
+    let joiner = cluster.allocate_node();
     let text = cluster.token_for(joiner);
     let token: JoinToken = text.parse().expect("a token");
     let addr = cluster.node(2).address.parse().expect("an address");
@@ -22,13 +22,13 @@ fn a_token_is_only_sent_to_the_nodes_that_it_names() {
 
 #[test]
 fn a_token_stays_valid_after_the_master_that_issued_it_dies() {
-    let mut cluster = Cluster::of_voters(3);
-    let old = cluster.agreed_master(1, 2);
-    let others = cluster.all_but(old);
-    let joiner = cluster.add_place_for_node();
+    let mut cluster = Cluster::with_voters(3);
+    let old = cluster.wait_for_master(1, 2);
+    let others = cluster.nodes_except(old);
+    let joiner = cluster.allocate_node();
     let token = cluster.token_for(joiner);
     cluster.kill(old);
-    assert_ne!(cluster.agreed_master(others[0], others[1]), old);
+    assert_ne!(cluster.wait_for_master(others[0], others[1]), old);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
     eventually("the new node has reported", || {
@@ -40,9 +40,9 @@ fn a_token_stays_valid_after_the_master_that_issued_it_dies() {
 /// A change may contain secrets that a regular node must not see.
 #[test]
 fn an_administrators_command_sends_changes_to_master_candidates_only() {
-    let cluster = Cluster::of(2);
-    cluster.gantry_at(2, &["node", "list"]).success();
-    let refused = cluster.gantry_at(2, &["debug", "delay", "0.01"]);
+    let cluster = Cluster::with_nodes(2);
+    cluster.gantry_via(2, &["node", "list"]).success();
+    let refused = cluster.gantry_via(2, &["debug", "delay", "0.01"]);
     assert!(
         refused.failure(1).contains("is not a master candidate (`gantry node list`"),
         "{refused}"

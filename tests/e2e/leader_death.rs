@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::rig::{Cluster, Finished, eventually};
+use crate::rig::{Cluster, Output, eventually};
 
 const N_DELAYS: usize = 50;
 const N_INSTANCES: usize = 5;
 const N_CLIENTS: usize = 4;
 
 /// A seeded RNG.
-struct Seeded(u64);
+struct SplitMix64(u64);
 
-impl Seeded {
-    fn below(&mut self, limit: u64) -> u64 {
+impl SplitMix64 {
+    fn next_below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -25,11 +25,11 @@ impl Seeded {
 }
 
 /// The arguments of the n-th submission: mostly delays, with some instance creations in between.
-fn words(n: usize) -> Vec<String> {
+fn submission_args(n: usize) -> Vec<String> {
     let period = (N_DELAYS + N_INSTANCES) / N_INSTANCES;
     let name = format!("web{n}.t");
     let mut args = match n % period {
-        0 => Cluster::fake_words(&name),
+        0 => Cluster::add_fake_instance_args(&name),
         remainder if remainder % 3 == 0 => vec!["debug", "delay", "-n", "node1.t", "0.05"],
         _ => vec!["debug", "delay", "0.1"],
     };
@@ -38,7 +38,7 @@ fn words(n: usize) -> Vec<String> {
 }
 
 /// Parses the job ID in the first line of a submission's output.
-fn number(submitted: &Finished) -> u64 {
+fn parse_job_id(submitted: &Output) -> u64 {
     let first = submitted.success().lines().next().unwrap_or_default();
     first.parse().unwrap_or_else(|_| panic!("no job ID: {submitted}"))
 }
@@ -49,21 +49,21 @@ fn submit_all(cluster: &Cluster, next: &AtomicUsize, acknowledged: &Mutex<Vec<u6
         if n >= N_DELAYS + N_INSTANCES {
             return;
         }
-        let args = words(n);
+        let args = submission_args(n);
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         // A command that starts while the daemon is down fails without submitting anything.
         let submitted = eventually("a daemon accepts the job", || {
-            let submitted = cluster.spawn(1, &args).finish();
+            let submitted = cluster.spawn(1, &args).wait();
             (!submitted.stderr.contains("no daemon answers")).then_some(submitted)
         });
-        acknowledged.lock().expect("no panic").push(number(&submitted));
+        acknowledged.lock().expect("no panic").push(parse_job_id(&submitted));
     }
 }
 
-fn killed_under_load(seed: u64) {
-    let mut rng = Seeded(seed);
-    let n_before = usize::try_from(rng.below(40)).expect("small") + 8;
-    let mut cluster = Cluster::of_one();
+fn kill_under_load(seed: u64) {
+    let mut rng = SplitMix64(seed);
+    let n_before = usize::try_from(rng.next_below(40)).expect("small") + 8;
+    let mut cluster = Cluster::with_one_node();
     let mut daemon = cluster.nodes[0].daemon.take().expect("it runs");
     let acknowledged = Mutex::new(Vec::new());
     let next = AtomicUsize::new(0);
@@ -76,7 +76,7 @@ fn killed_under_load(seed: u64) {
             (acknowledged.lock().expect("no panic").len() >= n_before).then_some(())
         });
         daemon.kill();
-        daemon = cluster.launch(1, &crate::rig::Launch::default());
+        daemon = cluster.launch(1, &crate::rig::LaunchOptions::default());
     });
     cluster.nodes[0].daemon = Some(daemon);
 
@@ -97,15 +97,15 @@ fn killed_under_load(seed: u64) {
         let n_running = instances.iter().filter(|(_, status)| status == "running").count();
         (n_running == N_INSTANCES && instances.len() == N_INSTANCES).then_some(())
     });
-    cluster.wait_no_locks();
+    cluster.wait_until_unlocked();
 }
 
 #[test]
 fn no_acknowledged_job_is_lost_seed_1() {
-    killed_under_load(1);
+    kill_under_load(1);
 }
 
 #[test]
 fn no_acknowledged_job_is_lost_seed_2() {
-    killed_under_load(2);
+    kill_under_load(2);
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::console;
-use crate::rig::{Cluster, Finished, Launch, eventually, require_qemu};
+use crate::rig::{Cluster, LaunchOptions, Output, eventually, require_qemu};
 
 const WRITER: &[u8] = include_bytes!("../../hv/guest/writer.img");
 
@@ -19,14 +19,14 @@ const SECOND_DISK_BYTES: u64 = 8 << 20;
 const MOVE: &str = "instance move -f --live -n node3.t web1.t";
 const CONVERT: &str = "instance modify -f -t sharedfile web1.t";
 
-fn run(cluster: &Cluster, line: &str) -> Finished {
+fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Starts the writer guest on node 2. It has two disks and boots from the first.
 fn with_writer() -> Cluster {
     require_qemu();
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_nodes(3);
     let image = Path::new(&cluster.image()).with_file_name("writer.img");
     std::fs::write(&image, WRITER).expect("the image");
     let add = "instance add -n node2.t --no-nics -t file --disk 0:size=4M --disk 1:size=8M";
@@ -37,7 +37,7 @@ fn with_writer() -> Cluster {
 }
 
 /// Parses the numbers in all complete lines that start with `prefix`.
-fn numbers(text: &str, prefix: &str) -> Vec<u64> {
+fn parse_numbers(text: &str, prefix: &str) -> Vec<u64> {
     let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     lines.filter_map(|line| line.strip_prefix(prefix)?.trim().parse().ok()).collect()
 }
@@ -62,7 +62,7 @@ fn assert_writes(cluster: &Cluster) -> u64 {
     let last = eventually("the guest has checked all blocks", || {
         let stdout = console.stdout();
         assert!(!stdout.contains("LOST"), "{stdout}");
-        numbers(&stdout, "ACK").pop().filter(|last| *last > from + BLOCKS)
+        parse_numbers(&stdout, "ACK").pop().filter(|last| *last > from + BLOCKS)
     });
     assert!(last_block(cluster) >= last);
     last
@@ -82,32 +82,32 @@ fn attached_copy(cluster: &Cluster, node: usize, originals: &BTreeSet<PathBuf>) 
         .expect("the copy is attached")
 }
 
-fn listed(cluster: &Cluster, field: &str) -> String {
+fn list_field(cluster: &Cluster, field: &str) -> String {
     run(cluster, &format!("instance list --no-headers -o {field}")).success().trim().to_owned()
 }
 
 /// Runs a command while the daemon of `node` crashes once at a failpoint of a node call.
-fn crash(cluster: &mut Cluster, line: &str, node: usize, call: &str, failpoint: &str) -> Finished {
-    crash_and(cluster, line, node, call, failpoint, |_| {})
+fn crash(cluster: &mut Cluster, line: &str, node: usize, call: &str, failpoint: &str) -> Output {
+    crash_with(cluster, line, node, call, failpoint, |_| {})
 }
 
 /// Like [`crash`], but calls `while_down` before it restarts the daemon.
-fn crash_and(
+fn crash_with(
     cluster: &mut Cluster,
     line: &str,
     node: usize,
     call: &str,
     failpoint: &str,
     while_down: impl FnOnce(&Cluster),
-) -> Finished {
+) -> Output {
     cluster.stop(node);
-    cluster.start_as(node, &Launch::crash_at(call, failpoint));
+    cluster.start_with(node, &LaunchOptions::crash_at(call, failpoint));
     cluster.wait_for_reports();
     let client = cluster.spawn(1, &line.split(' ').collect::<Vec<_>>());
-    assert_eq!(cluster.wait_end(node).signal(), Some(9));
+    assert_eq!(cluster.wait_for_exit(node).signal(), Some(9));
     while_down(cluster);
     cluster.start(node);
-    client.finish()
+    client.wait()
 }
 
 #[test]
@@ -126,7 +126,10 @@ fn a_snapshot_of_a_running_guest_is_consistent() {
     let restored = last_block(&cluster);
     assert!((before..=after).contains(&restored), "{before} {restored} {after}");
     run(&cluster, "instance startup web1.t").success();
-    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), &format!("FOUND {restored}\n"));
+    console::wait_for_output(
+        &console::open(&cluster, 1, "web1.t", ""),
+        &format!("FOUND {restored}\n"),
+    );
     run(&cluster, "instance remove -f --shutdown-timeout 0 web1.t").success();
     cluster.assert_nothing_left();
 }
@@ -148,9 +151,9 @@ fn a_snapshot_whose_result_is_lost_is_taken_again() {
 #[ignore = "needs QEMU"]
 fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_back() {
     let cluster = with_writer();
-    let process = cluster.one_qemu(2);
+    let process = cluster.wait_for_qemu(2);
     run(&cluster, CONVERT).success();
-    assert_eq!((cluster.one_qemu(2), cluster.disk_files().len()), (process, 0));
+    assert_eq!((cluster.wait_for_qemu(2), cluster.disk_files().len()), (process, 0));
     assert_writes(&cluster);
     run(&cluster, "instance grow-disk web1.t 1 4M").success();
     run(&cluster, "instance modify -f -t file web1.t").success();
@@ -167,7 +170,7 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
 fn a_conversion_continues_after_a_crash_of_the_daemon() {
     let mut cluster = with_writer();
     crash(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-effect").success();
-    assert_eq!(listed(&cluster, "disk_template"), "sharedfile");
+    assert_eq!(list_field(&cluster, "disk_template"), "sharedfile");
     assert_writes(&cluster);
 }
 
@@ -180,7 +183,8 @@ fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
         let copy = OpenOptions::new().write(true).open(attached_copy(cluster, 2, &originals));
         copy.and_then(|file| file.write_all_at(&[1], SECOND_DISK_BYTES - 1)).expect("written");
     };
-    let output = crash_and(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-record", damage);
+    let output =
+        crash_with(&mut cluster, CONVERT, 2, "instance.copy-disks", "after-record", damage);
     let last_block = SECOND_DISK_BYTES - 4096;
     let expected =
         format!("the copy of disk 1 differs from the original in the block at byte {last_block}");
@@ -203,7 +207,7 @@ fn a_guest_stays_if_the_new_node_does_not_store_what_it_is_sent() {
         std::fs::remove_file(&copy).expect("removed");
         File::create(copy).and_then(|file| file.set_len(SECOND_DISK_BYTES)).expect("created");
     };
-    let output = crash_and(&mut cluster, MOVE, 2, "instance.copy-disks", "before-intent", replace);
+    let output = crash_with(&mut cluster, MOVE, 2, "instance.copy-disks", "before-intent", replace);
     let expected = "the copy of disk 1 differs from the original in the block at byte 1048576";
     assert!(output.failure(1).contains(expected), "{}", output.failure(1));
     assert_eq!((cluster.disk_files(), cluster.qemus(3).len()), (originals, 0));
@@ -217,17 +221,17 @@ fn a_running_guest_moves_with_its_disks_and_back() {
     let cluster = with_writer();
     for (node, line) in [(3, MOVE), (2, &MOVE.replace("node3", "node2"))] {
         run(&cluster, line).success();
-        cluster.one_qemu(node);
+        cluster.wait_for_qemu(node);
         assert_eq!((cluster.qemus(5 - node).len(), cluster.disk_files().len()), (0, 2));
         assert_writes(&cluster);
     }
 }
 
 /// A crash of either daemon breaks the connection of the disk copy.
-fn assert_move_is_taken_back(node: usize, call: &str, failpoint: &str) {
+fn assert_move_is_rolled_back(node: usize, call: &str, failpoint: &str) {
     let mut cluster = with_writer();
     crash(&mut cluster, MOVE, node, call, failpoint).failure(1);
-    assert_eq!(listed(&cluster, "pnode"), "node2.t");
+    assert_eq!(list_field(&cluster, "pnode"), "node2.t");
     assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
     assert_writes(&cluster);
     run(&cluster, "instance reboot --shutdown-timeout 0 web1.t").success();
@@ -238,13 +242,13 @@ fn assert_move_is_taken_back(node: usize, call: &str, failpoint: &str) {
 #[test]
 #[ignore = "needs QEMU"]
 fn a_guest_stays_if_its_copies_break_before_its_memory_is_sent() {
-    assert_move_is_taken_back(2, "instance.migrate", "before-intent");
+    assert_move_is_rolled_back(2, "instance.migrate", "before-intent");
 }
 
 #[test]
 #[ignore = "needs QEMU"]
 fn a_guest_stays_if_the_new_node_crashes_after_accepting_it() {
-    assert_move_is_taken_back(3, "instance.accept", "after-record");
+    assert_move_is_rolled_back(3, "instance.accept", "after-record");
 }
 
 #[test]
@@ -252,6 +256,6 @@ fn a_guest_stays_if_the_new_node_crashes_after_accepting_it() {
 fn a_guest_that_belongs_to_the_new_node_continues_there_after_a_crash() {
     let mut cluster = with_writer();
     crash(&mut cluster, MOVE, 3, "instance.resume", "after-intent").success();
-    assert_eq!(listed(&cluster, "pnode"), "node3.t");
+    assert_eq!(list_field(&cluster, "pnode"), "node3.t");
     assert_writes(&cluster);
 }

@@ -2,26 +2,26 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{Cluster, Launch, is_root};
+use crate::rig::{Cluster, LaunchOptions, is_root};
 
 /// The ID of an unprivileged user and group: `nobody` and `nogroup` on Debian.
 const NOBODY: u32 = 65_534;
 
 /// Lets other users traverse the test directory.
-fn open_place(cluster: &Cluster) {
+fn open_test_dir(cluster: &Cluster) {
     let mode = PermissionsExt::from_mode(0o711);
-    std::fs::set_permissions(cluster.place.path(), mode).expect("our directory");
+    std::fs::set_permissions(cluster.dir.path(), mode).expect("our directory");
 }
 
-fn groups(admin: &str, reader: &str) -> Launch {
+fn launch_with_groups(admin: &str, reader: &str) -> LaunchOptions {
     let args = ["--admin-group", admin, "--reader-group", reader].map(str::to_owned).to_vec();
-    Launch { args, ..Launch::default() }
+    LaunchOptions { args, ..LaunchOptions::default() }
 }
 
 // covers: C210
 #[test]
 fn the_daemons_own_user_needs_no_certificate() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let state_dir = &cluster.node(1).state_dir;
     for file in ["admin.pem", "reader.pem"] {
         std::fs::remove_file(state_dir.join(file)).expect("it was made");
@@ -31,7 +31,7 @@ fn the_daemons_own_user_needs_no_certificate() {
     assert_eq!(mode & 0o777, 0o700, "only the owner has access");
     // Use another directory, because the daemon recreates missing certificates in its own.
     let address = &cluster.node(1).address;
-    let empty_dir = cluster.place.join("none");
+    let empty_dir = cluster.dir.join("none");
     let empty_dir = empty_dir.display().to_string();
     cluster.run(&["node", "list", "--state-dir", &empty_dir, "--endpoint", address]).failure(5);
 }
@@ -41,9 +41,9 @@ fn the_daemons_own_user_needs_no_certificate() {
 #[ignore = "needs root"]
 fn a_member_of_the_reader_group_has_read_only_access() {
     assert!(is_root(), "only root can run commands as somebody else");
-    let mut cluster = Cluster::made();
-    open_place(&cluster);
-    cluster.start_as(1, &groups("gantry-no-such-group", "nogroup"));
+    let mut cluster = Cluster::create();
+    open_test_dir(&cluster);
+    cluster.start_with(1, &launch_with_groups("gantry-no-such-group", "nogroup"));
     let listed = cluster.gantry_as(NOBODY, &["node", "list", "--no-headers", "-o", "name"]);
     assert_eq!(listed.success(), "node1.t\n");
     let refused = cluster.gantry_as(NOBODY, &["debug", "delay", "0.01"]);
@@ -57,9 +57,9 @@ fn a_member_of_the_reader_group_has_read_only_access() {
 #[ignore = "needs root"]
 fn a_member_of_the_admin_group_may_do_everything() {
     assert!(is_root(), "only root can run commands as somebody else");
-    let mut cluster = Cluster::made();
-    open_place(&cluster);
-    cluster.start_as(1, &groups("nogroup", "gantry-no-such-group"));
+    let mut cluster = Cluster::create();
+    open_test_dir(&cluster);
+    cluster.start_with(1, &launch_with_groups("nogroup", "gantry-no-such-group"));
     cluster.gantry_as(NOBODY, &["debug", "delay", "0.01"]).success();
 }
 
@@ -68,9 +68,9 @@ fn a_member_of_the_admin_group_may_do_everything() {
 #[ignore = "needs root"]
 fn other_users_are_told_which_group_they_need() {
     assert!(is_root(), "only root can run commands as somebody else");
-    let mut cluster = Cluster::made();
-    open_place(&cluster);
-    cluster.start_as(1, &groups("root", "gantry-no-such-group"));
+    let mut cluster = Cluster::create();
+    open_test_dir(&cluster);
+    cluster.start_with(1, &launch_with_groups("root", "gantry-no-such-group"));
     let refused = cluster.gantry_as(NOBODY, &["node", "list"]);
     let text = refused.failure(1);
     for fragment in ["don't have permissions to connect", "user nobody", "in group root"] {
@@ -80,8 +80,8 @@ fn other_users_are_told_which_group_they_need() {
 
 #[test]
 fn a_reader_certificate_allows_remote_queries_until_the_ca_is_replaced() {
-    let cluster = Cluster::of_one();
-    let out = cluster.place.join("reader");
+    let cluster = Cluster::with_one_node();
+    let out = cluster.dir.join("reader");
     let address = cluster.node(1).address.clone();
     let dir = out.display().to_string();
     let issue = ["cluster", "issue-certificate", "--role", "reader", "--out", &dir, "monitoring"];
@@ -121,10 +121,10 @@ fn a_reader_certificate_allows_remote_queries_until_the_ca_is_replaced() {
 
 #[test]
 fn a_revoked_certificate_is_rejected_and_the_others_stay_valid() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let address = cluster.node(1).address.clone();
     let issue = |name: &str| {
-        let dir = cluster.place.join(name).display().to_string();
+        let dir = cluster.dir.join(name).display().to_string();
         let args = ["cluster", "issue-certificate", "--role", "admin", "--out", &dir, name];
         let id = cluster.json(&args)["id"].as_str().expect("an id").to_owned();
         (dir, id)

@@ -5,17 +5,17 @@ use gantry_client::Client;
 
 use crate::rig::Cluster;
 
-const QUESTIONS: usize = 400;
+const N_REQUESTS: usize = 400;
 
 #[test]
 fn an_actor_answers_a_burst_of_requests_and_keeps_working() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let state_dir = cluster.node(1).state_dir.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let client = Client::discover(&state_dir, None).await.expect("connects");
         for _ in 0..10 {
-            for answer in join_all((0..QUESTIONS).map(|_| client.locks())).await {
+            for answer in join_all((0..N_REQUESTS).map(|_| client.locks())).await {
                 answer.expect("an answer");
             }
         }

@@ -5,7 +5,7 @@ use crate::rig::{Cluster, Program, eventually};
 // covers: C7 C106 C116
 #[test]
 fn a_node_joins_while_jobs_run_and_leaves_again() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     let n_earlier = cluster.jobs().len();
     let jobs: Vec<Program> =
         (0..4).map(|_| cluster.spawn(1, &["debug", "delay", "-l", "-n", "node2.t", "2"])).collect();
@@ -14,19 +14,19 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
         let has_begun = |(_, status): &(u64, String)| status == "running" || status == "success";
         (cluster.jobs().into_iter().filter(has_begun).count() == n_earlier + 4).then_some(())
     });
-    let joiner = cluster.add_place_for_node();
+    let joiner = cluster.allocate_node();
     let token = cluster.token_for(joiner);
     cluster.join(joiner, &token).success();
     cluster.start(joiner);
     cluster.wait_for_reports();
     for job in jobs {
-        job.finish().success();
+        job.wait().success();
     }
     // The new node can run a job.
     cluster.gantry(&["debug", "delay", "-n", "node4.t", "0.01"]).success();
 
     cluster.gantry(&["node", "remove", "node4.t"]).success();
-    let left = cluster.wait_end(joiner);
+    let left = cluster.wait_for_exit(joiner);
     left.success();
     let old_dirs = std::fs::read_dir(&cluster.node(joiner).state_dir).expect("its directory");
     let old_dirs = old_dirs.map(|entry| entry.expect("an entry").path());
@@ -44,15 +44,16 @@ fn a_node_joins_while_jobs_run_and_leaves_again() {
 // covers: D5 S26
 #[test]
 fn a_removed_node_deletes_nothing_from_a_shared_directory() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     for (instance, node) in [("web1", "node1.t"), ("web2", "node2.t")] {
         let options = ["-n", node, "--no-start", "--no-install", instance];
         let add = ["instance", "add", "-t", "sharedfile", "-s", "1M", "-o", "none"];
         cluster.gantry(&[&add[..], &options[..]].concat()).success();
     }
     let disks = |cluster: &Cluster| {
-        let count =
-            |name| std::fs::read_dir(cluster.shared_disks().join(name)).map_or(0, Iterator::count);
+        let count = |name| {
+            std::fs::read_dir(cluster.shared_disk_dir().join(name)).map_or(0, Iterator::count)
+        };
         (count("web1"), count("web2"))
     };
     assert_eq!(disks(&cluster), (1, 1));
@@ -62,14 +63,14 @@ fn a_removed_node_deletes_nothing_from_a_shared_directory() {
     cluster.gantry(&["instance", "remove", "-f", "web2"]).success();
     assert_eq!(disks(&cluster), (1, 0));
     cluster.gantry(&["node", "remove", "node2.t"]).success();
-    cluster.wait_end(2).success();
+    cluster.wait_for_exit(2).success();
     assert_eq!(disks(&cluster), (1, 0), "the disk of the other node still exists");
 }
 
 // covers: C6 C7
 #[test]
 fn a_new_cluster_can_use_the_directory_of_a_destroyed_one() {
-    let mut cluster = Cluster::of_one();
+    let mut cluster = Cluster::with_one_node();
     cluster.gantry(&["debug", "delay", "0.01"]).success();
     let first = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
     cluster.gantry(&["cluster", "destroy", "--yes-do-it"]).success();
@@ -77,7 +78,7 @@ fn a_new_cluster_can_use_the_directory_of_a_destroyed_one() {
     orphan.failure(5);
 
     cluster.init().success();
-    cluster.wait_end(1).success();
+    cluster.wait_for_exit(1).success();
     cluster.start(1);
     let second = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
     assert_ne!(first, second);

@@ -3,17 +3,18 @@
 use std::os::unix::fs::PermissionsExt;
 
 use crate::console;
-use crate::rig::{Cluster, Finished, eventually, require_qemu};
+use crate::rig::{Cluster, Output, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
 /// Starts three nodes and a guest with these hypervisor parameters on node 2. Only node 1 is a Raft
 /// member, so the other two do not know each other.
 fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_nodes(3);
     for node in 2..=3 {
         let list = cluster.node(node).state_dir.join("guest-programs");
-        let text = format!("/usr/bin/qemu-system-x86_64\n{}\n", forgetful_qemu(&cluster));
+        let text =
+            format!("/usr/bin/qemu-system-x86_64\n{}\n", qemu_without_incoming_serial(&cluster));
         std::fs::write(list, text).expect("the list of the node");
     }
     let image = format!("os-image={}", cluster.image());
@@ -22,14 +23,14 @@ fn with_guest(parameters: impl FnOnce(&Cluster) -> String) -> Cluster {
     let parameters = parameters(&cluster);
     let hypervisor = ["-H", &parameters];
     cluster.gantry(&[&args[..], &small, &hypervisor, &[NAME]].concat()).success();
-    console::wait_says(&console::open(&cluster, 1, NAME, ""), "TICK 1");
+    console::wait_for_output(&console::open(&cluster, 1, NAME, ""), "TICK 1");
     cluster
 }
 
 /// Writes a QEMU wrapper that omits the serial port for an incoming migration. QEMU only notices
 /// the mismatch after all memory has been transferred.
-fn forgetful_qemu(cluster: &Cluster) -> String {
-    let path = cluster.place.join("qemu.sh");
+fn qemu_without_incoming_serial(cluster: &Cluster) -> String {
+    let path = cluster.dir.join("qemu.sh");
     let script = "#!/bin/sh\n\
         case \"$*\" in *-incoming*) for word; do\n\
         shift; case \"$word\" in isa-serial,*) word=isa-debugcon,chardev=serial0;; esac\n\
@@ -41,20 +42,20 @@ fn forgetful_qemu(cluster: &Cluster) -> String {
     path.to_string_lossy().into_owned()
 }
 
-fn migrate(cluster: &Cluster, node: &str) -> Finished {
+fn migrate(cluster: &Cluster, node: &str) -> Output {
     cluster.gantry(&["instance", "migrate", "-f", "-n", node, NAME])
 }
 
 /// Asserts that the guest runs on `node` and not on `other`, and that its console still ticks.
 fn assert_runs_on(cluster: &Cluster, node: usize, other: usize) {
-    cluster.one_qemu(node);
+    cluster.wait_for_qemu(node);
     eventually("nothing is left on the other node", || {
         cluster.qemus(other).is_empty().then_some(())
     });
-    cluster.wait_status(NAME, "running");
+    cluster.wait_for_status(NAME, "running");
     let console = console::open(cluster, 1, NAME, "");
-    console::wait_says(&console, "TICK");
-    cluster.wait_no_locks();
+    console::wait_for_output(&console, "TICK");
+    cluster.wait_until_unlocked();
 }
 
 // covers: I17
@@ -67,7 +68,7 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
     assert!(moved.success().contains("* memory transfer complete"), "{moved}");
     assert_runs_on(&cluster, 3, 2);
     let console = console::open(&cluster, 1, NAME, "");
-    console::wait_says(&console, "TICK");
+    console::wait_for_output(&console, "TICK");
     assert!(!console.stdout().contains("UP"), "the guest has rebooted: {}", console.stdout());
     eventually("the move is among the events", || {
         let info = cluster.gantry(&["instance", "info", NAME]);
@@ -82,7 +83,8 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
 #[ignore = "needs QEMU"]
 fn a_guest_that_its_new_node_cannot_load_continues_on_the_old_one() {
     require_qemu();
-    let cluster = with_guest(|cluster| format!("kvm:kvm_path={}", forgetful_qemu(cluster)));
+    let cluster =
+        with_guest(|cluster| format!("kvm:kvm_path={}", qemu_without_incoming_serial(cluster)));
     let refused = migrate(&cluster, "node3.t");
     assert!(refused.failure(1).contains("did not arrive"), "{refused}");
     assert_runs_on(&cluster, 2, 3);
@@ -97,7 +99,7 @@ fn canceling_the_job_aborts_the_migration_and_the_guest_stays() {
     require_qemu();
     // Non-zero memory at 1 MiB/s leaves enough time to cancel.
     let cluster = with_guest(|cluster| {
-        let path = cluster.place.join("memory");
+        let path = cluster.dir.join("memory");
         std::fs::write(&path, vec![0xa5; 15 << 20]).expect("a file");
         let path = path.display();
         format!("kvm:kvm_extra=-device loader\\,file={path}\\,addr=0x1000000")
@@ -124,7 +126,7 @@ fn the_console_follows_a_guest_that_has_left_the_node_of_the_command() {
     migrate(&cluster, "node1.t").success();
     migrate(&cluster, "node3.t").success();
     // The old node has kept earlier output, but only the guest answers a key.
-    console::wait_says(&console::open(&cluster, 1, NAME, "i"), "IGNORE 1");
+    console::wait_for_output(&console::open(&cluster, 1, NAME, "i"), "IGNORE 1");
 }
 
 // covers: C107 Q9
@@ -150,7 +152,7 @@ fn a_guest_migrates_after_disks_were_hotplugged_and_unplugged() {
         let stdout = changed.success();
         assert!(!stdout.contains("restart") && !stdout.contains("WARNING"), "{changed}");
     }
-    let files = std::fs::read_dir(cluster.shared_disks().join(NAME)).expect("its directory");
+    let files = std::fs::read_dir(cluster.shared_disk_dir().join(NAME)).expect("its directory");
     assert_eq!(files.count(), 2, "the file of the removed disk is gone");
     migrate(&cluster, "node3.t").success();
     assert_runs_on(&cluster, 3, 2);
@@ -181,7 +183,8 @@ fn a_local_start_includes_hotplugged_disks() {
     }
     cluster.gantry_on(2, &["local", "stop", "--force", "--timeout", "0", NAME]).success();
     cluster.gantry_on(2, &["local", "start", "--force", "--yes-do-it", NAME]).success();
-    let args = std::fs::read(format!("/proc/{}/cmdline", cluster.one_qemu(2).pid)).expect("read");
+    let args =
+        std::fs::read(format!("/proc/{}/cmdline", cluster.wait_for_qemu(2).pid)).expect("read");
     assert_eq!(String::from_utf8_lossy(&args).matches("virtio-blk-pci").count(), 2);
 }
 
@@ -189,7 +192,7 @@ fn a_local_start_includes_hotplugged_disks() {
 #[ignore = "needs QEMU"]
 fn a_cloud_guest_migrates_with_its_seed_after_its_parameters_have_changed() {
     require_qemu();
-    let cluster = Cluster::of(2);
+    let cluster = Cluster::with_nodes(2);
     cluster.gantry(&["image", "add", &cluster.image()]).success();
     let add =
         "instance add -n node1.t --no-nics -t sharedfile -s 4M -B memory=32 -o image:tiny web1.t";

@@ -2,13 +2,13 @@
 
 use std::os::unix::fs::FileExt as _;
 
-use crate::rig::{Cluster, Launch};
+use crate::rig::{Cluster, LaunchOptions};
 
 const MOVE: [&str; 6] = ["instance", "move", "-f", "-n", "node3.t", "web1.t"];
 
 /// Creates `web1.t` on node 2. Returns the cluster and the disk's content: some data and holes.
 fn with_instance() -> (Cluster, Vec<u8>) {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_nodes(3);
     cluster.gantry(&["cluster", "modify", "--enabled-hypervisors", "fake,kvm"]).success();
     let add = "instance add -n node2.t -t file -s 20M -o noop --no-install --no-start web1.t";
     cluster.gantry(&add.split(' ').collect::<Vec<_>>()).success();
@@ -32,12 +32,12 @@ fn assert_moved(cluster: &Cluster, content: &[u8]) {
 fn crash(node: usize, call: &str, failpoint: &str) {
     let (mut cluster, content) = with_instance();
     cluster.stop(node);
-    cluster.start_as(node, &Launch::crash_at(call, failpoint));
+    cluster.start_with(node, &LaunchOptions::crash_at(call, failpoint));
     cluster.wait_for_reports();
     let client = cluster.spawn(1, &MOVE);
-    assert_eq!(cluster.wait_end(node).signal(), Some(9));
+    assert_eq!(cluster.wait_for_exit(node).signal(), Some(9));
     cluster.start(node);
-    client.finish().success();
+    client.wait().success();
     assert_moved(&cluster, &content);
 }
 

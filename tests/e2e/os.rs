@@ -3,20 +3,20 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::rig::{Cluster, Finished, eventually};
+use crate::rig::{Cluster, Output, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start --no-nics -H fake web1.t";
 
 /// A script that writes its environment to the disk, between two markers.
-const RECORD: &str =
+const RECORD_ENV: &str =
     r#"{ echo BEGIN; env; echo END; } | dd of="$DISK_0_PATH" conv=notrunc status=none"#;
 
 /// Defines the OS `tiny` on a node. Its `verify` only accepts ext4.
-fn define(cluster: &Cluster, node: usize, create: &str) -> PathBuf {
+fn define_os(cluster: &Cluster, node: usize, create: &str) -> PathBuf {
     let dir = cluster.node(node).state_dir.join("os/tiny");
     std::fs::create_dir_all(&dir).expect("made");
     let verify = r#"[ "$1 ${OSP_FS_TYPE:-ext4}" = "parameters ext4" ] || ! echo only ext4"#;
-    let scripts = [("create", create), ("rename", RECORD), ("verify", verify)];
+    let scripts = [("create", create), ("rename", RECORD_ENV), ("verify", verify)];
     for (name, text) in scripts.into_iter().chain([("import", ""), ("export", "")]) {
         std::fs::write(dir.join(name), format!("#!/bin/sh\n{text}\n")).expect("written");
         std::fs::set_permissions(dir.join(name), std::fs::Permissions::from_mode(0o755))
@@ -32,17 +32,17 @@ fn define(cluster: &Cluster, node: usize, create: &str) -> PathBuf {
     dir
 }
 
-fn run(cluster: &Cluster, line: &str) -> Finished {
+fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn add(cluster: &Cluster, options: &str) -> Finished {
+fn add_instance(cluster: &Cluster, options: &str) -> Output {
     run(cluster, &format!("{ADD} {options}"))
 }
 
 #[test]
 fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluster() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::with_nodes(1);
     let add = "instance add -t diskless --no-start --no-install --no-nics -H kvm";
     run(&cluster, "cluster modify --enabled-hypervisors fake,kvm").success();
     run(&cluster, "os modify -H kvm:root_path=/dev/os tiny").success();
@@ -67,7 +67,7 @@ fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluste
     );
 }
 
-fn assert_told(cluster: &Cluster, variables: &[&str]) {
+fn assert_script_env(cluster: &Cluster, variables: &[&str]) {
     let disk = std::fs::read(cluster.disk_files().first().expect("a disk")).expect("reads");
     let disk = String::from_utf8_lossy(&disk);
     let recorded: Vec<_> = disk.lines().take_while(|line| *line != "END").collect();
@@ -88,31 +88,35 @@ fn is_in_any_file(dir: &Path, text: &[u8]) -> bool {
 // covers: S47 X70 X72 X73 X75 X76 X78 X79 C69 O33
 #[test]
 fn scripts_install_reinstall_and_rename_with_ganetis_variables() {
-    let cluster = Cluster::of_one();
-    define(
+    let cluster = Cluster::with_one_node();
+    define_os(
         &cluster,
         1,
-        &format!("{RECORD}; echo installed from $(cat variants.list | wc -l) lines"),
+        &format!("{RECORD_ENV}; echo installed from $(cat variants.list | wc -l) lines"),
     );
     run(&cluster, "os modify -O key=shared,word=shared tiny").success();
-    assert!(add(&cluster, "-o tiny+big -O key=own").success().contains("installed from 4 lines"));
+    assert!(
+        add_instance(&cluster, "-o tiny+big -O key=own")
+            .success()
+            .contains("installed from 4 lines")
+    );
     let parameters = ["OSP_KEY=own", "OSP_WORD=shared"];
-    assert_told(&cluster, &parameters);
-    assert_told(
+    assert_script_env(&cluster, &parameters);
+    assert_script_env(
         &cluster,
         &["OS_API_VERSION=20", "OS_VARIANT=big", "DISK_COUNT=1", "DISK_0_SIZE=4"],
     );
     run(&cluster, "instance reinstall -f -o tiny+small web1.t").success();
-    assert_told(&cluster, &["INSTANCE_REINSTALL=1", "INSTANCE_OS=tiny+small", parameters[0]]);
+    assert_script_env(&cluster, &["INSTANCE_REINSTALL=1", "INSTANCE_OS=tiny+small", parameters[0]]);
     run(&cluster, "instance rename web1.t web2.t").success();
-    assert_told(&cluster, &["OLD_INSTANCE_NAME=web1.t", "INSTANCE_NAME=web2.t"]);
+    assert_script_env(&cluster, &["OLD_INSTANCE_NAME=web1.t", "INSTANCE_NAME=web2.t"]);
 }
 
 // covers: X73 X74 X77 P51
 #[test]
 fn options_that_the_os_definition_rejects_are_refused_and_leave_nothing() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "echo no mirror >&2; exit 3");
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "echo no mirror >&2; exit 3");
     run(&cluster, "os modify --blacklisted yes tiny+small").success();
     for (options, message) in [
         ("-o other", "not in the search path"),
@@ -124,7 +128,7 @@ fn options_that_the_os_definition_rejects_are_refused_and_leave_nothing() {
         ("-o tiny+big -O fs-type=xfs", "only ext4"),
         ("-o tiny+huge --force-variant", "no mirror"),
     ] {
-        let refused = add(&cluster, options);
+        let refused = add_instance(&cluster, options);
         assert!(refused.failure(1).contains(message), "{options}: {}", refused.failure(1));
     }
     assert!(cluster.disk_files().is_empty() && cluster.instances().is_empty());
@@ -133,12 +137,12 @@ fn options_that_the_os_definition_rejects_are_refused_and_leave_nothing() {
 // covers: X74 Q13
 #[test]
 fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, &format!("{RECORD}; echo the key is $OSP_KEY $OSP_WORD"));
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, &format!("{RECORD_ENV}; echo the key is $OSP_KEY $OSP_WORD"));
     let hidden =
         "-o tiny+big --os-parameters-private key=sesame --os-parameters-secret word=hunter2";
-    assert!(!add(&cluster, hidden).success().contains("the key is"));
-    assert_told(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
+    assert!(!add_instance(&cluster, hidden).success().contains("the key is"));
+    assert_script_env(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
     assert!(!cluster.job(cluster.jobs().last().expect("one").0).to_string().contains("sesame"));
     assert!(is_in_any_file(&cluster.node(1).state_dir, b"tiny+big"), "the search finds text");
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
@@ -146,14 +150,14 @@ fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
 }
 
 /// Calls `interrupt` while the `create` script runs, and returns the job's error message.
-fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
-    let mut cluster = Cluster::of_one();
-    let dir = define(&cluster, 1, "exec 9>>runs; flock 9; echo once >&9; sleep 600 & wait");
+fn interrupt_script(interrupt: fn(&mut Cluster)) -> String {
+    let mut cluster = Cluster::with_one_node();
+    let dir = define_os(&cluster, 1, "exec 9>>runs; flock 9; echo once >&9; sleep 600 & wait");
     let client = cluster.spawn(1, &format!("{ADD} -o tiny+big").split(' ').collect::<Vec<_>>());
     let runs = || std::fs::read_to_string(dir.join("runs")).unwrap_or_default();
     eventually("the script runs", || (runs() == "once\n").then_some(()));
     interrupt(&mut cluster);
-    let message = client.finish().failure(1).to_owned();
+    let message = client.wait().failure(1).to_owned();
     let lock = std::fs::File::open(dir.join("runs")).expect("opens");
     assert!(lock.try_lock().is_ok(), "all processes of the script have exited");
     assert_eq!((runs().as_str(), cluster.disk_files().len()), ("once\n", 0));
@@ -162,7 +166,7 @@ fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
 
 #[test]
 fn a_script_dies_with_its_daemon_and_is_not_run_again() {
-    let message = interrupted_by(|cluster| {
+    let message = interrupt_script(|cluster| {
         cluster.kill(1);
         cluster.start(1);
     });
@@ -171,7 +175,7 @@ fn a_script_dies_with_its_daemon_and_is_not_run_again() {
 
 #[test]
 fn a_script_ends_when_its_job_is_canceled() {
-    let message = interrupted_by(|cluster| {
+    let message = interrupt_script(|cluster| {
         let job = cluster.jobs().last().expect("one").0;
         run(cluster, &format!("job cancel {job}")).success();
     });
@@ -181,15 +185,15 @@ fn a_script_ends_when_its_job_is_canceled() {
 // covers: S120 C127 C128 C129 C130 O57 X59 X71
 #[test]
 fn an_os_is_listed_if_it_works_on_all_nodes() {
-    let cluster = Cluster::of(2);
-    define(&cluster, 2, RECORD);
-    let broken = define(&cluster, 1, RECORD).join("rename");
+    let cluster = Cluster::with_nodes(2);
+    define_os(&cluster, 2, RECORD_ENV);
+    let broken = define_os(&cluster, 1, RECORD_ENV).join("rename");
     std::fs::remove_file(broken).expect("removed");
     assert_eq!(run(&cluster, "os list").success(), "Name\n");
     assert_eq!(run(&cluster, "os diagnose").code(), Some(1));
-    add(&cluster, "-o tiny+big").success();
+    add_instance(&cluster, "-o tiny+big").success();
     assert_eq!(run(&cluster, "instance list --no-headers -o pnode").success().trim(), "node2.t");
-    define(&cluster, 1, RECORD);
+    define_os(&cluster, 1, RECORD_ENV);
     assert_eq!(run(&cluster, "os list --no-headers").success(), "tiny+small\ntiny+big\n");
     assert!(run(&cluster, "os info tiny").success().contains("    - word: a password\n"));
     run(&cluster, "os modify --hidden yes tiny").success();
@@ -199,10 +203,10 @@ fn an_os_is_listed_if_it_works_on_all_nodes() {
 
 #[test]
 fn a_scripts_output_reaches_the_log_while_it_runs_and_only_once() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     let script = "echo first; until [ -e go ]; do sleep 0.1; done; printf last";
-    let dir = define(&cluster, 1, script);
-    let submitted = add(&cluster, "-o tiny+big --submit --print-jobid");
+    let dir = define_os(&cluster, 1, script);
+    let submitted = add_instance(&cluster, "-o tiny+big --submit --print-jobid");
     let job = submitted.success().trim();
     let log = || run(&cluster, &format!("job info {job}")).success().to_owned();
     eventually("the first line", || log().contains("create: first").then_some(()));
@@ -215,9 +219,9 @@ fn a_scripts_output_reaches_the_log_while_it_runs_and_only_once() {
 
 #[test]
 fn an_os_change_is_checked_unless_it_is_forced() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "");
-    add(&cluster, "-o tiny+big").success();
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "");
+    add_instance(&cluster, "-o tiny+big").success();
     let modify = |options| run(&cluster, &format!("instance modify {options} web1.t"));
     assert!(modify("-o missing").failure(1).contains("--force makes the change"));
     assert!(modify("-o tiny+huge").failure(1).contains("--force-variant"));
@@ -227,8 +231,8 @@ fn an_os_change_is_checked_unless_it_is_forced() {
 
 #[test]
 fn a_private_default_is_shown_by_name_and_excludes_a_public_one() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "");
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "");
     run(&cluster, "os modify --os-parameters-private word=sesame tiny").success();
     let info = run(&cluster, "os info tiny");
     assert!(info.success().contains("word: <redacted>") && !info.success().contains("sesame"));
@@ -237,7 +241,7 @@ fn a_private_default_is_shown_by_name_and_excludes_a_public_one() {
 
 #[test]
 fn a_private_value_without_a_key_is_not_echoed() {
-    let cluster = Cluster::of_one();
+    let cluster = Cluster::with_one_node();
     for command in ["os modify", "instance modify", "instance add -t diskless"] {
         let refused = run(&cluster, &format!("{command} --os-parameters-private sesame web1.t"));
         let text = refused.failure(1);
@@ -247,39 +251,40 @@ fn a_private_value_without_a_key_is_not_echoed() {
 
 #[test]
 fn add_like_installs_the_os_of_the_original() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "echo installing $INSTANCE_NAME");
-    add(&cluster, "-o tiny+big").success();
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "echo installing $INSTANCE_NAME");
+    add_instance(&cluster, "-o tiny+big").success();
     let copy = run(&cluster, "instance add --no-start --like web1.t web2.t");
     assert!(copy.success().contains("installing web2.t"));
 }
 
 #[test]
 fn an_image_with_a_password_in_its_url_is_refused() {
-    let refused = add(&Cluster::of_one(), "--image https://me:sesame@127.0.0.1/a.raw");
+    let refused =
+        add_instance(&Cluster::with_one_node(), "--image https://me:sesame@127.0.0.1/a.raw");
     assert!(refused.failure(1).contains("without a password"));
 }
 
 #[test]
 fn add_like_uses_the_image_file_of_the_original() {
-    let cluster = Cluster::of_one();
-    let dir = cluster.place.join("images");
+    let cluster = Cluster::with_one_node();
+    let dir = cluster.dir.join("images");
     let state_dir = &cluster.node(1).state_dir;
     let image = dir.join("base.raw");
     std::fs::create_dir_all(&dir).expect("made");
     let data = [0x55, 0xaa].repeat(2048);
     std::fs::write(&image, &data).expect("written");
     std::fs::write(state_dir.join("image-paths"), format!("{}\n", dir.display())).expect("written");
-    add(&cluster, &format!("--image {}", image.display())).success();
+    add_instance(&cluster, &format!("--image {}", image.display())).success();
     run(&cluster, "instance add --no-start --like web1.t web2.t").success();
-    assert!(crate::backup::content(&cluster, "web2.t").starts_with(&data));
+    assert!(crate::backup::read_disk(&cluster, "web2.t").starts_with(&data));
 }
 
 #[test]
 fn a_parameter_is_checked_when_it_is_stored() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "");
-    add(&cluster, "-o tiny+big").success();
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "");
+    add_instance(&cluster, "-o tiny+big").success();
     for (line, why) in [
         ("os modify -O colour=red tiny+big", "no parameter colour"),
         ("os modify --os-parameters-private colour=red tiny", "no parameter colour"),
@@ -292,32 +297,32 @@ fn a_parameter_is_checked_when_it_is_stored() {
 
 #[test]
 fn a_reinstall_removes_parameters_on_request() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, r#"echo "told $OSP_KEY$OSP_WORD.""#);
-    add(&cluster, "-o tiny+big -O key=own --os-parameters-private word=sesame").success();
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, r#"echo "told $OSP_KEY$OSP_WORD.""#);
+    add_instance(&cluster, "-o tiny+big -O key=own --os-parameters-private word=sesame").success();
     let again = run(&cluster, "instance reinstall -f -O key=default,word=default web1.t");
     assert!(again.success().contains("told ."), "{again}");
 }
 
 #[test]
 fn a_disk_whose_reinstallation_has_failed_is_neither_started_nor_exported() {
-    let cluster = Cluster::of_one();
-    define(&cluster, 1, "");
-    add(&cluster, "-o tiny+big").success();
-    cluster.line("instance modify --no-hotplug --disk add:size=1M web1.t");
-    define(&cluster, 1, "exit 1");
+    let cluster = Cluster::with_one_node();
+    define_os(&cluster, 1, "");
+    add_instance(&cluster, "-o tiny+big").success();
+    cluster.run_line("instance modify --no-hotplug --disk add:size=1M web1.t");
+    define_os(&cluster, 1, "exit 1");
     run(&cluster, "instance reinstall -f web1.t").failure(1);
     // The script could have written to both disks.
-    assert_eq!(cluster.line("instance info web1.t").matches("reinstallation").count(), 2);
+    assert_eq!(cluster.run_line("instance info web1.t").matches("reinstallation").count(), 2);
 
     assert_eq!(
-        cluster.line("instance list --no-headers -o disk_health").trim(),
+        cluster.run_line("instance list --no-headers -o disk_health").trim(),
         "partly-installed"
     );
     for command in ["instance startup web1.t", "backup export --raw -n node1.t web1.t"] {
         assert!(run(&cluster, command).failure(1).contains("gnt-instance reinstall"), "{command}");
     }
-    define(&cluster, 1, "");
+    define_os(&cluster, 1, "");
     run(&cluster, "instance reinstall -f web1.t").success();
     run(&cluster, "instance startup web1.t").success();
 }

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use crate::rig::Cluster;
 
 /// A helper script that records its arguments and reads its output and exit code from two files.
-struct Helper {
+struct OobHelper {
     directory: PathBuf,
 }
 
-impl Helper {
+impl OobHelper {
     fn new(cluster: &Cluster) -> Self {
         let directory = cluster.node(1).state_dir.join("oob");
         fs::create_dir(&directory).expect("a directory");
@@ -26,12 +26,12 @@ impl Helper {
         helper
     }
 
-    fn says(&self, data: &str, code: u8) {
+    fn set_response(&self, data: &str, code: u8) {
         fs::write(self.directory.join("data"), data).expect("written");
         fs::write(self.directory.join("code"), code.to_string()).expect("written");
     }
 
-    fn called(&self) -> String {
+    fn last_call(&self) -> String {
         fs::read_to_string(self.directory.join("called")).expect("it was called").trim().to_owned()
     }
 }
@@ -39,8 +39,8 @@ impl Helper {
 // covers: T69 C115 C124 X201
 #[test]
 fn helper_responses_are_interpreted_as_in_ganeti() {
-    let cluster = Cluster::of(2);
-    let helper = Helper::new(&cluster);
+    let cluster = Cluster::with_nodes(2);
+    let helper = OobHelper::new(&cluster);
     let parameter = format!("oob_program={}/oob", helper.directory.display());
     let node = ["node", "modify", "-f", "--master-capable=no", "--node-parameters", &parameter];
     cluster.gantry(&[&node[..], &["node2.t"]].concat()).success();
@@ -54,7 +54,7 @@ fn helper_responses_are_interpreted_as_in_ganeti() {
         ("", 1, &[]),
     ];
     for (data, code, successful_verbs) in cases {
-        helper.says(data, code);
+        helper.set_response(data, code);
         for verb in ["on", "off", "cycle", "status", "health"] {
             let (args, expected_call) = match verb {
                 "health" => (vec!["node", "health", "node2.t"], "health node2.t".to_owned()),
@@ -63,7 +63,7 @@ fn helper_responses_are_interpreted_as_in_ganeti() {
                 }
             };
             let output = cluster.gantry(&args);
-            assert_eq!(helper.called(), expected_call);
+            assert_eq!(helper.last_call(), expected_call);
             let succeeds = successful_verbs.contains(&verb);
             assert_eq!(output.code(), Some(i32::from(!succeeds)), "{output}");
             if verb == "off" {

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::rig::{Cluster, Launch, eventually};
+use crate::rig::{Cluster, LaunchOptions, eventually};
 
-fn all_vote(cluster: &Cluster, n_voters: usize) {
+fn wait_for_voters(cluster: &Cluster, n_voters: usize) {
     eventually("all vote", || {
         let info = cluster.json(&["cluster", "info"]);
         let voters = info["holders"]["voters"].as_array().expect("a list");
@@ -12,7 +12,7 @@ fn all_vote(cluster: &Cluster, n_voters: usize) {
     });
 }
 
-fn comes_again(cluster: &mut Cluster, node: usize) {
+fn readd(cluster: &mut Cluster, node: usize) {
     let name = cluster.node(node).name.clone();
     let issued = cluster.json(&["node", "add", "--readd", &name]);
     let token = issued["token"].as_str().expect("a token").to_owned();
@@ -23,11 +23,11 @@ fn comes_again(cluster: &mut Cluster, node: usize) {
 // covers: C106 S139 T66
 #[test]
 fn a_voter_without_its_directory_is_readded_and_votes() {
-    let mut cluster = Cluster::of_voters(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.kill(3);
     fs::remove_dir_all(&cluster.node(3).state_dir).expect("its disk is gone");
-    comes_again(&mut cluster, 3);
-    all_vote(&cluster, 3);
+    readd(&mut cluster, 3);
+    wait_for_voters(&cluster, 3);
     cluster.kill(2);
     cluster.gantry(&["debug", "delay", "-n", "node3.t", "0.01"]).success();
 }
@@ -35,20 +35,20 @@ fn a_voter_without_its_directory_is_readded_and_votes() {
 // covers: C106 S139
 #[test]
 fn a_node_that_has_lost_only_its_log_keeps_its_guests() {
-    let mut cluster = Cluster::of_voters(3);
+    let mut cluster = Cluster::with_voters(3);
     let fake = ["-H", "fake", "-t", "diskless", "-o", "noop", "--no-nics", "-n", "node3.t"];
     cluster.gantry(&[&["instance", "add"], &fake[..], &["web1"]].concat()).success();
-    cluster.wait_status("web1", "running");
+    cluster.wait_for_status("web1", "running");
     cluster.kill(3);
     fs::remove_dir_all(cluster.node(3).state_dir.join("log")).expect("its log is gone");
     // A node that has lost its log must not vote.
-    let refused = cluster.launch(3, &Launch::default()).finish();
+    let refused = cluster.launch(3, &LaunchOptions::default()).wait();
     let text = refused.failure(2);
     assert!(text.contains("the log of node node3.t is gone"), "{text}");
     assert!(text.contains("gantry node add --readd node3.t"), "{text}");
-    comes_again(&mut cluster, 3);
-    all_vote(&cluster, 3);
-    cluster.wait_status("web1", "running");
+    readd(&mut cluster, 3);
+    wait_for_voters(&cluster, 3);
+    cluster.wait_for_status("web1", "running");
     cluster.gantry(&["instance", "shutdown", "web1"]).success();
     cluster.gantry(&["instance", "startup", "web1"]).success();
 }
@@ -56,7 +56,7 @@ fn a_node_that_has_lost_only_its_log_keeps_its_guests() {
 // covers: C106
 #[test]
 fn a_node_with_an_emptied_log_or_journal_does_not_start_until_it_is_readded() {
-    let mut cluster = Cluster::of_voters(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.kill(3);
     let state_dir = cluster.node(3).state_dir.clone();
     let files = [
@@ -67,7 +67,7 @@ fn a_node_with_an_emptied_log_or_journal_does_not_start_until_it_is_readded() {
         let path = state_dir.join(file);
         let original = fs::read(&path).expect("it was used");
         fs::write(&path, b"").expect("emptied");
-        let refused = cluster.launch(3, &Launch::default()).finish();
+        let refused = cluster.launch(3, &LaunchOptions::default()).wait();
         let text = refused.failure(2);
         assert!(text.contains(message) && text.contains("gantry node add --readd"), "{text}");
         fs::write(&path, original).expect("as it was");
@@ -75,15 +75,15 @@ fn a_node_with_an_emptied_log_or_journal_does_not_start_until_it_is_readded() {
     for (file, _) in files {
         fs::write(state_dir.join(file), b"").expect("emptied");
     }
-    comes_again(&mut cluster, 3);
-    all_vote(&cluster, 3);
+    readd(&mut cluster, 3);
+    wait_for_voters(&cluster, 3);
     cluster.gantry(&["debug", "delay", "-n", "node3.t", "0.01"]).success();
 }
 
 // covers: C106
 #[test]
 fn a_node_with_a_damaged_journal_is_readded_with_a_new_one() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     for damage in [|bytes: &mut Vec<u8>| bytes.truncate(9_000), |bytes: &mut Vec<u8>| bytes.fill(0)]
     {
         cluster.stop(2).success();
@@ -91,7 +91,7 @@ fn a_node_with_a_damaged_journal_is_readded_with_a_new_one() {
         let mut bytes = fs::read(&path).expect("it was used");
         damage(&mut bytes);
         fs::write(&path, bytes).expect("damaged");
-        comes_again(&mut cluster, 2);
+        readd(&mut cluster, 2);
         cluster.gantry(&["debug", "delay", "-n", "node2.t", "0.01"]).success();
     }
 }
@@ -99,7 +99,7 @@ fn a_node_with_a_damaged_journal_is_readded_with_a_new_one() {
 // covers: C106
 #[test]
 fn a_node_that_was_removed_while_it_was_off_joins_again() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     cluster.stop(2).success();
     cluster.gantry(&["node", "remove", "node2.t"]).success();
     let token = cluster.token_for_name("node2.t");
@@ -111,11 +111,11 @@ fn a_node_that_was_removed_while_it_was_off_joins_again() {
 // covers: C106
 #[test]
 fn a_node_that_was_removed_while_it_was_off_destroys_its_keys_when_it_is_back() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     cluster.stop(2).success();
     cluster.gantry(&["node", "remove", "node2.t"]).success();
     cluster.start(2);
-    cluster.wait_end(2).success();
+    cluster.wait_for_exit(2).success();
     assert!(!cluster.node(2).state_dir.join("node.pem").exists());
     let token = cluster.token_for_name("node2.t");
     cluster.join(2, &token).success();
@@ -124,7 +124,7 @@ fn a_node_that_was_removed_while_it_was_off_destroys_its_keys_when_it_is_back() 
 // covers: C106
 #[test]
 fn a_node_directory_cannot_be_used_for_another_node() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     cluster.stop(2).success();
     let token = cluster.token_for_name("node7.t");
     let refused = cluster.join(2, &token);

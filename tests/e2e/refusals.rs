@@ -1,12 +1,12 @@
 //! Tests of the error messages for common operator mistakes.
 
-use crate::rig::{Cluster, Launch, Place, eventually, now_us};
+use crate::rig::{Cluster, LaunchOptions, TestDir, eventually, now_us};
 
 // covers: C106
 #[test]
 fn an_expired_token_is_reported_as_expired() {
-    let mut cluster = Cluster::of_one();
-    let joiner = cluster.add_place_for_node();
+    let mut cluster = Cluster::with_one_node();
+    let joiner = cluster.allocate_node();
     let issued = cluster.json(&["node", "add", "--valid", "1", "node2.t"]);
     let expires = issued["expires_us"].as_u64().expect("a time");
     eventually("the token expires", || (now_us() > expires).then_some(()));
@@ -14,16 +14,16 @@ fn an_expired_token_is_reported_as_expired() {
     let text = refused.failure(1);
     assert!(text.contains("token") && text.contains("expired"), "{refused}");
     assert!(!cluster.node(joiner).state_dir.join("node.json").exists());
-    let daemon = cluster.launch(joiner, &Launch::default()).finish();
+    let daemon = cluster.launch(joiner, &LaunchOptions::default()).wait();
     daemon.failure(5);
 }
 
 // covers: C106
 #[test]
 fn a_used_token_is_reported_as_used() {
-    let mut cluster = Cluster::of_one();
-    let second = cluster.add_place_for_node();
-    let third = cluster.add_place_for_node();
+    let mut cluster = Cluster::with_one_node();
+    let second = cluster.allocate_node();
+    let third = cluster.allocate_node();
     let token = cluster.token_for(second);
     cluster.join(second, &token).success();
     let refused = cluster.join(third, &token);
@@ -35,15 +35,18 @@ fn a_used_token_is_reported_as_used() {
 // covers: C106
 #[test]
 fn a_token_of_another_cluster_is_reported_as_such() {
-    let mut old = Cluster::of_one();
-    old.add_place_for_node();
+    let mut old = Cluster::with_one_node();
+    old.allocate_node();
     let token = old.token_for(2);
     old.stop(1).success();
     // Another cluster answers at the same address now.
-    let mut new = Cluster::made_in(Place::new());
-    new.add_place_for_node();
+    let mut new = Cluster::create_in(TestDir::new());
+    new.allocate_node();
     let address = old.node(1).address.clone();
-    new.start_as(1, &Launch { args: vec!["--listen".into(), address], ..Launch::default() });
+    new.start_with(
+        1,
+        &LaunchOptions { args: vec!["--listen".into(), address], ..LaunchOptions::default() },
+    );
     let refused = new.join(2, &token);
     let text = refused.failure(1);
     assert!(text.contains("authority") || text.contains("another cluster"), "{refused}");
@@ -55,8 +58,8 @@ fn a_token_of_another_cluster_is_reported_as_such() {
 
 #[test]
 fn a_second_daemon_for_a_state_directory_is_refused() {
-    let cluster = Cluster::of_one();
-    let second = cluster.launch(1, &Launch::default()).finish();
+    let cluster = Cluster::with_one_node();
+    let second = cluster.launch(1, &LaunchOptions::default()).wait();
     let text = second.failure(1);
     assert!(text.contains("another daemon uses"), "{second}");
     assert!(text.contains("Hint:"), "{second}");
@@ -67,13 +70,13 @@ fn a_second_daemon_for_a_state_directory_is_refused() {
 // covers: C213
 #[test]
 fn a_command_without_a_daemon_says_how_to_start_it() {
-    let mut cluster = Cluster::made();
+    let mut cluster = Cluster::create();
     let never_run = cluster.gantry(&["instance", "list"]);
     let text = never_run.failure(1);
     assert!(text.contains("gantry daemon"), "{never_run}");
     cluster.start(1);
     cluster.stop(1).success();
-    let stopped = cluster.spawn(1, &["instance", "list"]).finish();
+    let stopped = cluster.spawn(1, &["instance", "list"]).wait();
     let text = stopped.failure(1);
     for word in [cluster.node(1).address.as_str(), "gantry daemon"] {
         assert!(text.contains(word), "{word}: {stopped}");
@@ -83,9 +86,15 @@ fn a_command_without_a_daemon_says_how_to_start_it() {
 // covers: C200
 #[test]
 fn a_directory_without_a_cluster_is_exit_code_5() {
-    let place = Place::new();
-    let cluster = Cluster { stem: "node", nodes: Vec::new(), pool: 1, place, machines: None };
-    let nowhere = cluster.place.join("nothing");
+    let dir = TestDir::new();
+    let cluster = Cluster {
+        name_prefix: "node",
+        nodes: Vec::new(),
+        candidate_pool_size: 1,
+        dir,
+        machines: None,
+    };
+    let nowhere = cluster.dir.join("nothing");
     let nowhere = nowhere.to_str().expect("text");
     let command = cluster.run(&["instance", "list", "--state-dir", nowhere]);
     assert!(command.failure(5).contains(nowhere), "{command}");

@@ -3,39 +3,42 @@
 
 use std::os::unix::fs::FileExt as _;
 
-use crate::backup::{content, disk_of, run};
+use crate::backup::{disk_path, read_disk, run};
 use crate::console;
-use crate::rig::{Cluster, Launch, eventually, path, require_qemu};
+use crate::rig::{Cluster, LaunchOptions, eventually, path_str, require_qemu};
 
 pub(crate) fn add_repository(cluster: &Cluster, name: &str, location: &std::path::Path) {
     let key = location.with_extension("key");
-    run(cluster, &format!("repository add --key-file {} {name} {}", path(&key), path(location)))
-        .success();
+    run(
+        cluster,
+        &format!("repository add --key-file {} {name} {}", path_str(&key), path_str(location)),
+    )
+    .success();
 }
 
-fn write(cluster: &Cluster, text: &str) -> Vec<u8> {
-    let disk = std::fs::File::options().write(true).open(disk_of(cluster, "web1.t"));
+fn write_disk(cluster: &Cluster, text: &str) -> Vec<u8> {
+    let disk = std::fs::File::options().write(true).open(disk_path(cluster, "web1.t"));
     disk.and_then(|file| file.write_all_at(text.repeat(300_000).as_bytes(), 4096))
         .expect("written");
-    content(cluster, "web1.t")
+    read_disk(cluster, "web1.t")
 }
 
 /// Returns a cluster with the repository `main` and the stopped instance `web1.t`.
 pub(crate) fn with_instance(n_nodes: usize) -> Cluster {
-    let cluster = Cluster::of(n_nodes);
-    add_repository(&cluster, "main", &cluster.place.join("main"));
+    let cluster = Cluster::with_nodes(n_nodes);
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
     let add = "instance add -t file -s 4M --no-install --no-nics -H fake -n node1.t -B vcpus=3";
     run(&cluster, &format!("{add} --os-parameters-private word=sesame -o noop web1.t")).success();
     cluster
 }
 
-fn listed(cluster: &Cluster, fields: &str) -> Vec<String> {
+fn list_backups(cluster: &Cluster, fields: &str) -> Vec<String> {
     let line = format!("backup catalog --no-headers --separator=: --units m -o {fields} web1.t");
     run(cluster, &line).success().lines().map(str::to_owned).collect()
 }
 
 pub(crate) fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
-    let data = write(cluster, text);
+    let data = write_disk(cluster, text);
     run(cluster, "backup create web1.t").success();
     data
 }
@@ -43,14 +46,14 @@ pub(crate) fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
 #[test]
 fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
     let cluster = with_instance(1);
-    let other = Cluster::of(2);
+    let other = Cluster::with_nodes(2);
     let versions = ["first", "second"].map(|text| back_up(&cluster, text));
-    add_repository(&other, "old", &cluster.place.join("main"));
+    add_repository(&other, "old", &cluster.dir.join("main"));
     let restore = "backup restore -t file -n node2.t --no-start";
-    let ids = listed(&other, "id");
+    let ids = list_backups(&other, "id");
     run(&other, &format!("{restore} --from web1.t --backup {} web2.t", ids[0])).success();
     run(&other, &format!("{restore} web1.t")).success();
-    assert!(["web2.t", "web1.t"].map(|name| content(&other, name)) == versions);
+    assert!(["web2.t", "web1.t"].map(|name| read_disk(&other, name)) == versions);
     let export = "backup export -n node1.t --raw --include-private web1.t";
     run(&other, export).success();
     let config = std::fs::read_to_string(other.node(1).state_dir.join("export/web1.t/config.ini"));
@@ -65,7 +68,7 @@ fn no_job_shows_the_key_or_a_private_parameter() {
     {
         run(&cluster, line).success();
     }
-    let key = std::fs::read_to_string(cluster.place.join("main.key")).expect("written");
+    let key = std::fs::read_to_string(cluster.dir.join("main.key")).expect("written");
     for (id, _) in cluster.jobs() {
         let job = cluster.job(id).to_string();
         assert!(!job.contains(key.trim()) && !job.contains("sesame"), "{job}");
@@ -76,17 +79,17 @@ fn no_job_shows_the_key_or_a_private_parameter() {
 fn a_disk_is_only_overwritten_with_an_intact_backup() {
     let cluster = with_instance(1);
     let old = back_up(&cluster, "first");
-    write(&cluster, "a longer text");
+    write_disk(&cluster, "a longer text");
     run(&cluster, "backup restore-disks -f web1.t").success();
-    assert!(content(&cluster, "web1.t") == old);
-    let new = write(&cluster, "second");
-    let directories = std::fs::read_dir(cluster.place.join("main/blobs")).expect("lists").flatten();
+    assert!(read_disk(&cluster, "web1.t") == old);
+    let new = write_disk(&cluster, "second");
+    let directories = std::fs::read_dir(cluster.dir.join("main/blobs")).expect("lists").flatten();
     let blobs = directories
         .flat_map(|directory| std::fs::read_dir(directory.path()).expect("lists").flatten());
     let largest = blobs.max_by_key(|blob| blob.metadata().expect("exists").len()).expect("a blob");
     std::fs::write(largest.path(), "damage").expect("written");
     assert!(run(&cluster, "backup restore-disks -f web1.t").failure(1).contains("is damaged"));
-    assert!(content(&cluster, "web1.t") == new);
+    assert!(read_disk(&cluster, "web1.t") == new);
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn a_disk_whose_index_has_changed_does_not_get_the_data_of_another_one() {
 fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
     let cluster = with_instance(1);
     back_up(&cluster, "first");
-    let ids = listed(&cluster, "id");
+    let ids = list_backups(&cluster, "id");
     for selection in ["--instance web1".to_owned(), format!("{} 663a978f5d01d", ids[0])] {
         assert!(
             run(&cluster, &format!("backup forget -f {selection}"))
@@ -122,15 +125,15 @@ fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
                 .contains("no backup")
         );
     }
-    assert_eq!(listed(&cluster, "id"), ids);
+    assert_eq!(list_backups(&cluster, "id"), ids);
 }
 
 #[test]
 fn a_mistyped_key_file_is_not_left_behind() {
     let cluster = with_instance(1);
     run(&cluster, "repository remove -f main").success();
-    let [key, location] = ["main.kye", "main"].map(|name| cluster.place.join(name));
-    let add = format!("repository add --key-file {} main {}", path(&key), path(&location));
+    let [key, location] = ["main.kye", "main"].map(|name| cluster.dir.join(name));
+    let add = format!("repository add --key-file {} main {}", path_str(&key), path_str(&location));
     assert!(run(&cluster, &add).failure(1).contains("does not exist") && !key.exists());
 }
 
@@ -139,10 +142,10 @@ fn a_prune_removes_what_the_catalog_shows_as_expired() {
     let cluster = with_instance(1);
     let _versions = ["first", "second", "third"].map(|text| back_up(&cluster, text));
     run(&cluster, "repository modify --keep-last 2 main").success();
-    assert_eq!(listed(&cluster, "expired"), ["Y", "N", "N"]);
-    let ids = listed(&cluster, "id");
+    assert_eq!(list_backups(&cluster, "expired"), ["Y", "N", "N"]);
+    let ids = list_backups(&cluster, "id");
     run(&cluster, "backup prune -f").success();
-    assert_eq!(listed(&cluster, "id"), ids[1..]);
+    assert_eq!(list_backups(&cluster, "id"), ids[1..]);
     run(&cluster, "backup verify").success();
 }
 
@@ -151,23 +154,23 @@ fn a_backup_is_made_once_if_the_daemon_crashes_before_recording_it() {
     let mut cluster = with_instance(2);
     run(&cluster, "instance move -f -n node2.t web1.t").success();
     cluster.stop(2);
-    cluster.start_as(2, &Launch::crash_at("node.backup", "after-effect"));
+    cluster.start_with(2, &LaunchOptions::crash_at("node.backup", "after-effect"));
     cluster.wait_for_reports();
     let backup = cluster.spawn(1, &["backup", "create", "web1.t"]);
-    cluster.wait_end(2);
+    cluster.wait_for_exit(2);
     cluster.start(2);
-    backup.finish().success();
-    assert_eq!(listed(&cluster, "guest"), ["stopped"]);
+    backup.wait().success();
+    assert_eq!(list_backups(&cluster, "guest"), ["stopped"]);
 }
 
 #[test]
 #[ignore = "needs QEMU"]
 fn a_second_backup_of_a_running_guest_reads_only_the_changes() {
     require_qemu();
-    let cluster = Cluster::of_one();
-    add_repository(&cluster, "main", &cluster.place.join("main"));
-    cluster.add("web1.t", &["--no-nics"]).success();
-    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), "TICK");
+    let cluster = Cluster::with_one_node();
+    add_repository(&cluster, "main", &cluster.dir.join("main"));
+    cluster.add_instance("web1.t", &["--no-nics"]).success();
+    console::wait_for_output(&console::open(&cluster, 1, "web1.t", ""), "TICK");
     run(&cluster, "backup create web1.t").success();
     // The guest counts its boots on its disk.
     run(&cluster, "instance reboot -t soft web1.t").success();
@@ -175,7 +178,7 @@ fn a_second_backup_of_a_running_guest_reads_only_the_changes() {
     let second = run(&cluster, "backup create web1.t");
     assert!(second.success().contains("read 0.0 MiB"), "{second}");
     run(&cluster, "backup restore -t file --no-start --from web1.t web2.t").success();
-    assert!(content(&cluster, "web2.t") == content(&cluster, "web1.t"));
+    assert!(read_disk(&cluster, "web2.t") == read_disk(&cluster, "web1.t"));
 }
 
 #[test]
@@ -188,5 +191,5 @@ fn the_backup_of_a_removed_instance_does_not_count_for_a_new_one_of_its_name() {
     assert!(run(&cluster, "backup catalog").to_string().contains("no backup here: web1.t"));
     assert!(run(&cluster, "backup restore-disks -f web1.t").failure(1).contains("--from web1.t"));
     run(&cluster, "backup restore-disks -f --from web1.t web1.t").success();
-    assert!(content(&cluster, "web1.t") == old);
+    assert!(read_disk(&cluster, "web1.t") == old);
 }

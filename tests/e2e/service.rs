@@ -2,23 +2,23 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use crate::rig::{Cluster, Launch, PATIENCE};
+use crate::rig::{Cluster, LaunchOptions, TIMEOUT};
 
 /// A fake service manager that receives the daemon's `sd_notify` messages.
-struct Manager {
+struct ServiceManager {
     socket: UnixDatagram,
 }
 
-impl Manager {
-    fn in_place_of(cluster: &Cluster) -> (Self, String) {
-        let path = cluster.place.join("notify");
+impl ServiceManager {
+    fn bind(cluster: &Cluster) -> (Self, String) {
+        let path = cluster.dir.join("notify");
         let socket = UnixDatagram::bind(&path).expect("bound");
-        socket.set_read_timeout(Some(PATIENCE)).expect("set");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("set");
         (Self { socket }, path.display().to_string())
     }
 
     /// Returns the next message that contains `line`, and discards earlier messages.
-    fn hears(&self, line: &str) -> String {
+    fn wait_for(&self, line: &str) -> String {
         loop {
             let mut buffer = [0; 4096];
             let received = self.socket.recv(&mut buffer);
@@ -34,21 +34,21 @@ impl Manager {
 
 #[test]
 fn the_daemon_sends_ready_watchdog_and_stopping_notifications() {
-    let mut cluster = Cluster::made();
-    let (manager, path) = Manager::in_place_of(&cluster);
+    let mut cluster = Cluster::create();
+    let (manager, path) = ServiceManager::bind(&cluster);
     let env = vec![("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "200000".to_owned())];
-    cluster.start_as(1, &Launch { env, ..Launch::default() });
-    let ready = manager.hears("READY=1");
+    cluster.start_with(1, &LaunchOptions { env, ..LaunchOptions::default() });
+    let ready = manager.wait_for("READY=1");
     assert!(ready.contains("STATUS=node node1.t of cluster cluster.t"), "{ready}");
-    manager.hears("WATCHDOG=1");
-    manager.hears("WATCHDOG=1");
+    manager.wait_for("WATCHDOG=1");
+    manager.wait_for("WATCHDOG=1");
     cluster.stop(1).success();
-    manager.hears("STOPPING=1");
+    manager.wait_for("STOPPING=1");
 }
 
 #[test]
 fn doctor_checks_the_daemon_of_a_running_node() {
-    let mut cluster = Cluster::of_one();
+    let mut cluster = Cluster::with_one_node();
     let state_dir = cluster.node(1).state_dir.display().to_string();
     let args = ["doctor", "--state-dir", &state_dir, "--json"];
     let verdict = |text: &str, check: &str| {
@@ -72,10 +72,10 @@ fn doctor_checks_the_daemon_of_a_running_node() {
 }
 
 /// Sends an HTTP GET request and returns the raw response.
-fn get(address: &str, path: &str) -> String {
+fn http_get(address: &str, path: &str) -> String {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("an answer");
@@ -84,15 +84,15 @@ fn get(address: &str, path: &str) -> String {
 
 #[test]
 fn metrics_cover_jobs_actors_and_the_daemon() {
-    let mut cluster = Cluster::made();
+    let mut cluster = Cluster::create();
     // The node's address is reserved for this test, and its port is free for TCP.
     let address = cluster.node(1).address.clone();
     let args = vec!["--metrics".to_owned(), address.clone()];
-    cluster.start_as(1, &Launch { args, ..Launch::default() });
+    cluster.start_with(1, &LaunchOptions { args, ..LaunchOptions::default() });
     let add =
         ["instance", "add", "-t", "diskless", "--no-nics", "--no-install", "--ignore-ipolicy"];
     cluster.gantry(&[&add[..], &["-H", "fake", "-n", "node1.t", "web1.t"]].concat()).success();
-    let response = get(&address, "/metrics");
+    let response = http_get(&address, "/metrics");
     assert!(
         response.contains(r#"gantry_instance_running{name="web1.t",node="node1.t"} 0"#),
         "{response}"
@@ -114,5 +114,5 @@ fn metrics_cover_jobs_actors_and_the_daemon() {
     ] {
         assert!(response.contains(line), "{line}: {response}");
     }
-    assert!(get(&address, "/").starts_with("HTTP/1.1 404"));
+    assert!(http_get(&address, "/").starts_with("HTTP/1.1 404"));
 }

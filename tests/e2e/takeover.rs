@@ -6,14 +6,14 @@ use crate::rig::{Cluster, eventually};
 // covers: Q20 C14
 #[test]
 fn another_daemon_takes_over_and_continues_the_jobs() {
-    let mut cluster = Cluster::of_voters(3);
-    let mut add = Cluster::fake_words("web1.t");
+    let mut cluster = Cluster::with_voters(3);
+    let mut add = Cluster::add_fake_instance_args("web1.t");
     for arg in add.iter_mut().filter(|arg| **arg == "node1.t") {
         *arg = "node2.t";
     }
     cluster.gantry(&add).success();
-    let old = cluster.agreed_master(1, 2);
-    let others = cluster.all_but(old);
+    let old = cluster.wait_for_master(1, 2);
+    let others = cluster.nodes_except(old);
     // The client talks to a surviving node and keeps waiting across the change of master.
     let client = cluster.spawn_on(others[0], &["debug", "delay", "3"]);
     eventually("the job runs", || {
@@ -21,15 +21,15 @@ fn another_daemon_takes_over_and_continues_the_jobs() {
         cluster.jobs().iter().any(running).then_some(())
     });
     cluster.kill(old);
-    client.finish().success();
-    assert_ne!(cluster.agreed_master(others[0], others[1]), old);
+    client.wait().success();
+    assert_ne!(cluster.wait_for_master(others[0], others[1]), old);
     // The old master's changes are preserved, and the cluster accepts new jobs.
     let list = cluster.gantry_on(others[1], &["instance", "list", "--no-headers", "-o", "name"]);
     assert_eq!(list.success().trim(), "web1.t");
     cluster.gantry_on(others[1], &["debug", "delay", "0.1"]).success();
     // The old master rejoins as a follower.
     cluster.start(old);
-    cluster.agreed_master(old, others[0]);
+    cluster.wait_for_master(old, others[0]);
 }
 
 /// The roles of all nodes, sorted.
@@ -43,16 +43,16 @@ fn roles(cluster: &Cluster, observer: usize) -> String {
 // covers: C13 C113 P30 P32 P34 P35
 #[test]
 fn the_old_master_is_marked_offline_and_comes_back() {
-    let mut cluster = Cluster::of_voters(3);
-    let old = cluster.agreed_master(1, 2);
-    let [new_master, third] = cluster.all_but(old)[..] else { panic!("three nodes") };
+    let mut cluster = Cluster::with_voters(3);
+    let old = cluster.wait_for_master(1, 2);
+    let [new_master, third] = cluster.nodes_except(old)[..] else { panic!("three nodes") };
     let client = cluster.spawn_on(third, &["debug", "delay", "2"]);
     // As in Ganeti, the command runs on the future master.
     let output = cluster.gantry_on(new_master, &["cluster", "master-failover"]);
     assert_eq!(output.success().trim(), format!("node{new_master}.t is now the master."));
-    client.finish().success();
+    client.wait().success();
     assert_eq!(roles(&cluster, third), "CCM");
-    let master = cluster.agreed_master(new_master, third);
+    let master = cluster.wait_for_master(new_master, third);
     let refused = cluster.gantry_on(master, &["cluster", "master-failover"]);
     assert!(refused.failure(1).contains("is already the master"), "{refused}");
     // When the command ends, the node has lost its vote and may be switched off.
@@ -73,16 +73,16 @@ fn the_old_master_is_marked_offline_and_comes_back() {
         let info = cluster.gantry_on(new_master, &["cluster", "info"]);
         info.success().contains("node1.t, node2.t, node3.t").then_some(())
     });
-    let master = cluster.agreed_master(new_master, third);
-    let next = format!("node{}.t", cluster.all_but(master)[0]);
+    let master = cluster.wait_for_master(new_master, third);
+    let next = format!("node{}.t", cluster.nodes_except(master)[0]);
     let output = cluster.gantry_on(third, &["cluster", "master-failover", "--to", &next]);
     assert_eq!(output.success().trim(), format!("{next} is now the master."));
 }
 
 #[test]
 fn a_node_retries_its_restart_while_its_journal_is_locked() {
-    let cluster = Cluster::of_voters(3);
-    let node = cluster.all_but(cluster.agreed_master(1, 2))[0];
+    let cluster = Cluster::with_voters(3);
+    let node = cluster.nodes_except(cluster.wait_for_master(1, 2))[0];
     let name = cluster.node(node).name.as_str();
     cluster.gantry(&["node", "modify", "--master-candidate", "no", name]).success();
     // The node restarts to become a Raft member again. The thread below already waits for the
@@ -94,11 +94,11 @@ fn a_node_retries_its_restart_while_its_journal_is_locked() {
         journal
     });
     let modify = ["node", "modify", "--master-candidate", "yes", name];
-    let client = cluster.spawn_on(cluster.all_but(node)[0], &modify);
+    let client = cluster.spawn_on(cluster.nodes_except(node)[0], &modify);
     eventually("the daemon cannot start", || {
         let log = cluster.node(node).daemon.as_ref().expect("it runs").stderr();
         log.contains("could not restart the node yet").then_some(())
     });
     drop(holder.join().expect("the thread has the lock"));
-    client.finish().success();
+    client.wait().success();
 }

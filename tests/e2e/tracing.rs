@@ -1,9 +1,9 @@
 //! Tests that one trace ID follows a command from the command line down to the guest's QMP monitor.
 
-use crate::rig::{Cluster, Finished, Launch, require_qemu};
+use crate::rig::{Cluster, LaunchOptions, Output, require_qemu};
 
 /// Parses the trace ID that a command with `-d` has printed.
-fn trace_of(output: &Finished) -> String {
+fn parse_trace_id(output: &Output) -> String {
     let (_, rest) =
         output.stderr.split_once("trace=").unwrap_or_else(|| panic!("no trace: {output}"));
     let trace: String = rest.chars().take_while(|c| c.is_ascii_hexdigit() || *c == '-').collect();
@@ -11,10 +11,10 @@ fn trace_of(output: &Finished) -> String {
     trace
 }
 
-fn started_with(args: &[&str]) -> Cluster {
-    let mut cluster = Cluster::made();
+fn start_with_args(args: &[&str]) -> Cluster {
+    let mut cluster = Cluster::create();
     let args = args.iter().map(ToString::to_string).collect();
-    cluster.start_as(1, &Launch { args, ..Launch::default() });
+    cluster.start_with(1, &LaunchOptions { args, ..LaunchOptions::default() });
     cluster
 }
 
@@ -26,10 +26,10 @@ fn daemon_log(cluster: &Cluster) -> String {
 #[ignore = "needs QEMU"]
 fn a_start_is_found_by_its_trace_down_to_qmp() {
     require_qemu();
-    let cluster = started_with(&["--log-level", "debug"]);
-    let added = cluster.add("web1.t", &["-d"]);
+    let cluster = start_with_args(&["--log-level", "debug"]);
+    let added = cluster.add_instance("web1.t", &["-d"]);
     added.success();
-    let trace = trace_of(&added);
+    let trace = parse_trace_id(&added);
     let log = daemon_log(&cluster);
     let trace_lines: Vec<&str> = log.lines().filter(|line| line.contains(&trace)).collect();
     for message in ["job ended", "node call done", "qmp command"] {
@@ -40,15 +40,15 @@ fn a_start_is_found_by_its_trace_down_to_qmp() {
     }
     let other = cluster.gantry(&["instance", "shutdown", "web1.t", "-d"]);
     other.success();
-    assert_ne!(trace_of(&other), trace, "each command has its own");
+    assert_ne!(parse_trace_id(&other), trace, "each command has its own");
 }
 
 #[test]
 fn a_log_in_json_has_the_trace_in_a_field() {
-    let cluster = started_with(&["--log-format", "json"]);
+    let cluster = start_with_args(&["--log-format", "json"]);
     let output = cluster.gantry(&["debug", "delay", "-n", "node1.t", "0.01", "-d"]);
     output.success();
-    let trace = trace_of(&output);
+    let trace = parse_trace_id(&output);
     let log = daemon_log(&cluster);
     let lines = log.lines().map(|line| {
         serde_json::from_str::<serde_json::Value>(line)

@@ -15,26 +15,26 @@ fn join(shell: &mut Shell, node: usize, printed: &str) {
 // covers: S138 S139 S149
 #[test]
 fn a_node_is_added_readded_and_removed() {
-    let mut shell = Shell::new(Cluster::of_one());
-    let node = shell.cluster.add_place_for_node();
-    let printed = shell.ok("gnt-node add node2.t");
+    let mut shell = Shell::new(Cluster::with_one_node());
+    let node = shell.cluster.allocate_node();
+    let printed = shell.run_ok("gnt-node add node2.t");
     join(&mut shell, node, &printed);
     let uuids = shell.list("node", "name,uuid");
     shell.cluster.kill(node);
     std::fs::remove_dir_all(&shell.cluster.node(node).state_dir).expect("reinstalled");
-    let printed = shell.ok("gnt-node add --readd node2.t");
+    let printed = shell.run_ok("gnt-node add --readd node2.t");
     join(&mut shell, node, &printed);
     assert_eq!(shell.list("node", "name,uuid"), uuids);
-    shell.confirmed("gnt-node remove node2");
-    shell.cluster.wait_end(node).success();
+    shell.run_confirmed("gnt-node remove node2");
+    shell.cluster.wait_for_exit(node).success();
     assert_eq!(shell.list("node", "name"), "node1.t");
 }
 
 // covers: S140 S160
 #[test]
 fn a_candidate_takes_the_master_role_and_every_node_knows() {
-    let shell = Shell::new(Cluster::of_voters(3));
-    let next = shell.cluster.all_but(shell.cluster.master(1))[0];
+    let shell = Shell::new(Cluster::with_voters(3));
+    let next = shell.cluster.nodes_except(shell.cluster.master(1))[0];
     shell.run_on(next, "gnt-cluster master-failover").success();
     for node in 1..=3 {
         eventually("the new master is known", || {
@@ -47,13 +47,13 @@ fn a_candidate_takes_the_master_role_and_every_node_knows() {
 // covers: S141 S142
 #[test]
 fn a_node_takes_each_role() {
-    let shell = Shell::new(Cluster::of(2));
+    let shell = Shell::new(Cluster::with_nodes(2));
     let refused = shell.run_on(2, "gnt-cluster master-failover");
     assert!(!refused.is_success(), "{refused}");
     for (options, role) in
         [("-C yes", "C"), ("-D yes", "D"), ("-O yes", "O"), ("-O no -D no -C no", "R")]
     {
-        shell.ok(&format!("gnt-node modify {options} node2"));
+        shell.run_ok(&format!("gnt-node modify {options} node2"));
         assert_eq!(shell.list("node", "role"), format!("M\n{role}"), "{options}");
     }
 }
@@ -61,10 +61,10 @@ fn a_node_takes_each_role() {
 /// A role change restarts the node. The daemon's log shows whether that has already happened.
 #[test]
 fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
-    let shell = Shell::new(Cluster::of(2));
-    shell.ok("gnt-node modify -C yes node2");
-    shell.ok("gnt-instance add -t diskless -n node2 --no-nics -o noop --no-install web");
-    shell.ok("gnt-instance startup web");
+    let shell = Shell::new(Cluster::with_nodes(2));
+    shell.run_ok("gnt-node modify -C yes node2");
+    shell.run_ok("gnt-instance add -t diskless -n node2 --no-nics -o noop --no-install web");
+    shell.run_ok("gnt-instance startup web");
     let daemon = shell.cluster.node(2).daemon.as_ref().expect("it runs");
     let n_starts = || daemon.stderr().matches("node is up").count();
     for changes in
@@ -72,7 +72,7 @@ fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
     {
         let before = n_starts();
         for options in changes {
-            shell.ok(&format!("gnt-node modify -f {options} node2"));
+            shell.run_ok(&format!("gnt-node modify -f {options} node2"));
         }
         assert_eq!(n_starts(), before + 1, "{changes:?}");
         assert_eq!(shell.list("instance", "status"), "running", "{changes:?}");
@@ -84,13 +84,13 @@ fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
 #[ignore = "needs QEMU"]
 fn each_bulk_command_moves_the_instances_off_a_node() {
     require_qemu();
-    let shell = with_guest(Cluster::of(2));
+    let shell = with_guest(Cluster::with_nodes(2));
     for (line, node) in [
         ("gnt-node migrate node1", "node2.t"),
         ("gnt-node evacuate -I hail node2", "node1.t"),
         ("gnt-node failover node1", "node2.t"),
     ] {
-        shell.confirmed(line);
+        shell.run_confirmed(line);
         assert_eq!(shell.list("instance", "pnode,status"), format!("{node} running"), "{line}");
     }
 }
@@ -98,9 +98,9 @@ fn each_bulk_command_moves_the_instances_off_a_node() {
 // covers: S152 S153
 #[test]
 fn a_replication_network_starts_on_the_master() {
-    let shell = Shell::new(Cluster::of(2));
-    assert!(shell.refused("gnt-node modify -s 127.9.0.2 node2").contains("--force"));
-    shell.ok("gnt-node modify --force -s 127.9.0.1 node1");
-    shell.ok("gnt-node modify -s 127.9.0.2 node2");
+    let shell = Shell::new(Cluster::with_nodes(2));
+    assert!(shell.run_failing("gnt-node modify -s 127.9.0.2 node2").contains("--force"));
+    shell.run_ok("gnt-node modify --force -s 127.9.0.1 node1");
+    shell.run_ok("gnt-node modify -s 127.9.0.2 node2");
     assert_eq!(shell.list("node", "sip"), "127.9.0.1\n127.9.0.2");
 }

@@ -9,18 +9,18 @@ use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use serde_json::Value;
 
 use super::machines::Machines;
-use super::place::Place;
-use super::program::{Finished, GANTRY, Program};
+use super::place::TestDir;
+use super::program::{GANTRY, Output, Program};
 use super::waiting::eventually;
 
 /// The byte offset of the guest's boot counter: the second sector of its disk.
-const BOOT_COUNTER_AT: usize = 512;
+const BOOT_COUNTER_OFFSET: usize = 512;
 
 /// Options for starting a daemon.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Launch {
+pub(crate) struct LaunchOptions {
     /// A command that wraps the daemon, such as `prlimit --fsize=1`.
-    pub(crate) through: Vec<String>,
+    pub(crate) wrapper: Vec<String>,
     /// Extra arguments for the daemon.
     pub(crate) args: Vec<String>,
     /// An executable to run instead of the one under test.
@@ -29,7 +29,7 @@ pub(crate) struct Launch {
     pub(crate) env: Vec<(&'static str, String)>,
 }
 
-impl Launch {
+impl LaunchOptions {
     /// Makes the daemon kill itself at this failpoint of this node call.
     pub(crate) fn crash_at(call: &str, failpoint: &str) -> Self {
         Self { env: vec![("GANTRY_CRASH_AT", format!("{call}:{failpoint}"))], ..Self::default() }
@@ -47,41 +47,42 @@ pub(crate) struct Node {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     /// The prefix of the node names.
-    pub(crate) stem: &'static str,
+    pub(crate) name_prefix: &'static str,
     /// The number of nodes that should be Raft members.
-    pub(crate) pool: usize,
+    pub(crate) candidate_pool_size: usize,
     /// Dropped after the nodes and before the machines. Kills all remaining processes.
-    pub(crate) place: Place,
+    pub(crate) dir: TestDir,
     /// Set if each node has its own network namespace.
     pub(crate) machines: Option<Machines>,
 }
 
 impl Cluster {
     /// Initializes a single-node cluster without starting its daemon.
-    pub(crate) fn made() -> Self {
-        Self::made_in(Place::new())
+    pub(crate) fn create() -> Self {
+        Self::create_in(TestDir::new())
     }
 
-    pub(crate) fn made_in(place: Place) -> Self {
-        Self::made_with(place, 1, None)
+    pub(crate) fn create_in(place: TestDir) -> Self {
+        Self::create_with(place, 1, None)
     }
 
-    fn made_with(place: Place, pool: usize, machines: Option<Machines>) -> Self {
-        let mut cluster = Self { nodes: Vec::new(), stem: "node", place, pool, machines };
-        cluster.add_place_for_node();
+    fn create_with(dir: TestDir, candidate_pool_size: usize, machines: Option<Machines>) -> Self {
+        let mut cluster =
+            Self { nodes: Vec::new(), name_prefix: "node", dir, candidate_pool_size, machines };
+        cluster.allocate_node();
         cluster.init().success();
         cluster
     }
 
     /// Starts a cluster of `n_nodes` nodes, all of which are voters.
-    pub(crate) fn of_voters(n_nodes: usize) -> Self {
-        Self::of_voters_on(None, n_nodes)
+    pub(crate) fn with_voters(n_nodes: usize) -> Self {
+        Self::with_voters_on(None, n_nodes)
     }
 
-    /// Like [`Self::of_voters`], optionally in network namespaces. Commands can then reach a node
+    /// Like [`Self::with_voters`], optionally in network namespaces. Commands can then reach a node
     /// only through its Unix socket.
-    pub(crate) fn of_voters_on(machines: Option<Machines>, n_nodes: usize) -> Self {
-        let mut cluster = Self::made_with(Place::new(), n_nodes, machines);
+    pub(crate) fn with_voters_on(machines: Option<Machines>, n_nodes: usize) -> Self {
+        let mut cluster = Self::create_with(TestDir::new(), n_nodes, machines);
         cluster.start(1);
         cluster.add_nodes(n_nodes);
         eventually("all nodes vote", || {
@@ -93,30 +94,30 @@ impl Cluster {
     }
 
     /// Starts a single-node cluster.
-    pub(crate) fn of_one() -> Self {
-        let mut cluster = Self::made();
+    pub(crate) fn with_one_node() -> Self {
+        let mut cluster = Self::create();
         cluster.start(1);
         cluster
     }
 
     /// Starts a cluster of `n_nodes` nodes in which only the first is a Raft member.
-    pub(crate) fn of(n_nodes: usize) -> Self {
-        let mut cluster = Self::of_one();
+    pub(crate) fn with_nodes(n_nodes: usize) -> Self {
+        let mut cluster = Self::with_one_node();
         cluster.add_nodes(n_nodes);
         cluster
     }
 
     /// Starts a cluster whose node names start with `prefix`. The first `n_members` nodes are Raft
     /// members.
-    pub(crate) fn named(prefix: &'static str, n_members: usize, n_nodes: usize) -> Self {
+    pub(crate) fn with_name_prefix(prefix: &'static str, n_members: usize, n_nodes: usize) -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
-            stem: prefix,
-            place: Place::new(),
-            pool: n_members,
+            name_prefix: prefix,
+            dir: TestDir::new(),
+            candidate_pool_size: n_members,
             machines: None,
         };
-        cluster.add_place_for_node();
+        cluster.allocate_node();
         cluster.init().success();
         cluster.start(1);
         cluster.add_nodes(n_nodes);
@@ -125,7 +126,7 @@ impl Cluster {
 
     /// Makes all nodes share one fake backend, so that fake guests and disks can move between them.
     /// No guest or disk may exist yet.
-    pub(crate) fn sharing_fakes(self) -> Self {
+    pub(crate) fn share_fake_backends(self) -> Self {
         for node in &self.nodes[1..] {
             let fake_dir = node.state_dir.join("fake");
             std::fs::remove_dir_all(&fake_dir).expect("removed");
@@ -138,7 +139,7 @@ impl Cluster {
     /// Adds and starts the nodes 2 to `n_nodes`.
     fn add_nodes(&mut self, n_nodes: usize) {
         for node in 2..=n_nodes {
-            self.add_place_for_node();
+            self.allocate_node();
             let token = self.token_for(node);
             self.join(node, &token).success();
             self.start(node);
@@ -147,30 +148,30 @@ impl Cluster {
     }
 
     /// Allocates a directory and an address for another node, and returns its number.
-    pub(crate) fn add_place_for_node(&mut self) -> usize {
+    pub(crate) fn allocate_node(&mut self) -> usize {
         let number = self.nodes.len() + 1;
         let netns_address = self.machines.as_ref().map(|machines| machines.address(number));
         self.nodes.push(Node {
-            name: format!("{}{number}.t", self.stem),
-            state_dir: self.place.join(&format!("n{number}")),
-            address: netns_address.unwrap_or_else(|| self.place.address()),
+            name: format!("{}{number}.t", self.name_prefix),
+            state_dir: self.dir.join(&format!("n{number}")),
+            address: netns_address.unwrap_or_else(|| self.dir.allocate_address()),
             daemon: None,
         });
         number
     }
 
-    pub(crate) fn init(&self) -> Finished {
+    pub(crate) fn init(&self) -> Output {
         let node = self.node(1);
-        let disks = self.disks();
-        let shared = self.shared_disks();
-        let pool = self.pool.to_string();
+        let disks = self.disk_dir();
+        let shared = self.shared_disk_dir();
+        let pool = self.candidate_pool_size.to_string();
         let args = [
             "cluster",
             "init",
             "--candidate-pool-size",
             &pool,
             "--state-dir",
-            path(&node.state_dir),
+            path_str(&node.state_dir),
             "--node-name",
             &node.name,
             "--address",
@@ -180,7 +181,7 @@ impl Cluster {
             "--enabled-disk-templates",
             "file,sharedfile,diskless,fake",
             "--file-storage-dir",
-            path(&disks),
+            path_str(&disks),
             // Small guests with small disks and no interfaces.
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
@@ -191,7 +192,7 @@ impl Cluster {
             "--user-shutdown",
             "yes",
             "--shared-file-storage-dir",
-            path(&shared),
+            path_str(&shared),
             // Do not depend on how this host resolves the cluster name.
             "--master-ip",
             "none",
@@ -205,27 +206,27 @@ impl Cluster {
     }
 
     /// The storage directory of the disk template `file`.
-    pub(crate) fn disks(&self) -> PathBuf {
-        self.place.join("disks")
+    pub(crate) fn disk_dir(&self) -> PathBuf {
+        self.dir.join("disks")
     }
 
     /// The storage directory of the disk template `sharedfile`.
-    pub(crate) fn shared_disks(&self) -> PathBuf {
-        self.place.join("shared")
+    pub(crate) fn shared_disk_dir(&self) -> PathBuf {
+        self.dir.join("shared")
     }
 
     /// Starts a daemon and waits until it answers.
     pub(crate) fn start(&mut self, node: usize) {
-        self.start_as(node, &Launch::default());
+        self.start_with(node, &LaunchOptions::default());
     }
 
-    pub(crate) fn start_as(&mut self, node: usize, launch: &Launch) {
+    pub(crate) fn start_with(&mut self, node: usize, launch: &LaunchOptions) {
         let endpoint = self.node(node).state_dir.join("endpoint");
         // The old daemon's endpoint file would look as if the new daemon were ready.
         drop(std::fs::remove_file(&endpoint));
         let mut daemon = self.launch(node, launch);
         eventually(&format!("daemon of node {node} answers"), || {
-            if let Some(output) = daemon.ended() {
+            if let Some(output) = daemon.try_wait() {
                 panic!("the daemon ended: {output}");
             }
             endpoint.exists().then_some(())
@@ -234,25 +235,25 @@ impl Cluster {
     }
 
     /// Starts the daemon of a node without waiting for it to answer.
-    pub(crate) fn launch_again(&mut self, node: usize) {
-        let daemon = self.launch(node, &Launch::default());
+    pub(crate) fn start_without_waiting(&mut self, node: usize) {
+        let daemon = self.launch(node, &LaunchOptions::default());
         self.nodes[node - 1].daemon = Some(daemon);
     }
 
-    pub(crate) fn launch(&self, node: usize, launch: &Launch) -> Program {
+    pub(crate) fn launch(&self, node: usize, launch: &LaunchOptions) -> Program {
         let state_dir = &self.node(node).state_dir;
-        let mut args = self.through(node);
-        args.extend(launch.through.iter().map(OsString::from));
-        let program = launch.program.as_deref().map_or(GANTRY, path);
-        args.extend([program, "daemon", "--state-dir", path(state_dir)].map(OsString::from));
+        let mut args = self.netns_wrapper(node);
+        args.extend(launch.wrapper.iter().map(OsString::from));
+        let program = launch.program.as_deref().map_or(GANTRY, path_str);
+        args.extend([program, "daemon", "--state-dir", path_str(state_dir)].map(OsString::from));
         args.extend(launch.args.iter().map(OsString::from));
-        Program::start(&self.place, &args, &launch.env, None)
+        Program::start(&self.dir, &args, &launch.env, None)
     }
 
     /// The command prefix that runs a program in a node's network namespace. Empty if the cluster
     /// has no namespaces.
-    fn through(&self, node: usize) -> Vec<OsString> {
-        let wrapper = self.machines.as_ref().map(|machines| machines.through(node));
+    fn netns_wrapper(&self, node: usize) -> Vec<OsString> {
+        let wrapper = self.machines.as_ref().map(|machines| machines.netns_wrapper(node));
         wrapper.unwrap_or_default().into_iter().map(OsString::from).collect()
     }
 
@@ -270,19 +271,19 @@ impl Cluster {
     }
 
     /// Stops a daemon gracefully with `SIGTERM`.
-    pub(crate) fn stop(&mut self, node: usize) -> Finished {
+    pub(crate) fn stop(&mut self, node: usize) -> Output {
         self.nodes[node - 1].daemon.take().expect("its daemon runs").terminate()
     }
 
     /// Whether a daemon has exited on its own.
-    pub(crate) fn has_ended(&mut self, node: usize) -> bool {
-        self.daemon(node).ended().is_some()
+    pub(crate) fn has_exited(&mut self, node: usize) -> bool {
+        self.daemon(node).try_wait().is_some()
     }
 
     /// Waits until a daemon exits on its own.
-    pub(crate) fn wait_end(&mut self, node: usize) -> Finished {
+    pub(crate) fn wait_for_exit(&mut self, node: usize) -> Output {
         let description = format!("the end of the daemon of node {node}");
-        let output = eventually(&description, || self.daemon(node).ended());
+        let output = eventually(&description, || self.daemon(node).try_wait());
         self.nodes[node - 1].daemon = None;
         output
     }
@@ -298,75 +299,80 @@ impl Cluster {
     }
 
     /// Runs a command that needs no cluster.
-    pub(crate) fn run(&self, args: &[&str]) -> Finished {
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
         let args: Vec<OsString> =
             std::iter::once(GANTRY).chain(args.iter().copied()).map(OsString::from).collect();
-        Program::start(&self.place, &args, &[], None).finish()
+        Program::start(&self.dir, &args, &[], None).wait()
     }
 
     /// Runs a command against the first node, with that node's credentials.
-    pub(crate) fn gantry(&self, args: &[&str]) -> Finished {
-        self.spawn(1, args).finish()
+    pub(crate) fn gantry(&self, args: &[&str]) -> Output {
+        self.spawn(1, args).wait()
     }
 
     /// Runs a command line that must succeed, and returns its stdout. Quoting is not supported.
-    pub(crate) fn line(&self, line: &str) -> String {
+    pub(crate) fn run_line(&self, line: &str) -> String {
         self.gantry(&line.split(' ').collect::<Vec<_>>()).success().to_owned()
     }
 
     /// Runs a command against `node`, with the first node's credentials.
-    pub(crate) fn gantry_at(&self, node: usize, args: &[&str]) -> Finished {
-        self.spawn(node, args).finish()
+    pub(crate) fn gantry_via(&self, node: usize, args: &[&str]) -> Output {
+        self.spawn(node, args).wait()
     }
 
     /// Runs a command on `node`, with that node's own state directory and credentials.
-    pub(crate) fn gantry_on(&self, node: usize, args: &[&str]) -> Finished {
-        self.spawn_on(node, args).finish()
+    pub(crate) fn gantry_on(&self, node: usize, args: &[&str]) -> Output {
+        self.spawn_on(node, args).wait()
     }
 
     /// Like [`Self::gantry_on`], but does not wait for the command.
     pub(crate) fn spawn_on(&self, node: usize, args: &[&str]) -> Program {
-        let state_dir = ["--state-dir", path(&self.node(node).state_dir)];
+        let state_dir = ["--state-dir", path_str(&self.node(node).state_dir)];
         let argv = [&[GANTRY], args, &state_dir].concat();
         let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &argv, &[], None)
+        Program::start(&self.dir, &argv, &[], None)
     }
 
-    /// Like [`Self::gantry_at`], but does not wait for the command.
+    /// Like [`Self::gantry_via`], but does not wait for the command.
     pub(crate) fn spawn(&self, node: usize, args: &[&str]) -> Program {
-        self.spawn_with(node, args, None)
+        self.spawn_with_stdin(node, args, None)
     }
 
     /// Starts a command that reads its input from a file.
-    pub(crate) fn spawn_with(&self, node: usize, args: &[&str], stdin: Option<&Path>) -> Program {
-        let mut argv = vec![GANTRY, "--state-dir", path(&self.node(1).state_dir)];
+    pub(crate) fn spawn_with_stdin(
+        &self,
+        node: usize,
+        args: &[&str],
+        stdin: Option<&Path>,
+    ) -> Program {
+        let mut argv = vec![GANTRY, "--state-dir", path_str(&self.node(1).state_dir)];
         argv.extend(args);
         if node != 1 {
             argv.extend(["--endpoint", &self.node(node).address]);
         }
         let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &argv, &[], stdin)
+        Program::start(&self.dir, &argv, &[], stdin)
     }
 
     /// Runs a command outside the nodes' namespaces, against the daemon that has this IP address.
-    pub(crate) fn ask_outside(&self, address: &str, args: &[&str]) -> Finished {
+    pub(crate) fn gantry_from_outside(&self, address: &str, args: &[&str]) -> Output {
         let endpoint = Machines::endpoint_at(address);
         let state_dir = &self.node(1).state_dir;
-        let mut argv = self.through(0);
-        let options = ["--state-dir", path(state_dir), "--endpoint", &endpoint];
+        let mut argv = self.netns_wrapper(0);
+        let options = ["--state-dir", path_str(state_dir), "--endpoint", &endpoint];
         argv.extend([&[GANTRY], args, &options].concat().into_iter().map(OsString::from));
-        Program::start(&self.place, &argv, &[], None).finish()
+        Program::start(&self.dir, &argv, &[], None).wait()
     }
 
     /// Runs a command as another user, which only root can do.
-    pub(crate) fn gantry_as(&self, uid: u32, args: &[&str]) -> Finished {
+    pub(crate) fn gantry_as(&self, uid: u32, args: &[&str]) -> Output {
         let user = format!("--reuid={uid}");
         let group = format!("--regid={uid}");
         let mut argv = vec!["setpriv", &user, &group, "--clear-groups", GANTRY];
         argv.extend(args);
-        argv.extend(["--state-dir", path(&self.node(1).state_dir)]);
+        argv.extend(["--state-dir", path_str(&self.node(1).state_dir)]);
         let argv: Vec<OsString> = argv.into_iter().map(OsString::from).collect();
-        Program::start(&self.place, &argv, &[], None).finish()
+        Program::start(&self.dir, &argv, &[], None).wait()
     }
 
     /// Runs a command with `--json` and parses its output. The command must succeed.
@@ -388,34 +394,46 @@ impl Cluster {
         issued["token"].as_str().expect("a token").to_owned()
     }
 
-    pub(crate) fn join(&self, node: usize, token: &str) -> Finished {
+    pub(crate) fn join(&self, node: usize, token: &str) -> Output {
         let Node { state_dir, address, .. } = self.node(node);
-        let args = [GANTRY, "join", "--state-dir", path(state_dir), "--address", address, token];
-        let mut argv = self.through(node);
+        let args =
+            [GANTRY, "join", "--state-dir", path_str(state_dir), "--address", address, token];
+        let mut argv = self.netns_wrapper(node);
         argv.extend(args.map(OsString::from));
-        Program::start(&self.place, &argv, &[], None).finish()
+        Program::start(&self.dir, &argv, &[], None).wait()
     }
 
     /// Writes the image of the tiny guest, allows it on all nodes, and returns its path.
     pub(crate) fn image(&self) -> String {
-        let image = self.place.join("tiny.img");
+        let image = self.dir.join("tiny.img");
         if !image.exists() {
             std::fs::write(&image, TINY_GUEST_IMAGE).expect("the image of the guest");
         }
-        let allowed = format!("{}\n", self.place.join("").display());
+        let allowed = format!("{}\n", self.dir.join("").display());
         for node in self.nodes.iter().filter(|node| node.state_dir.exists()) {
             let list = node.state_dir.join(ImagePaths::FILE);
             std::fs::write(list, &allowed).expect("a list");
         }
-        path(&image).to_owned()
+        path_str(&image).to_owned()
     }
 
     /// The arguments that create a real instance with one file disk.
-    pub(crate) fn add_words(&self, node: usize, name: &str, extra_args: &[&str]) -> Vec<String> {
-        self.sized_words(node, name, "4M", extra_args)
+    pub(crate) fn add_instance_args(
+        &self,
+        node: usize,
+        name: &str,
+        extra_args: &[&str],
+    ) -> Vec<String> {
+        self.add_instance_args_with_size(node, name, "4M", extra_args)
     }
 
-    fn sized_words(&self, node: usize, name: &str, size: &str, extra_args: &[&str]) -> Vec<String> {
+    fn add_instance_args_with_size(
+        &self,
+        node: usize,
+        name: &str,
+        size: &str,
+        extra_args: &[&str],
+    ) -> Vec<String> {
         let image = format!("os-image={}", self.image());
         let node = self.node(node).name.clone();
         let mut args = vec!["instance", "add", "-n", &node, "--no-nics", "-t", "file"];
@@ -426,20 +444,25 @@ impl Cluster {
     }
 
     /// The arguments that create a fake instance with one fake disk on the first node.
-    pub(crate) fn fake_words(name: &str) -> Vec<&str> {
+    pub(crate) fn add_fake_instance_args(name: &str) -> Vec<&str> {
         let command = ["instance", "add", "-n", "node1.t", "--no-nics"];
         let options = ["-H", "fake", "-t", "fake", "-s", "4M", "-o", "noop", name];
         command.into_iter().chain(options).collect()
     }
 
     /// Creates a real instance.
-    pub(crate) fn add(&self, name: &str, extra_args: &[&str]) -> Finished {
-        self.add_sized(name, "4M", extra_args)
+    pub(crate) fn add_instance(&self, name: &str, extra_args: &[&str]) -> Output {
+        self.add_instance_with_size(name, "4M", extra_args)
     }
 
     /// Creates a real instance with a disk of this size.
-    pub(crate) fn add_sized(&self, name: &str, size: &str, extra_args: &[&str]) -> Finished {
-        let args = self.sized_words(1, name, size, extra_args);
+    pub(crate) fn add_instance_with_size(
+        &self,
+        name: &str,
+        size: &str,
+        extra_args: &[&str],
+    ) -> Output {
+        let args = self.add_instance_args_with_size(1, name, size, extra_args);
         self.gantry(&args.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
@@ -457,12 +480,12 @@ impl Cluster {
     }
 
     /// The numbers of all nodes but this one.
-    pub(crate) fn all_but(&self, node: usize) -> Vec<usize> {
+    pub(crate) fn nodes_except(&self, node: usize) -> Vec<usize> {
         (1..=self.nodes.len()).filter(|other| *other != node).collect()
     }
 
     /// Waits until two nodes agree on the master, and returns its number.
-    pub(crate) fn agreed_master(&self, first: usize, second: usize) -> usize {
+    pub(crate) fn wait_for_master(&self, first: usize, second: usize) -> usize {
         eventually(&format!("nodes {first} and {second} agree on the master"), || {
             let master = self.master(first);
             (self.master(second) == master).then_some(master)
@@ -478,7 +501,7 @@ impl Cluster {
     }
 
     /// Waits until the only instance has this status.
-    pub(crate) fn wait_status(&self, name: &str, status: &str) {
+    pub(crate) fn wait_for_status(&self, name: &str, status: &str) {
         let expected = vec![(name.to_owned(), status.to_owned())];
         eventually(&format!("{name} is {status}"), || (self.instances() == expected).then_some(()));
     }
@@ -498,7 +521,7 @@ impl Cluster {
     }
 
     /// Waits until no lock is held.
-    pub(crate) fn wait_no_locks(&self) {
+    pub(crate) fn wait_until_unlocked(&self) {
         eventually("no lock is held", || {
             let locks = self.gantry(&["debug", "locks", "--no-headers"]);
             locks.success().trim().is_empty().then_some(())
@@ -511,13 +534,13 @@ impl Cluster {
         let mut processes = Vec::new();
         for entry in std::fs::read_dir(run_dir).into_iter().flatten().flatten() {
             let pid_file = entry.path().join("pid");
-            processes.extend(find_by_arguments(&["-pidfile", path(&pid_file)]).expect("/proc"));
+            processes.extend(find_by_arguments(&["-pidfile", path_str(&pid_file)]).expect("/proc"));
         }
         processes
     }
 
     /// Waits until a node has exactly one QEMU process, and returns it.
-    pub(crate) fn one_qemu(&self, node: usize) -> ProcessIdentity {
+    pub(crate) fn wait_for_qemu(&self, node: usize) -> ProcessIdentity {
         let description = format!("one qemu on node {node}");
         eventually(&description, || match self.qemus(node).as_slice() {
             [process] => Some(process.clone()),
@@ -527,7 +550,7 @@ impl Cluster {
 
     /// All files below the storage directory of the disk template `file`.
     pub(crate) fn disk_files(&self) -> BTreeSet<PathBuf> {
-        let mut pending = vec![self.disks()];
+        let mut pending = vec![self.disk_dir()];
         let mut files = BTreeSet::new();
         while let Some(directory) = pending.pop() {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -547,7 +570,7 @@ impl Cluster {
         let files = self.disk_files();
         let disk = files.first().expect("a disk");
         let bytes = std::fs::read(disk).expect("the disk");
-        let counter = &bytes[BOOT_COUNTER_AT..BOOT_COUNTER_AT + 4];
+        let counter = &bytes[BOOT_COUNTER_OFFSET..BOOT_COUNTER_OFFSET + 4];
         u32::from_le_bytes(counter.try_into().expect("four bytes"))
     }
 
@@ -556,11 +579,11 @@ impl Cluster {
         assert_eq!(self.instances(), []);
         assert_eq!(self.disk_files(), BTreeSet::new());
         assert_eq!(self.qemus(1), []);
-        self.wait_no_locks();
+        self.wait_until_unlocked();
     }
 }
 
 /// Converts a test path to a string.
-pub(crate) fn path(path: &Path) -> &str {
+pub(crate) fn path_str(path: &Path) -> &str {
     path.to_str().expect("test paths are UTF-8")
 }

@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::place::Place;
-use super::program::{Finished, Program};
-use super::{is_root, say};
+use super::place::TestDir;
+use super::program::{Output, Program};
+use super::{is_root, print_uncaptured};
 
 /// The path of `ip` on Debian.
 const IP: &str = "/usr/sbin/ip";
@@ -21,7 +21,7 @@ const PORT: u16 = 1811;
 const INTERFACE: &str = "eth0";
 
 /// The number of networks that this process has created.
-static NETWORKS: AtomicU32 = AtomicU32::new(0);
+static N_NETWORKS: AtomicU32 = AtomicU32::new(0);
 
 /// A set of network namespaces. Nodes are numbered from 1; number 0 is the switch.
 pub(crate) struct Machines {
@@ -29,49 +29,49 @@ pub(crate) struct Machines {
     prefix: String,
     n_nodes: usize,
     /// Holds the output files of `ip`.
-    place: Place,
+    dir: TestDir,
 }
 
 impl Machines {
-    pub(crate) fn made(n_nodes: usize) -> Self {
+    pub(crate) fn create(n_nodes: usize) -> Self {
         assert!(is_root(), "network namespaces need root");
         assert!(Path::new(IP).exists(), "install the Debian package iproute2");
-        let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
+        let number = N_NETWORKS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("gt{}-{number}-", std::process::id());
-        let machines = Self { prefix, n_nodes, place: Place::new() };
+        let machines = Self { prefix, n_nodes, dir: TestDir::new() };
         let switch = machines.name(0);
-        machines.change(&["netns", "add", &switch]);
-        machines.change(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
-        machines.change(&["-n", &switch, "link", "set", "switch", "up"]);
-        machines.change(&["-n", &switch, "address", "add", "10.77.0.254/24", "dev", "switch"]);
+        machines.run_ip(&["netns", "add", &switch]);
+        machines.run_ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
+        machines.run_ip(&["-n", &switch, "link", "set", "switch", "up"]);
+        machines.run_ip(&["-n", &switch, "address", "add", "10.77.0.254/24", "dev", "switch"]);
         for node in 1..=n_nodes {
-            machines.plug_in(node);
+            machines.add_node(node);
         }
         machines
     }
 
-    fn plug_in(&self, node: usize) {
+    fn add_node(&self, node: usize) {
         let switch = self.name(0);
         let name = self.name(node);
         let port = format!("port{node}");
         let address = format!("10.77.0.{node}/24");
-        self.change(&["netns", "add", &name]);
+        self.run_ip(&["netns", "add", &name]);
         let veth = ["link", "add", &port, "type", "veth", "peer", "name", INTERFACE];
-        self.change(&[&["-n", &switch], &veth[..], &["netns", &name]].concat());
-        self.change(&["-n", &switch, "link", "set", &port, "master", "switch", "up"]);
-        self.change(&["-n", &name, "address", "add", &address, "dev", INTERFACE]);
-        self.change(&["-n", &name, "link", "set", "lo", "up"]);
-        self.mend(node);
+        self.run_ip(&[&["-n", &switch], &veth[..], &["netns", &name]].concat());
+        self.run_ip(&["-n", &switch, "link", "set", &port, "master", "switch", "up"]);
+        self.run_ip(&["-n", &name, "address", "add", &address, "dev", INTERFACE]);
+        self.run_ip(&["-n", &name, "link", "set", "lo", "up"]);
+        self.connect(node);
     }
 
     /// Sets the interface of a node down, so that its own kernel rejects what it sends.
-    pub(crate) fn cut(&self, node: usize) {
-        self.change(&["-n", &self.name(node), "link", "set", INTERFACE, "down"]);
+    pub(crate) fn disconnect(&self, node: usize) {
+        self.run_ip(&["-n", &self.name(node), "link", "set", INTERFACE, "down"]);
     }
 
     /// Sets the interface of a node up.
-    pub(crate) fn mend(&self, node: usize) {
-        self.change(&["-n", &self.name(node), "link", "set", INTERFACE, "up"]);
+    pub(crate) fn connect(&self, node: usize) {
+        self.run_ip(&["-n", &self.name(node), "link", "set", INTERFACE, "up"]);
     }
 
     /// Whether the namespace of a node has this IP address.
@@ -92,7 +92,7 @@ impl Machines {
     }
 
     /// The command prefix that runs a program in the namespace of a node, or of the switch for 0.
-    pub(super) fn through(&self, node: usize) -> Vec<String> {
+    pub(super) fn netns_wrapper(&self, node: usize) -> Vec<String> {
         [IP, "netns", "exec", &self.name(node)].map(str::to_owned).to_vec()
     }
 
@@ -100,12 +100,12 @@ impl Machines {
         format!("{}{node}", self.prefix)
     }
 
-    fn ip(&self, args: &[&str]) -> Finished {
+    fn ip(&self, args: &[&str]) -> Output {
         let args: Vec<_> = std::iter::once(&IP).chain(args).map(Into::into).collect();
-        Program::start(&self.place, &args, &[], None).finish()
+        Program::start(&self.dir, &args, &[], None).wait()
     }
 
-    fn change(&self, args: &[&str]) {
+    fn run_ip(&self, args: &[&str]) {
         self.ip(args).success();
     }
 }
@@ -117,7 +117,9 @@ impl Drop for Machines {
             if Path::new("/run/netns").join(&name).exists() {
                 let output = self.ip(&["netns", "delete", &name]);
                 if !output.is_success() {
-                    say(&format!("network namespace {name} was not deleted: {output}"));
+                    print_uncaptured(&format!(
+                        "network namespace {name} was not deleted: {output}"
+                    ));
                 }
             }
         }

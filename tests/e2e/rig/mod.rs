@@ -9,11 +9,11 @@ mod waiting;
 use std::io::Write as _;
 use std::path::Path;
 
-pub(crate) use cluster::{Cluster, Launch, path};
+pub(crate) use cluster::{Cluster, LaunchOptions, path_str};
 pub(crate) use machines::Machines;
-pub(crate) use place::Place;
-pub(crate) use program::{Finished, GANTRY, Program};
-pub(crate) use waiting::{PATIENCE, eventually, now_us};
+pub(crate) use place::TestDir;
+pub(crate) use program::{GANTRY, Output, Program};
+pub(crate) use waiting::{TIMEOUT, eventually, now_us};
 
 /// The path of QEMU on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -29,7 +29,7 @@ pub(crate) fn is_root() -> bool {
 }
 
 /// Prints a line to stderr. Bypasses output capture, so that it also shows in a successful run.
-pub(crate) fn say(text: &str) {
+pub(crate) fn print_uncaptured(text: &str) {
     // If stderr is closed, the error cannot be reported anywhere.
     drop(writeln!(std::io::stderr(), "{text}"));
 }

@@ -6,27 +6,27 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use gantry_host::{ProcessIdentity, command_line};
 use tempfile::TempDir;
 
-use super::say;
+use super::print_uncaptured;
 use super::waiting::pause;
 
 /// All daemons use this port, each on its own address.
 const PORT: u16 = 1811;
 
 /// How often the cleanup checks for remaining processes: two minutes in total, for busy machines.
-const LOOKS_MAX: u32 = 6000;
+const KILL_ATTEMPTS_MAX: u32 = 6000;
 
 /// The number of addresses that this process has allocated.
-static ADDRESSES: AtomicU32 = AtomicU32::new(0);
+static N_ADDRESSES: AtomicU32 = AtomicU32::new(0);
 
 /// The number of output files that this process has allocated.
-static FILES: AtomicU32 = AtomicU32::new(0);
+static N_FILES: AtomicU32 = AtomicU32::new(0);
 
 /// The directory of a test. Dropping it kills every process that has its path in an argument.
-pub(crate) struct Place {
+pub(crate) struct TestDir {
     directory: TempDir,
 }
 
-impl Place {
+impl TestDir {
     pub(crate) fn new() -> Self {
         // Keep the path short, because the length of socket paths is limited.
         let directory = tempfile::Builder::new().prefix("gt-").tempdir_in("/tmp");
@@ -43,15 +43,15 @@ impl Place {
 
     /// Returns an unused file path.
     pub(super) fn fresh_file(&self, stem: &str) -> PathBuf {
-        self.join(&format!("{stem}.{}", FILES.fetch_add(1, Ordering::Relaxed)))
+        self.join(&format!("{stem}.{}", N_FILES.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// Allocates an endpoint in 127.0.0.0/8. The address is derived from the PID, so it stays
     /// reserved while this process lives. A free port could be taken by another process.
     #[expect(clippy::unused_self, reason = "only tests with a directory need addresses")]
-    pub(crate) fn address(&self) -> String {
+    pub(crate) fn allocate_address(&self) -> String {
         let pid = std::process::id();
-        let index = ADDRESSES.fetch_add(1, Ordering::Relaxed);
+        let index = N_ADDRESSES.fetch_add(1, Ordering::Relaxed);
         assert!(index < 750, "no addresses left");
         let block = 32 + pid / 256 % 64 * 3 + index / 250;
         format!("127.{block}.{}.{}:{PORT}", pid % 256, index % 250 + 1)
@@ -76,20 +76,23 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TestDir {
     fn drop(&mut self) {
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..KILL_ATTEMPTS_MAX {
             let remaining = self.processes();
             if remaining.is_empty() {
                 return;
             }
             for process in remaining {
                 if let Err(error) = process.kill() {
-                    say(&format!("process {} could not be killed: {error}", process.pid));
+                    print_uncaptured(&format!(
+                        "process {} could not be killed: {error}",
+                        process.pid
+                    ));
                 }
             }
             pause();
         }
-        say(&format!("processes of {} could not be killed", self.path().display()));
+        print_uncaptured(&format!("processes of {} could not be killed", self.path().display()));
     }
 }

@@ -9,8 +9,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::place::Place;
-use super::say;
+use super::place::TestDir;
+use super::print_uncaptured;
 use super::waiting::eventually;
 
 /// The binary under test.
@@ -19,15 +19,15 @@ pub(crate) const GANTRY: &str = env!("CARGO_BIN_EXE_gantry");
 /// A child process whose output goes to files. Dropping it kills the process.
 pub(crate) struct Program {
     child: Child,
-    line: String,
+    command_line: String,
     stdout: PathBuf,
     stderr: PathBuf,
 }
 
 /// The exit status and output of a program.
 #[derive(Clone, Debug)]
-pub(crate) struct Finished {
-    line: String,
+pub(crate) struct Output {
+    command_line: String,
     status: ExitStatus,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -37,7 +37,7 @@ impl Program {
     /// Starts a program. Its environment contains only `PATH`, `LC_ALL` and `env`. It reads its
     /// input from the file `stdin`, if there is one.
     pub(crate) fn start(
-        test_dir: &Place,
+        test_dir: &TestDir,
         argv: &[OsString],
         env: &[(&str, String)],
         stdin: Option<&Path>,
@@ -62,7 +62,7 @@ impl Program {
             .stderr(File::create(&stderr).expect("a file for its errors"));
         let line = argv.iter().map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ");
         let child = command.spawn().unwrap_or_else(|error| panic!("start {line}: {error}"));
-        Self { child, line, stdout, stderr }
+        Self { child, command_line: line, stdout, stderr }
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -70,18 +70,18 @@ impl Program {
     }
 
     pub(crate) fn stdout(&self) -> String {
-        read(&self.stdout)
+        read_lossy(&self.stdout)
     }
 
     pub(crate) fn stderr(&self) -> String {
-        read(&self.stderr)
+        read_lossy(&self.stderr)
     }
 
     /// Returns the output if the program has exited.
-    pub(crate) fn ended(&mut self) -> Option<Finished> {
+    pub(crate) fn try_wait(&mut self) -> Option<Output> {
         let status = self.child.try_wait().expect("our child")?;
-        Some(Finished {
-            line: self.line.clone(),
+        Some(Output {
+            command_line: self.command_line.clone(),
             status,
             stdout: self.stdout(),
             stderr: self.stderr(),
@@ -89,9 +89,9 @@ impl Program {
     }
 
     /// Waits until the program exits.
-    pub(crate) fn finish(mut self) -> Finished {
-        let line = self.line.clone();
-        eventually(&format!("the end of {line}"), || self.ended())
+    pub(crate) fn wait(mut self) -> Output {
+        let line = self.command_line.clone();
+        eventually(&format!("the end of {line}"), || self.try_wait())
     }
 
     /// Kills the program with `SIGKILL` and reaps it.
@@ -102,10 +102,10 @@ impl Program {
     }
 
     /// Sends `SIGTERM` and waits until the program exits.
-    pub(crate) fn terminate(self) -> Finished {
+    pub(crate) fn terminate(self) -> Output {
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a pid"));
         kill(pid, Signal::SIGTERM).expect("our child");
-        self.finish()
+        self.wait()
     }
 }
 
@@ -113,12 +113,17 @@ impl Drop for Program {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            say(&format!("--- {}\n{}{}", self.line, self.stdout(), self.stderr()));
+            print_uncaptured(&format!(
+                "--- {}\n{}{}",
+                self.command_line,
+                self.stdout(),
+                self.stderr()
+            ));
         }
     }
 }
 
-impl Finished {
+impl Output {
     pub(crate) fn code(&self) -> Option<i32> {
         self.status.code()
     }
@@ -144,13 +149,13 @@ impl Finished {
     }
 }
 
-impl std::fmt::Display for Finished {
+impl std::fmt::Display for Output {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { line, status, stdout, stderr } = self;
+        let Self { command_line: line, status, stdout, stderr } = self;
         write!(f, "{line}: {status}\n{stdout}{stderr}")
     }
 }
 
-fn read(path: &Path) -> String {
+fn read_lossy(path: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
