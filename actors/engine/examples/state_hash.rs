@@ -25,18 +25,18 @@ use uuid::Uuid;
 const N_INSTANCES: u128 = 20_000;
 const N_JOBS: usize = 5_000;
 const N_ROUNDS: usize = 5;
-const AT: Timestamp = Timestamp(1_700_000_000_000_000);
-const THIS: NodeUuid = NodeUuid(Uuid::from_u128(1));
+const NOW: Timestamp = Timestamp(1_700_000_000_000_000);
+const NODE: NodeUuid = NodeUuid(Uuid::from_u128(1));
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut state = ClusterState::default();
     let mut apply = |command| {
-        let entry = Entry { at: AT, command };
+        let entry = Entry { at: NOW, command };
         state.apply(state.revision.next(), &entry);
         state.reign
     };
     apply(Command::Init(Box::new(init()?)));
-    let reign = apply(Command::TakeOver { node: THIS });
+    let reign = apply(Command::TakeOver { node: NODE });
     for number in 0..N_INSTANCES {
         let deltas = vec![ConfigDelta::InstanceAdd(Box::new(instance(number)?))];
         apply(Command::Config { reign, deltas });
@@ -71,13 +71,13 @@ fn init() -> Result<InitCluster, Box<dyn std::error::Error>> {
         enabled_hypervisors: vec![HypervisorKind::Fake],
         enabled_disk_templates: vec![DiskTemplate::Fake],
         file_storage_dir: "/srv/disks".into(),
-        ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), ClusterName::new("cluster.example")?, AT)
+        ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), ClusterName::new("cluster.example")?, NOW)
     };
     let node = Node {
         master_candidate: true,
-        ..Node::new(THIS, NodeName::new("node1")?, "192.0.2.1:1811".into(), group, AT)
+        ..Node::new(NODE, NodeName::new("node1")?, "192.0.2.1:1811".into(), group, NOW)
     };
-    let group = NodeGroup::new(group, GroupName::new("default")?, AT);
+    let group = NodeGroup::new(group, GroupName::new("default")?, NOW);
     Ok(InitCluster { cluster, group, node, level: STATE_LEVEL })
 }
 
@@ -98,7 +98,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
     Ok(Instance {
         uuid,
         name: InstanceName::new(&format!("web{number}.example"))?,
-        primary: THIS,
+        primary: NODE,
         secondary: None,
         hvparams: HvOverrides::none(HypervisorKind::Fake),
         beparams: BackendOverrides::default(),
@@ -113,8 +113,8 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         open_migration: None,
         unstopped: BTreeSet::new(),
         snapshots: Vec::new(),
-        ctime: AT,
-        mtime: AT,
+        ctime: NOW,
+        mtime: NOW,
         serial: Serial(1),
         tags: Vec::new(),
         network_port: None,

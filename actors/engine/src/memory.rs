@@ -20,56 +20,56 @@ use crate::state::ClusterState;
 
 /// The memory reservations of the instances that should be running, by primary node.
 #[derive(Clone, Debug, Default)]
-pub struct Promises(BTreeMap<NodeUuid, Vec<Promise>>);
+pub struct MemoryReservations(BTreeMap<NodeUuid, Vec<Reservation>>);
 
 #[derive(Clone, Copy, Debug)]
-struct Promise {
+struct Reservation {
     instance: InstanceUuid,
-    least: MiB,
-    most: MiB,
+    minmem: MiB,
+    maxmem: MiB,
 }
 
-impl Promises {
+impl MemoryReservations {
     /// Collects the reservations on all nodes.
     #[must_use]
     pub fn new(state: &ClusterState) -> Self {
-        Self::on(state, |_| true)
+        Self::collect(state, |_| true)
     }
 
-    fn on(state: &ClusterState, includes_node: impl Fn(NodeUuid) -> bool) -> Self {
+    fn collect(state: &ClusterState, includes_node: impl Fn(NodeUuid) -> bool) -> Self {
         let mut reservations = Self::default();
         for instance in state.instances.values().filter(|instance| includes_node(instance.primary))
         {
             if instance.admin_state == AdminState::Up {
-                let minmem = least(state, instance);
-                let maxmem = may_use(state, instance);
-                let reservation = Promise { instance: instance.uuid, least: minmem, most: maxmem };
+                let minmem = min_memory(state, instance);
+                let maxmem = max_memory(state, instance);
+                let reservation = Reservation { instance: instance.uuid, minmem, maxmem };
                 reservations.0.entry(instance.primary).or_default().push(reservation);
             }
         }
         reservations
     }
 
-    fn of(&self, node: NodeUuid) -> impl Iterator<Item = Promise> + '_ {
+    fn on_node(&self, node: NodeUuid) -> impl Iterator<Item = Reservation> + '_ {
         self.0.get(&node).into_iter().flatten().copied()
     }
 
     /// Returns the total `maxmem` of the instances that should run on a node.
     #[must_use]
     pub fn total(&self, node: NodeUuid) -> MiB {
-        MiB(self.of(node).map(|reservation| reservation.most.0).sum())
+        MiB(self.on_node(node).map(|reservation| reservation.maxmem.0).sum())
     }
 
     /// Returns the memory that a node has left for an additional instance.
     #[must_use]
     pub fn free(&self, node: NodeUuid, info: &NodeInfo) -> MiB {
-        MiB(info.memory_free.0.saturating_sub(owed(self.of(node), info)))
+        MiB(info.memory_free.0.saturating_sub(outstanding_mib(self.on_node(node), info)))
     }
 }
 
 /// Returns the total `maxmem` of the instances that should run on a node.
 #[must_use]
-pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
+pub fn reserved(state: &ClusterState, node: NodeUuid) -> MiB {
     let is_up_on_node = |instance: &&Arc<Instance>| {
         instance.primary == node && instance.admin_state == AdminState::Up
     };
@@ -77,14 +77,14 @@ pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
         .instances
         .values()
         .filter(is_up_on_node)
-        .map(|instance| may_use(state, instance).0)
+        .map(|instance| max_memory(state, instance).0)
         .sum())
 }
 
 /// Returns the memory that a node has left for an additional instance.
 #[must_use]
 pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
-    Promises::on(state, |other| other == node).free(node, info)
+    MemoryReservations::collect(state, |other| other == node).free(node, info)
 }
 
 /// Returns the memory available to an instance that starts on or migrates to a node and needs
@@ -101,47 +101,49 @@ pub fn free_for(
     instance: InstanceUuid,
     needed: MiB,
 ) -> MiB {
-    let reservations = Promises::on(state, |other| other == node);
+    let reservations = MemoryReservations::collect(state, |other| other == node);
     // A leftover guest from an earlier run is removed before the instance starts.
     let leftover = info.memory_guests.get(&instance).copied().unwrap_or_default();
     let unused = info.memory_free.0 + leftover.0;
-    let others = reservations.of(node).filter(|reservation| reservation.instance != instance);
+    let others = reservations.on_node(node).filter(|reservation| reservation.instance != instance);
     match reservations
-        .of(node)
-        .find(|reservation| reservation.instance == instance && reservation.most >= needed)
+        .on_node(node)
+        .find(|reservation| reservation.instance == instance && reservation.maxmem >= needed)
     {
-        None => MiB(unused.saturating_sub(owed(others, info))),
+        None => MiB(unused.saturating_sub(outstanding_mib(others, info))),
         Some(own) => {
-            let at_minmem = others.map(|other| Promise { most: other.least, ..other });
-            MiB(unused.saturating_sub(owed(at_minmem, info)).max(own.least.0.min(unused)))
+            let at_minmem = others.map(|other| Reservation { maxmem: other.minmem, ..other });
+            MiB(unused
+                .saturating_sub(outstanding_mib(at_minmem, info))
+                .max(own.minmem.0.min(unused)))
         }
     }
 }
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
-fn owed(reservations: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
+fn outstanding_mib(reservations: impl Iterator<Item = Reservation>, info: &NodeInfo) -> u64 {
     // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
     let mut guests = info.memory_guests.iter().peekable();
     let mut guest_memory = |instance| {
         while guests.next_if(|(guest, _)| **guest < instance).is_some() {}
         guests.next_if(|(guest, _)| **guest == instance).map(|(_, memory)| memory.0)
     };
-    let shortfall = |reservation: Promise| match guest_memory(reservation.instance) {
-        Some(memory) => reservation.least.0.saturating_sub(memory),
-        None => reservation.most.0,
+    let shortfall = |reservation: Reservation| match guest_memory(reservation.instance) {
+        Some(memory) => reservation.minmem.0.saturating_sub(memory),
+        None => reservation.maxmem.0,
     };
     reservations.map(shortfall).sum()
 }
 
 /// Returns the effective `minmem` of an instance.
 #[must_use]
-pub fn least(state: &ClusterState, instance: &Instance) -> MiB {
+pub fn min_memory(state: &ClusterState, instance: &Instance) -> MiB {
     let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.minmem);
     let minmem = instance.beparams.minmem.or_else(inherited);
     MiB(u64::from(minmem.unwrap_or_else(|| BackendParams::default().minmem)))
 }
 
-fn may_use(state: &ClusterState, instance: &Instance) -> MiB {
+fn max_memory(state: &ClusterState, instance: &Instance) -> MiB {
     let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.maxmem);
     let maxmem = instance.beparams.maxmem.or_else(inherited);
     MiB(u64::from(maxmem.unwrap_or_else(|| BackendParams::default().maxmem)))
@@ -164,7 +166,7 @@ mod tests {
             config.beparams.maxmem = Some(1_000);
             config.admin_state =
                 if up.contains(&number) { AdminState::Up } else { AdminState::Down };
-            log.config(vec![ConfigDelta::InstanceAdd(Box::new(config))]);
+            log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(config))]);
         }
         let guests = guests.iter().map(|(number, memory)| (instance_id(*number), MiB(*memory)));
         let memory_free = MiB(memory_free);
@@ -181,7 +183,7 @@ mod tests {
         let (state, info) = node_with(&[1, 2], &[(1, 1_000)], 5_000);
         assert_eq!(free(&state, node_id(1), &info), MiB(4_000));
         assert_eq!(free_for_instance(&state, &info, 3), 4_000);
-        assert_eq!(Promises::new(&state).total(node_id(1)), MiB(2_000));
+        assert_eq!(MemoryReservations::new(&state).total(node_id(1)), MiB(2_000));
         assert_eq!(free(&state, node_id(2), &info), MiB(5_000));
     }
 

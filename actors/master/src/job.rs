@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gantry_engine::jobs::{
-    CallEnd, JobEffect, JobEvent, JobMachine, RETRY_MAX, Readiness, readiness,
+    CallEnd, JobEffect, JobEvent, JobMachine, RETRY_DELAY_MAX, Readiness, readiness,
 };
 use gantry_engine::state::{ClusterState, Command, JobFact};
 use gantry_model::errors::{Fault, FaultCode};
@@ -205,7 +205,7 @@ impl JobActor {
         let trace = self.shown();
         let fault = fault.one_line();
         tracing::warn!(job = %self.id, trace, fault, "the log rejected the job");
-        ctx.after(RETRY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
+        ctx.after(RETRY_DELAY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
     }
 
     fn ended(&mut self, ctx: &mut Context<Self>) {
@@ -251,10 +251,10 @@ impl JobActor {
 
     fn carry_out(&mut self, effect: JobEffect, ctx: &mut Context<Self>) {
         match effect {
-            JobEffect::Declare { stage, .. } => self.declare(stage, ctx),
-            JobEffect::Want { .. } => {
+            JobEffect::DeclareLocks { stage, .. } => self.declare(stage, ctx),
+            JobEffect::DeclareFacts { .. } => {
                 let queries = self.ask_unit(|op, state, _| gantry_ops::facts(op, state));
-                self.feed(JobEvent::Wanted(queries), ctx);
+                self.feed(JobEvent::FactsDeclared(queries), ctx);
             }
             JobEffect::Check { facts, .. } => self.check(&facts, ctx),
             JobEffect::Decide { .. } => {
@@ -276,15 +276,15 @@ impl JobActor {
             JobEffect::Gather(queries) => self.gather(queries, ctx),
             JobEffect::Commit(facts) => self.commit(facts, ctx),
             JobEffect::Call { step, node, call } => self.call(step, node, *call, ctx),
-            JobEffect::GiveUpGuest { step, node, instance } => {
+            JobEffect::AbortGuestShutdown { step, node, instance } => {
                 self.give_up_guest(step, node, instance, ctx);
             }
-            JobEffect::Install { node, step } => self.install(node, step, ctx),
+            JobEffect::InstallTerm { node, step } => self.install(node, step, ctx),
             JobEffect::Wait(wait) => {
                 let wait = tokio::time::sleep(wait.into());
                 self.later(ctx, wait, |_, ()| JobEvent::Elapsed);
             }
-            JobEffect::AwaitHolder { node, in_service } => {
+            JobEffect::AwaitRaftMember { node, in_service } => {
                 let context = self.context.clone();
                 let changed = async move { await_holder(&context, node, in_service).await };
                 self.follow(changed, ctx);
@@ -295,8 +295,8 @@ impl JobActor {
                     async move { crate::reconcilers::master_ip::await_master_ip(&context).await };
                 self.follow(changed, ctx);
             }
-            JobEffect::Waits(reason) => self.tell(JobNews::Waits(reason)),
-            JobEffect::GiveUp(changes) => self.tell(JobNews::GiveUp(changes)),
+            JobEffect::SetWaitReason(reason) => self.tell(JobNews::Waits(reason)),
+            JobEffect::ReleaseEarly(changes) => self.tell(JobNews::GiveUp(changes)),
             JobEffect::Release => self.tell(JobNews::Release),
             JobEffect::Ended => self.ended(ctx),
             JobEffect::Abandon(fault) => self.abandon(&fault, ctx),
@@ -308,7 +308,7 @@ impl JobActor {
             may_begin(state, self.id)?;
             gantry_ops::locks(op, stage, state)
         });
-        self.feed(JobEvent::Declared(declared), ctx);
+        self.feed(JobEvent::LocksDeclared(declared), ctx);
     }
 
     fn check(&mut self, facts: &Facts, ctx: &mut Context<Self>) {
@@ -498,7 +498,7 @@ impl JobActor {
                 }
                 Err(error) => Err(Fault::from_ask(&error)),
             };
-            JobEvent::Installed(installed)
+            JobEvent::TermInstalled(installed)
         });
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use gantry_engine::state::{ClusterState, HolderRequests, n_voters};
+use gantry_engine::state::{ClusterState, MembershipRequests, n_voters};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::FAILOVER_WAIT;
@@ -32,14 +32,14 @@ const FOLLOW: Duration = Duration::from_secs(30);
 /// The membership requests of one master term.
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
-    now: Arc<Mutex<HolderRequests>>,
+    now: Arc<Mutex<MembershipRequests>>,
     changed: Arc<Notify>,
     /// Whether each node holds the log, according to its latest reply. Omits restarting nodes.
     confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
 impl Requests {
-    pub(crate) fn all(&self) -> HolderRequests {
+    pub(crate) fn all(&self) -> MembershipRequests {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -66,7 +66,7 @@ impl Requests {
         self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&holds_log)
     }
 
-    fn change(&self, change: impl FnOnce(&mut HolderRequests)) {
+    fn change(&self, change: impl FnOnce(&mut MembershipRequests)) {
         change(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_waiters();
     }
@@ -136,7 +136,7 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
         return Ok(());
     }
     let is_in_service = || {
-        let wanted = context.state().is_to_hold(node, &context.requests.all());
+        let wanted = context.state().should_be_member(node, &context.requests.all());
         let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
         let peer = peers.iter().find(|peer| peer.node == node.into());
         context.requests.has_confirmed(node, wanted)
@@ -152,7 +152,7 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
 /// Waits until a node has joined or left the Raft group, as its flags require. A future voter has
 /// its vote by then, so that the next node can be switched off.
 async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let should_be_member = || context.state().is_to_hold(node, &context.requests.all());
+    let should_be_member = || context.state().should_be_member(node, &context.requests.all());
     let is_done = || {
         holds(context, node) == Some(should_be_member())
             && (!should_be_member() || has_its_vote(context, node))
@@ -180,14 +180,16 @@ async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(),
 /// does not take over in time. Nothing has changed then.
 pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(), Fault> {
     may_lead(&context.state(), to)?;
-    context.requests.change(|requests| requests.next = Some(to));
+    context.requests.change(|requests| requests.next_leader = Some(to));
     let leadership = context.store.leadership();
     let has_stepped_down = || *leadership.borrow() != Leadership::Leader;
     if becomes(has_stepped_down, FAILOVER_WAIT).await {
         return Ok(());
     }
     // Keep a request for a different node that has arrived meanwhile.
-    context.requests.change(|requests| requests.next = requests.next.filter(|next| *next != to));
+    context
+        .requests
+        .change(|requests| requests.next_leader = requests.next_leader.filter(|next| *next != to));
     let name = context.state().name_of_node(to);
     let reason = match context.store.check_fit_to_lead(to) {
         Err(StoreError::NotFit { reason, .. }) => reason,
@@ -200,14 +202,14 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
 
 /// The error message is the same as in Ganeti.
 fn may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
-    if state.may_lead(node, &HolderRequests::default()) {
+    if state.may_lead(node, &MembershipRequests::default()) {
         return Ok(());
     }
     if !state.nodes.contains_key(&node) {
         return Err(Fault::new(FaultCode::UnknownEntity, format!("node {node} does not exist")));
     }
     let candidates = state.node_names.iter().filter(|(_, node)| {
-        Some(**node) != state.master && state.may_lead(**node, &HolderRequests::default())
+        Some(**node) != state.master && state.may_lead(**node, &MembershipRequests::default())
     });
     let names: Vec<&str> = candidates.map(|(name, _)| name.as_str()).collect();
     let text = format!(

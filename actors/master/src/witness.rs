@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use gantry_engine::state::HolderRequests;
+use gantry_engine::state::MembershipRequests;
 use gantry_model::ids::NodeUuid;
 use gantry_store::Store;
 use gantry_wire::ErrorChain;
@@ -26,7 +26,7 @@ pub async fn hand_over(store: &Store) {
     let state = store.snapshot();
     let voters = store.members().voters;
     let may_lead = |node: &&NodeUuid| {
-        **node != store.node() && state.may_lead(**node, &HolderRequests::default())
+        **node != store.node() && state.may_lead(**node, &MembershipRequests::default())
     };
     for successor in voters.iter().flatten().filter(may_lead) {
         match store.transfer_leadership(*successor, HAND_OVER).await {

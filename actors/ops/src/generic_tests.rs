@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_engine::jobs::Next;
+use gantry_engine::jobs::NextStep;
 use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::ConfigDelta;
@@ -70,8 +70,8 @@ fn planned_steps_match_the_steps_that_a_job_runs() {
         let mut journal = Vec::new();
         let one_by_one = loop {
             match crate::next(&sample.op, &plan, &journal) {
-                Ok(Next::Step(step)) => journal.push(succeeded(*step)),
-                Ok(Next::Finish(_)) => {
+                Ok(NextStep::Step(step)) => journal.push(succeeded(*step)),
+                Ok(NextStep::Finish(_)) => {
                     break Ok(journal.into_iter().map(|done| done.step).collect());
                 }
                 Err(fault) => break Err(fault),
@@ -537,7 +537,7 @@ fn a_complete_journal_finishes_the_opcode() {
         let plan = plan_of(&sample);
         let (steps, answer) = journal(&sample.op, &plan);
         let finished = crate::next(&sample.op, &plan, &steps).expect("can be read");
-        assert_eq!(finished, Next::Finish(answer), "{}", sample.name);
+        assert_eq!(finished, NextStep::Finish(answer), "{}", sample.name);
     }
 }
 

@@ -11,7 +11,7 @@ mod env;
 
 use std::collections::BTreeMap;
 
-use gantry_engine::jobs::Next;
+use gantry_engine::jobs::NextStep;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::hooks::{
@@ -244,9 +244,9 @@ fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<St
 pub(super) fn next(
     plan: &HookPlan,
     done: &[StepRecord],
-    next_of_unit: impl FnOnce(&[StepRecord]) -> Result<Next, Fault>,
-) -> Result<Next, Fault> {
-    let step = |run| Ok(Next::Step(Box::new(plan.step(run))));
+    next_of_unit: impl FnOnce(&[StepRecord]) -> Result<NextStep, Fault>,
+) -> Result<NextStep, Fault> {
+    let step = |run| Ok(NextStep::Step(Box::new(plan.step(run))));
     if let Some(run) = plan.at(HookMoment::Before).nth(done.len()) {
         return step(run);
     }
@@ -263,8 +263,8 @@ pub(super) fn next(
     let n_after = rest.iter().rev().take_while(is_after).count();
     let unit_records = &rest[..rest.len() - n_after];
     let result = match next_of_unit(unit_records)? {
-        Next::Finish(result) => Next::Finish(result),
-        next @ Next::Step(_) => return Ok(next),
+        NextStep::Finish(result) => NextStep::Finish(result),
+        next @ NextStep::Step(_) => return Ok(next),
     };
     let changed = unit_records.iter().any(|record| matches!(record.step.act, Act::Config(_)));
     let updates = plan.at(HookMoment::Changed).filter(|_| changed);

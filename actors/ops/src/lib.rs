@@ -35,7 +35,7 @@ pub mod verify;
 
 use std::panic::AssertUnwindSafe;
 
-use gantry_engine::jobs::{LockStage, Next};
+use gantry_engine::jobs::{LockStage, NextStep};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
@@ -218,7 +218,7 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
 /// # Errors
 /// `LuDiverged` if the plan cannot be decoded, the fault of [`LogicalUnit::result`], or
 /// `InternalError` if the unit panics.
-pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<Next, Fault> {
+pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<NextStep, Fault> {
     guarded(op, "next", || on_opcode!(op, unit => next_of(unit, plan, done)))
 }
 
@@ -265,7 +265,7 @@ fn guarded<T>(
 pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<(), Fault> {
     for (seq, record) in steps.iter().enumerate() {
         match next(op, plan, &steps[..seq])? {
-            Next::Step(step) if is_same(&step, &record.step) => {}
+            NextStep::Step(step) if is_same(&step, &record.step) => {}
             _ => {
                 let text = format!(
                     "{}: the journal has '{}' as step {seq}, but this program expects a different \
@@ -329,16 +329,16 @@ fn next_of<U: LogicalUnit>(
     unit: &U,
     record: &PlanRecord,
     done: &[StepRecord],
-) -> Result<Next, Fault> {
+) -> Result<NextStep, Fault> {
     let plan = plan_of(unit, record)?;
     let next_unit_step =
         |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
-            Some(step) => Ok(Next::Step(Box::new(step))),
+            Some(step) => Ok(NextStep::Step(Box::new(step))),
             None => {
                 let stored = serde_json::to_value(unit.result(&plan, done)?).map_err(|error| {
                     Fault::from_error(FaultCode::InternalError, "encode the result", &error)
                 })?;
-                Ok(Next::Finish(stored))
+                Ok(NextStep::Finish(stored))
             }
         };
     match &record.hooks {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gantry_engine::state::NotPermitted;
+use gantry_engine::state::LevelTooLow;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::levels::Levels;
@@ -166,7 +166,7 @@ pub enum ProposeError {
     },
     /// Not proposed: the current state level does not allow the command.
     #[error("the state does not permit it yet")]
-    NotPermitted(#[source] NotPermitted),
+    NotPermitted(#[source] LevelTooLow),
     /// Outcome unknown: the entry was accepted but not committed in time.
     #[error("not committed within {deadline:?}, outcome unknown")]
     Timeout { deadline: Duration },

@@ -187,7 +187,7 @@ impl KeptLog {
         let by_time = next_generation(self.state.generation, now) * ENTRIES_PER_SECOND;
         let index = by_time.max(self.last.0 + ENTRIES_SKIPPED);
         let last = LogIdForm { term: self.term + 1, index };
-        let recovered = self.state.begun_anew(node, address, Revision(last.index), now);
+        let recovered = self.state.into_recovered(node, address, Revision(last.index), now);
         let state = recovered.map_err(BeginError::State)?;
         let voters = vec![BTreeSet::from([node])];
         let members = MembershipForm { voters, learners: BTreeSet::new() };

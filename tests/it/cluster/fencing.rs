@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gantry_engine::state::FENCING;
+use gantry_engine::state::FENCING_SOURCE;
 use gantry_model::opcodes::{ClusterSetParams, JobStatus, NodeSetParams};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
@@ -64,7 +64,7 @@ async fn until_it_runs_on(cluster: &SimCluster, node: &str) {
 fn ends(cluster: &SimCluster) -> Vec<JobStatus> {
     let state = cluster.state();
     let is_fencing_job = |job: &&std::sync::Arc<gantry_model::jobs::JobRecord>| {
-        job.ops[0].input.common.reason.iter().any(|reason| reason.source == FENCING)
+        job.ops[0].input.common.reason.iter().any(|reason| reason.source == FENCING_SOURCE)
     };
     state.jobs.values().filter(is_fencing_job).map(|job| job.status()).collect()
 }

@@ -8,26 +8,26 @@ use gantry_model::rpc::calls::{CallAnswer, CallOutcome, ImageAnswer};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::machine::{JobMachine, Phase, cancel_fault};
-use super::protocol::{CallEnd, JobEffect, RETRY_MAX};
+use super::protocol::{CallEnd, JobEffect, RETRY_DELAY_MAX};
 use crate::state::JobFact;
 
 impl JobMachine {
     /// Executes a step's action or undo by sending its call or starting its wait. A wait restarts
     /// from the beginning after a crash.
-    pub(super) fn act(
+    pub(super) fn execute(
         &mut self,
         direction: Direction,
         seq: u32,
         pause: Millis,
         uncertain: bool,
     ) -> Vec<JobEffect> {
-        self.phase = Phase::Acting { direction, seq, pause, uncertain };
-        match self.act_of(direction, seq) {
+        self.phase = Phase::Executing { direction, seq, pause, uncertain };
+        match self.action(direction, seq) {
             Some(Act::Call { node, call }) => {
                 let step = self.step_id(direction, seq);
                 let call = JobEffect::Call { step, node: *node, call: call.clone() };
                 let abort = match direction {
-                    Direction::Act if self.cancel => self.give_up_guest(seq),
+                    Direction::Act if self.cancel => self.abort_guest_shutdown(seq),
                     Direction::Act | Direction::Undo => None,
                 };
                 [call].into_iter().chain(abort).collect()
@@ -35,12 +35,12 @@ impl JobMachine {
             Some(Act::Wait { duration }) => vec![JobEffect::Wait(*duration)],
             Some(Act::AwaitHolder { node, in_service }) => {
                 vec![
-                    JobEffect::Waits(self.wait_for_step(seq)),
-                    JobEffect::AwaitHolder { node: *node, in_service: *in_service },
+                    JobEffect::SetWaitReason(self.step_wait_reason(seq)),
+                    JobEffect::AwaitRaftMember { node: *node, in_service: *in_service },
                 ]
             }
             Some(Act::AwaitMasterIp) => {
-                vec![JobEffect::Waits(self.wait_for_step(seq)), JobEffect::AwaitMasterIp]
+                vec![JobEffect::SetWaitReason(self.step_wait_reason(seq)), JobEffect::AwaitMasterIp]
             }
             Some(Act::Config(_)) | None => vec![JobEffect::Wait(Millis(0))],
         }
@@ -48,14 +48,14 @@ impl JobMachine {
 
     /// Returns the effect that aborts step `seq` if it waits for a guest to shut down. A cancel
     /// interrupts nothing else: all other calls run to completion.
-    pub(super) fn give_up_guest(&self, seq: u32) -> Option<JobEffect> {
-        let (node, instance) = self.act_of(Direction::Act, seq)?.awaits_guest()?;
+    pub(super) fn abort_guest_shutdown(&self, seq: u32) -> Option<JobEffect> {
+        let (node, instance) = self.action(Direction::Act, seq)?.awaits_guest()?;
         let step = self.step_id(Direction::Act, seq);
-        Some(JobEffect::GiveUpGuest { step, node, instance })
+        Some(JobEffect::AbortGuestShutdown { step, node, instance })
     }
 
     /// Returns the fault with which the opcode must fail after this step result, if any.
-    pub(super) fn obstacle(&self, step: &Step, result: &StepResult) -> Option<Fault> {
+    pub(super) fn fatal_fault(&self, step: &Step, result: &StepResult) -> Option<Fault> {
         match result {
             // The next step would only continue the same work.
             StepResult::Done(CallOutcome {
@@ -74,13 +74,13 @@ impl JobMachine {
         }
     }
 
-    fn wait_for_step(&self, seq: u32) -> Option<WaitReason> {
+    fn step_wait_reason(&self, seq: u32) -> Option<WaitReason> {
         self.steps
             .get(seq as usize)
             .map(|record| WaitReason::Step { name: record.step.name.clone() })
     }
 
-    pub(super) fn act_of(&self, direction: Direction, seq: u32) -> Option<&Act> {
+    pub(super) fn action(&self, direction: Direction, seq: u32) -> Option<&Act> {
         let step = &self.steps.get(seq as usize)?.step;
         match direction {
             Direction::Act => Some(&step.act),
@@ -89,8 +89,8 @@ impl JobMachine {
     }
 
     /// Whether the action ends with [`CallEnd`] rather than with a timer.
-    pub(super) fn is_answered(&self, direction: Direction, seq: u32) -> bool {
-        let act = self.act_of(direction, seq);
+    pub(super) fn expects_answer(&self, direction: Direction, seq: u32) -> bool {
+        let act = self.action(direction, seq);
         matches!(act, Some(Act::Call { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp))
     }
 
@@ -109,47 +109,47 @@ impl JobMachine {
     ) -> Vec<JobEffect> {
         let (fault, uncertain) = match result {
             CallEnd::Done(outcome) => {
-                return self.on_acted(direction, seq, StepResult::Done(outcome), now);
+                return self.on_executed(direction, seq, StepResult::Done(outcome), now);
             }
             CallEnd::Failed(fault) if fault.code == FaultCode::StaleToken => {
-                return self.on_contested(direction, seq, fault, now);
+                return self.on_stale_token(direction, seq, fault, now);
             }
-            CallEnd::Late(fault) if direction == Direction::Act && self.may_fail(seq) => {
-                return self.on_acted(direction, seq, StepResult::Failed(fault), now);
+            CallEnd::TimedOut(fault) if direction == Direction::Act && self.may_fail(seq) => {
+                return self.on_executed(direction, seq, StepResult::Failed(fault), now);
             }
             CallEnd::Failed(fault) => {
-                return self.on_acted(direction, seq, StepResult::Failed(fault), now);
+                return self.on_executed(direction, seq, StepResult::Failed(fault), now);
             }
             // An action that was never sent may fail right away; an undo has to be retried.
-            CallEnd::NotSent(fault) | CallEnd::Off(fault)
+            CallEnd::NotSent(fault) | CallEnd::NodeOff(fault)
                 if direction == Direction::Act && !uncertain =>
             {
-                self.owe_nothing(seq);
-                return self.on_acted(direction, seq, StepResult::Failed(fault), now);
+                self.skip_undo(seq);
+                return self.on_executed(direction, seq, StepResult::Failed(fault), now);
             }
             // An earlier attempt may have taken effect, whatever happened to the last one.
-            CallEnd::Off(fault) | CallEnd::GivenUp(fault) => {
+            CallEnd::NodeOff(fault) | CallEnd::Abandoned(fault) => {
                 let fault = Fault { code: FaultCode::OutcomeUnknown, ..fault };
-                return self.on_acted(direction, seq, StepResult::Failed(fault), now);
+                return self.on_executed(direction, seq, StepResult::Failed(fault), now);
             }
             CallEnd::NotSent(fault) => (fault, uncertain),
-            CallEnd::Unknown(fault) | CallEnd::Late(fault) => (fault, true),
+            CallEnd::Unknown(fault) | CallEnd::TimedOut(fault) => (fault, true),
         };
-        if direction == Direction::Act && self.gives_up(seq, pause) {
-            return self.on_acted(direction, seq, StepResult::Failed(fault), now);
+        if direction == Direction::Act && self.should_stop_retrying(seq, pause) {
+            return self.on_executed(direction, seq, StepResult::Failed(fault), now);
         }
-        let next_pause = Millis((pause.0 * 2).min(RETRY_MAX.0));
-        self.phase = Phase::Pausing { direction, seq, pause: next_pause, uncertain };
+        let next_pause = Millis((pause.0 * 2).min(RETRY_DELAY_MAX.0));
+        self.phase = Phase::RetryingCall { direction, seq, pause: next_pause, uncertain };
         vec![
-            JobEffect::Waits(Some(WaitReason::Retry { error: fault.one_line() })),
+            JobEffect::SetWaitReason(Some(WaitReason::Retry { error: fault.one_line() })),
             JobEffect::Wait(pause),
         ]
     }
 
     /// Whether to stop retrying an unresponsive node. A step that may fail is not worth holding the
     /// job's locks for, and a node that is leaving the cluster may never come back.
-    pub(super) fn gives_up(&self, seq: u32, pause: Millis) -> bool {
-        pause >= RETRY_MAX && self.may_fail(seq)
+    pub(super) fn should_stop_retrying(&self, seq: u32, pause: Millis) -> bool {
+        pause >= RETRY_DELAY_MAX && self.may_fail(seq)
     }
 
     fn may_fail(&self, seq: u32) -> bool {
@@ -158,22 +158,22 @@ impl JobMachine {
 
     /// Handles a node's claim that a later master term or job attempt has taken over. The log has
     /// the last word: if it has confirmed this attempt since, the node is wrong and the step fails.
-    pub(super) fn on_contested(
+    pub(super) fn on_stale_token(
         &mut self,
         direction: Direction,
         seq: u32,
         mut fault: Fault,
         now: Timestamp,
     ) -> Vec<JobEffect> {
-        let is_node_call = matches!(self.act_of(direction, seq), Some(Act::Call { .. }));
+        let is_node_call = matches!(self.action(direction, seq), Some(Act::Call { .. }));
         if !(self.is_confirmed && is_node_call) {
             return self.abandon(fault);
         }
         fault.code = FaultCode::EnvironmentError;
-        self.on_acted(direction, seq, StepResult::Failed(fault), now)
+        self.on_executed(direction, seq, StepResult::Failed(fault), now)
     }
 
-    pub(super) fn on_acted(
+    pub(super) fn on_executed(
         &mut self,
         direction: Direction,
         seq: u32,
@@ -189,7 +189,7 @@ impl JobMachine {
         record.result = Some(result.clone());
         let name = record.step.name.clone();
         let record = self.steps.get(seq as usize);
-        let fatal = record.and_then(|record| self.obstacle(&record.step, &result));
+        let fatal = record.and_then(|record| self.fatal_fault(&record.step, &result));
         match result {
             StepResult::Done(outcome) => {
                 for note in outcome.notes {
@@ -207,7 +207,7 @@ impl JobMachine {
             }
             StepResult::Failed(_) => {}
         }
-        let mut effects = vec![JobEffect::Waits(None)];
+        let mut effects = vec![JobEffect::SetWaitReason(None)];
         effects.extend(match self.diverged.take().or(fatal) {
             Some(fault) => self.fail(fault),
             None => self.decide(),

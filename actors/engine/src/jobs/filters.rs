@@ -15,44 +15,44 @@ use crate::state::ClusterState;
 
 /// A group of jobs that share a rate limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Bucket {
+pub(super) struct RateBucket {
     name: String,
     pub(super) running_max: u32,
 }
 
 /// What the filters decide for a job that has not started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Verdict {
+pub(super) enum FilterDecision {
     /// The job may run when all of these buckets are below their limits.
-    Runs(Vec<Bucket>),
+    Allowed(Vec<RateBucket>),
     Paused(FilterUuid),
     Rejected(FilterUuid),
 }
 
-pub(super) fn verdict(state: &ClusterState, job: &JobRecord) -> Verdict {
+pub(super) fn evaluate_filters(state: &ClusterState, job: &JobRecord) -> FilterDecision {
     let mut buckets = reason_buckets(job);
     let applies = |rule: &&JobFilter| rule.action != FilterAction::Continue && matches(rule, job);
     let rules = state.filters.values().map(AsRef::as_ref).filter(applies);
     if let Some(rule) = rules.min_by_key(|rule| (rule.priority, rule.watermark, rule.uuid)) {
         match rule.action {
-            FilterAction::Pause => return Verdict::Paused(rule.uuid),
-            FilterAction::Reject => return Verdict::Rejected(rule.uuid),
+            FilterAction::Pause => return FilterDecision::Paused(rule.uuid),
+            FilterAction::Reject => return FilterDecision::Rejected(rule.uuid),
             FilterAction::RateLimit(running_max) => {
-                buckets.push(Bucket { name: rule.uuid.to_string(), running_max });
+                buckets.push(RateBucket { name: rule.uuid.to_string(), running_max });
             }
             FilterAction::Accept | FilterAction::Continue => {}
         }
     }
-    Verdict::Runs(buckets)
+    FilterDecision::Allowed(buckets)
 }
 
 /// A reason of the form `rate-limit:N:LABEL` allows at most N running jobs with that reason.
-fn reason_buckets(job: &JobRecord) -> Vec<Bucket> {
+fn reason_buckets(job: &JobRecord) -> Vec<RateBucket> {
     let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
     let buckets = reasons.filter_map(|reason| {
         let (limit, _) = reason.text.strip_prefix("rate-limit:")?.split_once(':')?;
         let running_max = limit.parse().ok().filter(|limit| *limit > 0)?;
-        Some(Bucket { name: reason.text.clone(), running_max })
+        Some(RateBucket { name: reason.text.clone(), running_max })
     });
     buckets.collect()
 }
@@ -62,21 +62,23 @@ fn matches(rule: &JobFilter, job: &JobRecord) -> bool {
     predicates.all(|(subject, filter)| {
         let mut ops = job.ops.iter().map(|op| &op.input);
         match subject {
-            Subject::Jobid => holds(filter, &json!({ "id": job.id }), Some(rule.watermark)),
-            Subject::Opcode => ops.any(|op| holds(filter, &op.input_fields(), None)),
+            Subject::Jobid => {
+                evaluate_condition(filter, &json!({ "id": job.id }), Some(rule.watermark))
+            }
+            Subject::Opcode => ops.any(|op| evaluate_condition(filter, &op.input_fields(), None)),
             Subject::Reason => ops.flat_map(|op| &op.common.reason).any(|reason| {
                 let fields = json!({
                     "source": reason.source,
                     "reason": reason.text,
                     "timestamp": reason.at_ns,
                 });
-                holds(filter, &fields, None)
+                evaluate_condition(filter, &fields, None)
             }),
         }
     })
 }
 
-fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
+fn evaluate_condition(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
     // A path such as `hvparams.acpi` names a nested field.
     let value = |path: &str| path.split('.').fold(fields, |value, name| &value[name]);
     let compare = |value: &Value, operand: &FilterValue| match (operand, watermark) {
@@ -90,9 +92,9 @@ fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
         },
     };
     match filter {
-        Filter::All(parts) => parts.iter().all(|part| holds(part, fields, watermark)),
-        Filter::Any(parts) => parts.iter().any(|part| holds(part, fields, watermark)),
-        Filter::Not(part) => !holds(part, fields, watermark),
+        Filter::All(parts) => parts.iter().all(|part| evaluate_condition(part, fields, watermark)),
+        Filter::Any(parts) => parts.iter().any(|part| evaluate_condition(part, fields, watermark)),
+        Filter::Not(part) => !evaluate_condition(part, fields, watermark),
         Filter::IsTrue { field } => value(field) == true,
         Filter::Compare { field, comparison, value: operand } => {
             match compare(value(field), operand) {

@@ -12,11 +12,11 @@ use super::protocol::JobEffect;
 
 /// Maximum number of configuration changes in one entry. Fewer would cost more disk flushes; many
 /// more would bring the entry close to the size limit.
-pub(super) const JOINED_MAX: usize = 16;
+pub(super) const BATCH_STEPS_MAX: usize = 16;
 
 /// Marks the start of the steps that are not committed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Joined {
+pub(super) struct BatchStart {
     /// The number of pending facts that precede the batch.
     n_facts: usize,
     /// The number of committed steps.
@@ -25,29 +25,29 @@ pub(super) struct Joined {
 
 impl JobMachine {
     /// Starts a batch unless one is open. Call this before adding a step to the pending entry.
-    pub(super) fn open_entry(&mut self) {
+    pub(super) fn open_batch(&mut self) {
         let n_facts = self.pending.len();
         let n_steps = self.steps.len();
-        self.joined.get_or_insert(Joined { n_facts, n_steps });
+        self.batch.get_or_insert(BatchStart { n_facts, n_steps });
     }
 
     /// Whether the step after a configuration change may share its entry.
-    pub(super) fn may_join(&self) -> bool {
-        let n_open = self.joined.map_or(0, |batch| self.steps.len() - batch.n_steps);
-        !self.one_by_one && n_open < JOINED_MAX
+    pub(super) fn can_extend_batch(&self) -> bool {
+        let n_open = self.batch.map_or(0, |batch| self.steps.len() - batch.n_steps);
+        !self.is_batching_disabled && n_open < BATCH_STEPS_MAX
     }
 
     /// Discards a rejected batch and retries its steps one by one. Returns `None` if there is
     /// nothing to split. `ends_with_step` tells whether the entry ended with the start of a step.
-    pub(super) fn take_apart(&mut self, ends_with_step: bool) -> Option<Vec<JobEffect>> {
-        let batch = self.joined.take()?;
-        if self.one_by_one || (ends_with_step && self.steps.len() == batch.n_steps + 1) {
+    pub(super) fn split_batch(&mut self, ends_with_step: bool) -> Option<Vec<JobEffect>> {
+        let batch = self.batch.take()?;
+        if self.is_batching_disabled || (ends_with_step && self.steps.len() == batch.n_steps + 1) {
             return None;
         }
-        self.one_by_one = true;
+        self.is_batching_disabled = true;
         self.steps.truncate(batch.n_steps);
-        self.narrowing = None;
-        self.unwinding = None;
+        self.reduced_locks = None;
+        self.rollback_cause = None;
         self.pending = std::mem::take(&mut self.committing);
         self.pending.truncate(batch.n_facts);
         Some(self.decide())

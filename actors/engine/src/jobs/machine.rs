@@ -9,8 +9,8 @@ use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpRequest};
 use gantry_model::units::{Millis, Timestamp};
 
-use super::join::Joined;
-use super::protocol::{JobEffect, JobEvent, LockStage, Next, RETRY_FIRST};
+use super::join::BatchStart;
+use super::protocol::{JobEffect, JobEvent, LockStage, NextStep, RETRY_DELAY_MIN};
 use crate::state::JobFact;
 
 /// What a job is waiting for. Each variant carries the data that is valid only in that phase.
@@ -23,7 +23,7 @@ pub(super) enum Phase {
     /// Waiting for the lock actor.
     Locking { stage: u32, last: bool },
     /// The logical unit is declaring the facts that it needs.
-    Wanting,
+    DeclaringFacts,
     /// Waiting for those facts from the nodes.
     Gathering,
     /// The logical unit is checking the prerequisites and making its plan.
@@ -33,25 +33,25 @@ pub(super) enum Phase {
     /// The logical unit is choosing the next step.
     Deciding,
     /// Waiting for the log to apply an entry.
-    Committing(After),
+    Committing(AfterCommit),
     /// Waiting for a node to accept the current master term.
-    Installing { pause: Millis },
+    InstallingTerm { pause: Millis },
     /// Waiting for a step's call or wait to end. `pause` is the delay before the next retry, and
     /// `uncertain` is set if an earlier attempt may have reached the node.
-    Acting { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
+    Executing { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
     /// Waiting to resend a step's call.
-    Pausing { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
+    RetryingCall { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
     /// Waiting to resend the master term.
-    PausingInstall { pause: Millis },
+    RetryingInstall { pause: Millis },
     /// The job has ended or was abandoned.
-    Over,
+    Finished,
 }
 
 /// What to do after a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum After {
+pub(super) enum AfterCommit {
     /// Execute the step that began in the entry.
-    Act { seq: u32 },
+    Execute { seq: u32 },
     /// Choose the next step.
     Decide,
     /// Execute the next undo.
@@ -70,14 +70,14 @@ pub struct JobMachine {
     pub(super) cancel: bool,
     pub(super) held: Vec<(LockName, LockMode)>,
     /// The locks that remain after the commit in progress, if it releases or downgrades any.
-    pub(super) narrowing: Option<Vec<(LockName, LockMode)>>,
+    pub(super) reduced_locks: Option<Vec<(LockName, LockMode)>>,
     /// Whether the start of the current opcode is committed.
     pub(super) began: bool,
     start: Timestamp,
     exec: Timestamp,
     pub(super) plan: Option<PlanRecord>,
     pub(super) steps: Vec<StepRecord>,
-    pub(super) unwinding: Option<Fault>,
+    pub(super) rollback_cause: Option<Fault>,
     /// The replay fault with which the opcode rolls back once the call in progress has ended.
     pub(super) diverged: Option<Fault>,
     /// Facts to include in the next commit.
@@ -85,9 +85,9 @@ pub struct JobMachine {
     /// The facts of the commit in progress.
     pub(super) committing: Vec<JobFact>,
     /// The batch of uncommitted steps, if there is one.
-    pub(super) joined: Option<Joined>,
+    pub(super) batch: Option<BatchStart>,
     /// Set when the log has rejected a batch; every further step then gets its own entry.
-    pub(super) one_by_one: bool,
+    pub(super) is_batching_disabled: bool,
     /// See [`JobMachine::confirmed`].
     pub(super) is_confirmed: bool,
 }
@@ -101,23 +101,23 @@ impl JobMachine {
         let op = record.ops.get(op_idx);
         Self {
             id: record.id,
-            ops: record.ops.iter().map(op_as_it_is).collect(),
+            ops: record.ops.iter().map(with_current_priority).collect(),
             op_idx,
             phase: Phase::New,
             cancel: record.cancel,
             held,
-            narrowing: None,
+            reduced_locks: None,
             began: op.is_some_and(|op| op.plan.is_some()),
             start: op.and_then(|op| op.start).unwrap_or_default(),
             exec: op.and_then(|op| op.exec).unwrap_or_default(),
             plan: op.and_then(|op| op.plan.clone()),
             steps: op.map(|op| op.steps.clone()).unwrap_or_default(),
-            unwinding: op.and_then(|op| op.unwinding.clone()),
+            rollback_cause: op.and_then(|op| op.unwinding.clone()),
             diverged: None,
             pending: Vec::new(),
             committing: Vec::new(),
-            joined: None,
-            one_by_one: false,
+            batch: None,
+            is_batching_disabled: false,
             is_confirmed: false,
         }
     }
@@ -161,10 +161,10 @@ impl JobMachine {
             Phase::New => JobStatus::Queued,
             Phase::Declaring { .. }
             | Phase::Locking { .. }
-            | Phase::Wanting
+            | Phase::DeclaringFacts
             | Phase::Gathering
             | Phase::Checking
-            | Phase::Committing(After::NextOp { ok: false })
+            | Phase::Committing(AfterCommit::NextOp { ok: false })
                 if !self.began =>
             {
                 if self.cancel {
@@ -180,17 +180,17 @@ impl JobMachine {
     /// Handles one event and returns the effects to execute. An event that does not match the phase
     /// is a late answer and is ignored.
     pub fn step(&mut self, event: JobEvent, now: Timestamp) -> Vec<JobEffect> {
-        match (self.phase.clone(), event.shortened()) {
+        match (self.phase.clone(), event.truncated()) {
             (Phase::New, JobEvent::Start) => self.begin_or_resume(now),
             (_, JobEvent::Cancel) => self.on_cancel(),
             (_, JobEvent::Priority(priority)) => self.on_priority(priority),
-            (Phase::Declaring { stage }, JobEvent::Declared(declared)) => {
+            (Phase::Declaring { stage }, JobEvent::LocksDeclared(declared)) => {
                 self.on_declared(stage, declared)
             }
             (Phase::Locking { stage, last }, JobEvent::Locks(granted)) => {
                 self.on_locks(stage, last, granted, now)
             }
-            (Phase::Wanting, JobEvent::Wanted(declared)) => match declared {
+            (Phase::DeclaringFacts, JobEvent::FactsDeclared(declared)) => match declared {
                 Ok(queries) => {
                     self.phase = Phase::Gathering;
                     vec![JobEffect::Gather(queries)]
@@ -207,22 +207,22 @@ impl JobMachine {
             (Phase::Committing(after), JobEvent::Committed(result)) => {
                 self.on_committed(after, result, now)
             }
-            (Phase::Installing { pause }, JobEvent::Installed(result)) => {
-                self.on_installed(pause, result, now)
+            (Phase::InstallingTerm { pause }, JobEvent::TermInstalled(result)) => {
+                self.on_term_installed(pause, result, now)
             }
-            (Phase::PausingInstall { pause }, JobEvent::Elapsed) => self.install(pause),
-            (Phase::Acting { direction, seq, .. }, JobEvent::Elapsed)
-                if !self.is_answered(direction, seq) =>
+            (Phase::RetryingInstall { pause }, JobEvent::Elapsed) => self.install_term(pause),
+            (Phase::Executing { direction, seq, .. }, JobEvent::Elapsed)
+                if !self.expects_answer(direction, seq) =>
             {
-                self.on_acted(direction, seq, StepResult::Done(Default::default()), now)
+                self.on_executed(direction, seq, StepResult::Done(Default::default()), now)
             }
-            (Phase::Acting { direction, seq, pause, uncertain }, JobEvent::CallEnded(end))
-                if self.is_answered(direction, seq) =>
+            (Phase::Executing { direction, seq, pause, uncertain }, JobEvent::CallEnded(end))
+                if self.expects_answer(direction, seq) =>
             {
                 self.on_call_ended(direction, seq, pause, uncertain, end, now)
             }
-            (Phase::Pausing { direction, seq, pause, uncertain }, JobEvent::Elapsed) => {
-                self.act(direction, seq, pause, uncertain)
+            (Phase::RetryingCall { direction, seq, pause, uncertain }, JobEvent::Elapsed) => {
+                self.execute(direction, seq, pause, uncertain)
             }
             _ => Vec::new(),
         }
@@ -241,7 +241,7 @@ impl JobMachine {
         }
         self.start = now;
         self.phase = Phase::Declaring { stage: 0 };
-        vec![JobEffect::Declare { op_idx: self.op_number(), stage: 0 }]
+        vec![JobEffect::DeclareLocks { op_idx: self.op_number(), stage: 0 }]
     }
 
     fn on_cancel(&mut self) -> Vec<JobEffect> {
@@ -255,8 +255,8 @@ impl JobMachine {
             }
             // Gathering is read-only, and it may be slow if it runs an allocator.
             Phase::Gathering if !self.began => self.fail(cancel_fault(self.id)),
-            Phase::Acting { direction: Direction::Act, seq, .. } => {
-                self.give_up_guest(seq).into_iter().collect()
+            Phase::Executing { direction: Direction::Act, seq, .. } => {
+                self.abort_guest_shutdown(seq).into_iter().collect()
             }
             _ => Vec::new(),
         }
@@ -280,7 +280,7 @@ impl JobMachine {
                 self.phase = Phase::Locking { stage, last: locks.last };
                 let priority = self.op().map(|op| op.common.priority).unwrap_or_default();
                 vec![
-                    JobEffect::Waits(Some(WaitReason::Locks { blocker: None })),
+                    JobEffect::SetWaitReason(Some(WaitReason::Locks { blocker: None })),
                     JobEffect::Acquire { changes: locks.changes, priority },
                 ]
             }
@@ -299,16 +299,16 @@ impl JobMachine {
             Ok(held) => self.held = held,
             Err(fault) => return self.fail(fault),
         }
-        let mut effects = vec![JobEffect::Waits(None)];
+        let mut effects = vec![JobEffect::SetWaitReason(None)];
         if self.cancel {
             effects.extend(self.fail(cancel_fault(self.id)));
         } else if last {
             self.exec = now;
-            self.phase = Phase::Wanting;
-            effects.push(JobEffect::Want { op_idx: self.op_number() });
+            self.phase = Phase::DeclaringFacts;
+            effects.push(JobEffect::DeclareFacts { op_idx: self.op_number() });
         } else {
             self.phase = Phase::Declaring { stage: stage + 1 };
-            effects.push(JobEffect::Declare { op_idx: self.op_number(), stage: stage + 1 });
+            effects.push(JobEffect::DeclareLocks { op_idx: self.op_number(), stage: stage + 1 });
         }
         effects
     }
@@ -338,34 +338,34 @@ impl JobMachine {
         vec![JobEffect::Decide { op_idx: self.op_number() }]
     }
 
-    fn on_next(&mut self, next: Result<Next, Fault>, now: Timestamp) -> Vec<JobEffect> {
+    fn on_next(&mut self, next: Result<NextStep, Fault>, now: Timestamp) -> Vec<JobEffect> {
         match next {
-            Ok(next) if self.is_dry() && !next.asks_leave() => {
-                self.log(LogKind::Message, DRY_RUN.to_owned(), now);
+            Ok(next) if self.is_dry_run() && !next.is_pre_hook() => {
+                self.log(LogKind::Message, DRY_RUN_MESSAGE.to_owned(), now);
                 self.finish(serde_json::Value::Null)
             }
-            Ok(Next::Step(step)) => self.begin_step(*step, now),
-            Ok(Next::Finish(result)) => self.finish(result),
+            Ok(NextStep::Step(step)) => self.begin_step(*step, now),
+            Ok(NextStep::Finish(result)) => self.finish(result),
             Err(fault) => self.fail(fault),
         }
     }
 
     /// Whether this is a dry run, which stops after the prerequisite check and the pre-hooks.
-    fn is_dry(&self) -> bool {
+    fn is_dry_run(&self) -> bool {
         self.op().is_some_and(|op| op.common.dry_run)
     }
 
     fn begin_step(&mut self, step: Step, now: Timestamp) -> Vec<JobEffect> {
         let op_idx = self.op_number();
         let seq = u32::try_from(self.steps.len()).unwrap_or(u32::MAX);
-        self.open_entry();
+        self.open_batch();
         for line in step.says.iter().flat_map(|text| text.lines()) {
             self.log(LogKind::Message, line.to_owned(), now);
         }
         if let Some(socket) = &step.waits_at {
             self.log(LogKind::DelayTest, socket.clone(), now);
         }
-        if let Err(fault) = self.narrow(&step) {
+        if let Err(fault) = self.plan_early_release(&step) {
             return self.fail(fault);
         }
         let is_config = matches!(step.act, Act::Config(_));
@@ -373,11 +373,11 @@ impl JobMachine {
         let result = is_config.then(|| StepResult::Done(Default::default()));
         self.steps.push(StepRecord { step, result, undone: None });
         if !is_config {
-            self.commit(After::Act { seq })
-        } else if self.may_join() {
+            self.commit(AfterCommit::Execute { seq })
+        } else if self.can_extend_batch() {
             self.decide()
         } else {
-            self.commit(After::Decide)
+            self.commit(AfterCommit::Decide)
         }
     }
 
@@ -386,7 +386,7 @@ impl JobMachine {
         self.pending.push(JobFact::log(op_idx, at, kind, text));
     }
 
-    pub(super) fn commit(&mut self, after: After) -> Vec<JobEffect> {
+    pub(super) fn commit(&mut self, after: AfterCommit) -> Vec<JobEffect> {
         self.phase = Phase::Committing(after);
         self.committing = std::mem::take(&mut self.pending);
         vec![JobEffect::Commit(self.committing.clone())]
@@ -394,21 +394,23 @@ impl JobMachine {
 
     fn on_committed(
         &mut self,
-        after: After,
+        after: AfterCommit,
         result: Result<(), Fault>,
         now: Timestamp,
     ) -> Vec<JobEffect> {
         if let Err(fault) = result {
-            return self.on_refused(after, fault, now);
+            return self.on_rejected(after, fault, now);
         }
         self.began = true;
-        self.joined = None;
-        let mut effects: Vec<JobEffect> = self.narrowed().into_iter().collect();
+        self.batch = None;
+        let mut effects: Vec<JobEffect> = self.apply_early_release().into_iter().collect();
         effects.extend(match after {
-            After::Act { seq } => self.act(Direction::Act, seq, RETRY_FIRST, false),
-            After::Decide => self.decide(),
-            After::Undo => self.undo_next(),
-            After::NextOp { ok } => self.next_op(ok, now),
+            AfterCommit::Execute { seq } => {
+                self.execute(Direction::Act, seq, RETRY_DELAY_MIN, false)
+            }
+            AfterCommit::Decide => self.decide(),
+            AfterCommit::Undo => self.undo_next(),
+            AfterCommit::NextOp { ok } => self.next_op(ok, now),
         });
         effects
     }
@@ -417,9 +419,9 @@ impl JobMachine {
         self.held.clear();
         self.steps.clear();
         self.plan = None;
-        self.unwinding = None;
+        self.rollback_cause = None;
         self.began = false;
-        self.one_by_one = false;
+        self.is_batching_disabled = false;
         self.op_idx = if ok { self.op_idx + 1 } else { self.ops.len() };
         if self.op_idx >= self.ops.len() {
             return self.end();
@@ -431,13 +433,13 @@ impl JobMachine {
 
     /// Finishes once the end of the job is committed.
     pub(super) fn end(&mut self) -> Vec<JobEffect> {
-        self.phase = Phase::Over;
+        self.phase = Phase::Finished;
         vec![JobEffect::Release, JobEffect::Ended]
     }
 
     /// Stops because another attempt of the job has taken over.
     pub(super) fn abandon(&mut self, fault: Fault) -> Vec<JobEffect> {
-        self.phase = Phase::Over;
+        self.phase = Phase::Finished;
         vec![JobEffect::Abandon(fault)]
     }
 
@@ -451,7 +453,7 @@ impl JobMachine {
             fault: None,
         });
         self.pending.push(JobFact::Locks(Vec::new()));
-        self.commit(After::NextOp { ok: true })
+        self.commit(AfterCommit::NextOp { ok: true })
     }
 
     /// Fails the opcode, after rolling back its steps if any need it.
@@ -459,7 +461,7 @@ impl JobMachine {
         // The message may quote a parameter that is as large as a whole log entry.
         let fault = fault.shortened();
         if self.steps.iter().any(|record| record.step.is_undone_after(&fault)) {
-            return self.begin_unwinding(fault);
+            return self.begin_rollback(fault);
         }
         self.end_failed(fault)
     }
@@ -472,19 +474,20 @@ impl JobMachine {
         };
         self.pending.push(JobFact::OpEnded { op_idx, status, result: None, fault: Some(fault) });
         self.pending.push(JobFact::Locks(Vec::new()));
-        self.commit(After::NextOp { ok: false })
+        self.commit(AfterCommit::NextOp { ok: false })
     }
 }
 
 /// The submitted opcode with its current priority.
-fn op_as_it_is(op: &OpRecord) -> OpRequest {
+fn with_current_priority(op: &OpRecord) -> OpRequest {
     let mut input = op.input.clone();
     input.common.priority = op.priority();
     input
 }
 
 /// Ganeti's message, including its log prefix.
-const DRY_RUN: &str = " - INFO: dry-run mode requested, not actually executing the operation";
+const DRY_RUN_MESSAGE: &str =
+    " - INFO: dry-run mode requested, not actually executing the operation";
 
 pub(super) fn cancel_fault(id: JobId) -> Fault {
     Fault::new(FaultCode::Canceled, format!("job {id} was canceled"))

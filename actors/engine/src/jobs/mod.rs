@@ -36,7 +36,9 @@ mod unwind;
 
 pub use convoy::Convoys;
 pub use machine::JobMachine;
-pub use protocol::{CallEnd, JobEffect, JobEvent, LockStage, Next, RETRY_FIRST, RETRY_MAX};
+pub use protocol::{
+    CallEnd, JobEffect, JobEvent, LockStage, NextStep, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
+};
 pub use scheduler::{Readiness, Scheduler, readiness};
 
 #[cfg(test)]

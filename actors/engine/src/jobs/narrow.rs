@@ -15,7 +15,7 @@ use crate::state::JobFact;
 
 impl JobMachine {
     /// Records the locks that a step keeps, just before the step begins.
-    pub(super) fn narrow(&mut self, step: &Step) -> Result<(), Fault> {
+    pub(super) fn plan_early_release(&mut self, step: &Step) -> Result<(), Fault> {
         let Some(keeps) = &step.keeps else { return Ok(()) };
         let mut keeps = keeps.clone();
         keeps.sort();
@@ -23,25 +23,25 @@ impl JobMachine {
             let text = format!("step '{}' keeps lock {name}, which it does not hold", step.name);
             return Err(Fault::new(FaultCode::InternalError, text));
         }
-        if keeps != *self.left() {
+        if keeps != *self.remaining_locks() {
             self.pending.push(JobFact::Locks(keeps.clone()));
-            self.narrowing = Some(keeps);
+            self.reduced_locks = Some(keeps);
         }
         Ok(())
     }
 
     /// The locks that the job will hold once the pending steps are committed.
-    fn left(&self) -> &Vec<(LockName, LockMode)> {
-        self.narrowing.as_ref().unwrap_or(&self.held)
+    fn remaining_locks(&self) -> &Vec<(LockName, LockMode)> {
+        self.reduced_locks.as_ref().unwrap_or(&self.held)
     }
 
     fn holds(&self, name: &LockName, mode: &LockMode) -> bool {
-        self.left().iter().any(|(held, held_mode)| held == name && held_mode >= mode)
+        self.remaining_locks().iter().any(|(held, held_mode)| held == name && held_mode >= mode)
     }
 
     /// Returns the effect that releases the other locks, now that the reduced set is committed.
-    pub(super) fn narrowed(&mut self) -> Option<JobEffect> {
-        let keeps = self.narrowing.take()?;
+    pub(super) fn apply_early_release(&mut self) -> Option<JobEffect> {
+        let keeps = self.reduced_locks.take()?;
         let before = std::mem::replace(&mut self.held, keeps);
         let changes = before.into_iter().filter_map(|(name, mode)| {
             let kept = self.held.iter().find(|(kept, _)| *kept == name).map(|(_, mode)| *mode);
@@ -51,12 +51,12 @@ impl JobMachine {
                 Some(_) => None,
             }
         });
-        Some(JobEffect::GiveUp(changes.collect()))
+        Some(JobEffect::ReleaseEarly(changes.collect()))
     }
 
     /// Keeps all locks, because the log rejected the step that would have released some.
-    pub(super) fn not_narrowed(&mut self, facts: &mut Vec<JobFact>) {
-        if self.narrowing.take().is_none() {
+    pub(super) fn cancel_early_release(&mut self, facts: &mut Vec<JobFact>) {
+        if self.reduced_locks.take().is_none() {
             return;
         }
         let last = facts.iter().rposition(|fact| matches!(fact, JobFact::Locks(_)));

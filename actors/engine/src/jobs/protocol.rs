@@ -13,10 +13,10 @@ use crate::state::JobFact;
 
 /// Initial delay before a call with an unknown outcome is resent. A shorter one only adds load to a
 /// restarting node, which takes about 100 ms; a longer one delays every job after a restart.
-pub const RETRY_FIRST: Millis = Millis(100);
+pub const RETRY_DELAY_MIN: Millis = Millis(100);
 
 /// Maximum retry delay, and so the longest that a job takes to notice that a node is back.
-pub const RETRY_MAX: Millis = Millis(5_000);
+pub const RETRY_DELAY_MAX: Millis = Millis(5_000);
 
 /// One stage of lock acquisition. Later stages may depend on data that is read under these locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,16 +28,16 @@ pub struct LockStage {
 
 /// What a logical unit wants to do after the steps so far.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Next {
+pub enum NextStep {
     /// Execute this step.
     Step(Box<Step>),
     /// Finish the opcode with this result.
     Finish(serde_json::Value),
 }
 
-impl Next {
+impl NextStep {
     /// Whether this is a step that runs pre-hooks.
-    pub(super) fn asks_leave(&self) -> bool {
+    pub(super) fn is_pre_hook(&self) -> bool {
         matches!(self, Self::Step(step) if step.asks_leave())
     }
 }
@@ -52,27 +52,27 @@ pub enum CallEnd {
     NotSent(Fault),
     /// The call did not reach the node and never will, because the machine is known to be off. That
     /// also ended any earlier attempt.
-    Off(Fault),
+    NodeOff(Fault),
     /// The outcome is unknown, so the call must be resent.
     Unknown(Fault),
     /// The outcome is unknown although the call's full timeout has passed. The call is resent
     /// unless the step may fail.
-    Late(Fault),
+    TimedOut(Fault),
     /// The outcome is unknown, and the job should do without the node. The call is not resent.
-    GivenUp(Fault),
+    Abandoned(Fault),
 }
 
 impl CallEnd {
     /// Truncates the node's output to the size limit.
-    fn shortened(self) -> Self {
+    fn truncated(self) -> Self {
         match self {
             Self::Done(outcome) => Self::Done(outcome.shortened()),
             Self::Failed(fault) => Self::Failed(fault.shortened()),
             Self::NotSent(fault) => Self::NotSent(fault.shortened()),
-            Self::Off(fault) => Self::Off(fault.shortened()),
+            Self::NodeOff(fault) => Self::NodeOff(fault.shortened()),
             Self::Unknown(fault) => Self::Unknown(fault.shortened()),
-            Self::Late(fault) => Self::Late(fault.shortened()),
-            Self::GivenUp(fault) => Self::GivenUp(fault.shortened()),
+            Self::TimedOut(fault) => Self::TimedOut(fault.shortened()),
+            Self::Abandoned(fault) => Self::Abandoned(fault.shortened()),
         }
     }
 }
@@ -83,17 +83,17 @@ pub enum JobEvent {
     /// Starts or resumes the job. Always the first event.
     Start,
     /// The logical unit has declared its locks.
-    Declared(Result<LockStage, Fault>),
+    LocksDeclared(Result<LockStage, Fault>),
     /// The lock actor has answered with all locks that the job now holds.
     Locks(Result<Vec<(LockName, LockMode)>, Fault>),
     /// The logical unit has declared the facts that it needs.
-    Wanted(Result<Vec<(NodeUuid, FactQuery)>, Fault>),
+    FactsDeclared(Result<Vec<(NodeUuid, FactQuery)>, Fault>),
     /// The nodes have answered or failed to answer.
     Gathered(Facts),
     /// The logical unit has checked the prerequisites and made its plan.
     Checked(Result<PlanRecord, Fault>),
     /// The logical unit has chosen a step.
-    Next(Result<Next, Fault>),
+    Next(Result<NextStep, Fault>),
     /// The journaled steps were derived again. An error means that they differ.
     Replayed(Result<(), Fault>),
     /// The log has applied or rejected a commit.
@@ -101,7 +101,7 @@ pub enum JobEvent {
     /// A call has ended.
     CallEnded(CallEnd),
     /// A node has accepted the current master term and returned the open step's result, if any.
-    Installed(Result<Option<StepResult>, Fault>),
+    TermInstalled(Result<Option<StepResult>, Fault>),
     /// A pause or a wait is over.
     Elapsed,
     /// The job was canceled.
@@ -113,11 +113,13 @@ pub enum JobEvent {
 impl JobEvent {
     /// Truncates output from nodes before it is used. Facts are truncated on arrival instead,
     /// because plans are also built from them.
-    pub(super) fn shortened(self) -> Self {
+    pub(super) fn truncated(self) -> Self {
         match self {
-            Self::CallEnded(end) => Self::CallEnded(end.shortened()),
-            Self::Installed(Ok(result)) => Self::Installed(Ok(result.map(StepResult::shortened))),
-            Self::Installed(Err(fault)) => Self::Installed(Err(fault.shortened())),
+            Self::CallEnded(end) => Self::CallEnded(end.truncated()),
+            Self::TermInstalled(Ok(result)) => {
+                Self::TermInstalled(Ok(result.map(StepResult::shortened)))
+            }
+            Self::TermInstalled(Err(fault)) => Self::TermInstalled(Err(fault.shortened())),
             other => other,
         }
     }
@@ -126,8 +128,8 @@ impl JobEvent {
 /// An output of the job machine, which the job actor must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum JobEffect {
-    /// Ask the logical unit for its locks; answer [`JobEvent::Declared`].
-    Declare {
+    /// Ask the logical unit for its locks; answer [`JobEvent::LocksDeclared`].
+    DeclareLocks {
         op_idx: u32,
         /// The stage, counted from 0.
         stage: u32,
@@ -136,8 +138,8 @@ pub enum JobEffect {
     Acquire { changes: Vec<(LockName, LockChange)>, priority: i8 },
     /// Change the priority of the pending lock request. Has no answer.
     Reprioritize(i8),
-    /// Ask the logical unit which facts it needs; answer [`JobEvent::Wanted`].
-    Want { op_idx: u32 },
+    /// Ask the logical unit which facts it needs; answer [`JobEvent::FactsDeclared`].
+    DeclareFacts { op_idx: u32 },
     /// Ask the nodes; answer [`JobEvent::Gathered`].
     Gather(Vec<(NodeUuid, FactQuery)>),
     /// Let the logical unit check the prerequisites and plan; answer [`JobEvent::Checked`].
@@ -152,14 +154,14 @@ pub enum JobEffect {
     Call { step: StepId, node: NodeUuid, call: Box<NodeCall> },
     /// Tell a node to stop waiting for a guest to shut down. The step's call then ends; until it
     /// does, repeat this by sending [`JobEvent::Cancel`] again.
-    GiveUpGuest { step: StepId, node: NodeUuid, instance: InstanceUuid },
-    /// Send the current master term to a node with an open step; answer [`JobEvent::Installed`].
-    Install { node: NodeUuid, step: StepId },
+    AbortGuestShutdown { step: StepId, node: NodeUuid, instance: InstanceUuid },
+    /// Send the current master term to a node with an open step; answer [`JobEvent::TermInstalled`].
+    InstallTerm { node: NodeUuid, step: StepId },
     /// Wait; answer [`JobEvent::Elapsed`].
     Wait(Millis),
     /// Wait until a node's Raft membership matches its flags; answer [`JobEvent::CallEnded`] with
     /// done or failed.
-    AwaitHolder {
+    AwaitRaftMember {
         /// The node whose role has changed.
         node: NodeUuid,
         /// Also wait until the node has restarted in its new role and reports again.
@@ -169,10 +171,10 @@ pub enum JobEffect {
     /// or failed.
     AwaitMasterIp,
     /// Publish what the job is waiting for; `None` when it continues.
-    Waits(Option<WaitReason>),
+    SetWaitReason(Option<WaitReason>),
     /// Tell the lock actor to release or downgrade these locks. The change is already committed.
     /// Has no answer.
-    GiveUp(Vec<(LockName, LockChange)>),
+    ReleaseEarly(Vec<(LockName, LockChange)>),
     /// Tell the lock actor to release all locks. The change is already committed.
     Release,
     /// The job has ended, and the actor may stop.

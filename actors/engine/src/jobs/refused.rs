@@ -7,16 +7,16 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::{Act, StepResult};
 use gantry_model::units::Timestamp;
 
-use super::machine::{After, JobMachine};
+use super::machine::{AfterCommit, JobMachine};
 use super::protocol::JobEffect;
 use crate::state::JobFact;
 
 impl JobMachine {
     /// A stale token means that another attempt of the job has taken over. Any other rejection is a
     /// failure of the proposed change.
-    pub(super) fn on_refused(
+    pub(super) fn on_rejected(
         &mut self,
-        after: After,
+        after: AfterCommit,
         fault: Fault,
         now: Timestamp,
     ) -> Vec<JobEffect> {
@@ -27,28 +27,30 @@ impl JobMachine {
         if fault.code == FaultCode::Canceled && !self.began {
             self.plan = None;
             self.steps.clear();
-            self.narrowing = None;
-            self.joined = None;
+            self.reduced_locks = None;
+            self.batch = None;
             self.committing.clear();
             return self.end_failed(fault);
         }
         // Retry a batch step by step to find the step at fault.
-        if let Some(effects) = self.take_apart(matches!(after, After::Act { .. } | After::Decide)) {
+        if let Some(effects) =
+            self.split_batch(matches!(after, AfterCommit::Execute { .. } | AfterCommit::Decide))
+        {
             return effects;
         }
         let mut facts = std::mem::take(&mut self.committing);
         match after {
             // The whole entry is lost, but only the start of the step was at fault.
-            After::Act { .. } | After::Decide => {
+            AfterCommit::Execute { .. } | AfterCommit::Decide => {
                 self.steps.pop();
                 facts.retain(|fact| !matches!(fact, JobFact::StepBegan { .. }));
-                self.not_narrowed(&mut facts);
+                self.cancel_early_release(&mut facts);
                 self.pending = facts;
                 self.fail(fault)
             }
-            After::Undo => self.on_undo_refused(facts, fault, now),
+            AfterCommit::Undo => self.on_undo_rejected(facts, fault, now),
             // Drop informational facts, which must not keep the opcode from ending.
-            After::NextOp { ok: true } => {
+            AfterCommit::NextOp { ok: true } => {
                 facts.retain(|fact| {
                     matches!(fact, JobFact::StepEnded { .. } | JobFact::UndoEnded { .. })
                 });
@@ -56,18 +58,18 @@ impl JobMachine {
                 self.fail(fault)
             }
             // The job has already ended: it was canceled before its start was committed.
-            After::NextOp { ok: false }
+            AfterCommit::NextOp { ok: false }
                 if matches!(fault.code, FaultCode::WrongState | FaultCode::UnknownEntity) =>
             {
                 self.end()
             }
-            After::NextOp { ok: false } => self.end_in_short(&facts, fault),
+            AfterCommit::NextOp { ok: false } => self.end_with_minimal_entry(&facts, fault),
         }
     }
 
     /// Ends the opcode with a minimal entry that contains only the fault. Proposing the rejected
     /// facts again would fail again, and the job would keep its locks forever.
-    fn end_in_short(&mut self, rejected: &[JobFact], rejection: Fault) -> Vec<JobEffect> {
+    fn end_with_minimal_entry(&mut self, rejected: &[JobFact], rejection: Fault) -> Vec<JobEffect> {
         let is_minimal = |fact: &JobFact| {
             matches!(fact, JobFact::OpEnded { result: None, .. } | JobFact::Locks(_))
         };
@@ -79,7 +81,7 @@ impl JobMachine {
             _ => None,
         });
         let mut fault =
-            cause.or_else(|| self.unwinding.clone()).unwrap_or_else(|| rejection.clone());
+            cause.or_else(|| self.rollback_cause.clone()).unwrap_or_else(|| rejection.clone());
         if fault != rejection {
             let text =
                 format!("the log rejected the rest of the job's record: {}", rejection.message);
@@ -89,7 +91,7 @@ impl JobMachine {
     }
 
     /// Records a rejected configuration undo as failed and continues with the remaining undos.
-    fn on_undo_refused(
+    fn on_undo_rejected(
         &mut self,
         mut facts: Vec<JobFact>,
         fault: Fault,
@@ -106,11 +108,11 @@ impl JobMachine {
             let n_facts = facts.len();
             facts.retain(|fact| !matches!(fact, JobFact::Log { .. }));
             if facts.len() == n_facts {
-                return self.end_in_short(&facts, fault);
+                return self.end_with_minimal_entry(&facts, fault);
             }
             // Log lines must not block the rest of the rollback.
             self.pending = facts;
-            return self.commit(After::Undo);
+            return self.commit(AfterCommit::Undo);
         };
         self.pending = facts;
         self.on_undone(seq, StepResult::Failed(fault), now)

@@ -11,16 +11,16 @@ use gantry_model::messages::WaitReason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::machine::{JobMachine, Phase};
-use super::protocol::{JobEffect, RETRY_FIRST, RETRY_MAX};
+use super::protocol::{JobEffect, RETRY_DELAY_MAX, RETRY_DELAY_MIN};
 
 impl JobMachine {
     pub(super) fn begin_or_resume(&mut self, now: Timestamp) -> Vec<JobEffect> {
         if !self.began {
             return self.begin_op(now);
         }
-        if self.unwinding.is_some() {
+        if self.rollback_cause.is_some() {
             return match self.open_call() {
-                Some(_) => self.install(RETRY_FIRST),
+                Some(_) => self.install_term(RETRY_DELAY_MIN),
                 None => self.undo_next(),
             };
         }
@@ -31,7 +31,7 @@ impl JobMachine {
     pub(super) fn on_replayed(&mut self, replayed: Result<(), Fault>) -> Vec<JobEffect> {
         if self.open_call().is_some() {
             self.diverged = replayed.err();
-            return self.install(RETRY_FIRST);
+            return self.install_term(RETRY_DELAY_MIN);
         }
         if let Err(fault) = replayed {
             return self.fail(fault);
@@ -40,10 +40,10 @@ impl JobMachine {
         match self.steps.last() {
             None => self.decide(),
             Some(StepRecord { result: None, .. }) => {
-                self.act(Direction::Act, seq, RETRY_FIRST, false)
+                self.execute(Direction::Act, seq, RETRY_DELAY_MIN, false)
             }
             Some(StepRecord { step, result: Some(result), .. }) => {
-                match self.obstacle(step, result) {
+                match self.fatal_fault(step, result) {
                     Some(fault) => self.fail(fault),
                     None => self.decide(),
                 }
@@ -52,13 +52,13 @@ impl JobMachine {
     }
 
     /// Sends the master term to the node with the open call. `pause` is the delay before a retry.
-    pub(super) fn install(&mut self, pause: Millis) -> Vec<JobEffect> {
+    pub(super) fn install_term(&mut self, pause: Millis) -> Vec<JobEffect> {
         let Some((direction, seq, node)) = self.open_call() else { return Vec::new() };
-        self.phase = Phase::Installing { pause };
-        vec![JobEffect::Install { node, step: self.step_id(direction, seq) }]
+        self.phase = Phase::InstallingTerm { pause };
+        vec![JobEffect::InstallTerm { node, step: self.step_id(direction, seq) }]
     }
 
-    pub(super) fn on_installed(
+    pub(super) fn on_term_installed(
         &mut self,
         pause: Millis,
         result: Result<Option<StepResult>, Fault>,
@@ -66,20 +66,20 @@ impl JobMachine {
     ) -> Vec<JobEffect> {
         let Some((direction, seq, _)) = self.open_call() else { return Vec::new() };
         match result {
-            Ok(Some(result)) => self.on_acted(direction, seq, result, now),
+            Ok(Some(result)) => self.on_executed(direction, seq, result, now),
             // The call may have started in the old master term; the node deduplicates by step ID.
-            Ok(None) => self.act(direction, seq, RETRY_FIRST, true),
+            Ok(None) => self.execute(direction, seq, RETRY_DELAY_MIN, true),
             Err(fault) if fault.code == FaultCode::StaleToken => {
-                self.on_contested(direction, seq, fault, now)
+                self.on_stale_token(direction, seq, fault, now)
             }
-            Err(fault) if direction == Direction::Act && self.gives_up(seq, pause) => {
-                self.on_acted(direction, seq, StepResult::Failed(fault), now)
+            Err(fault) if direction == Direction::Act && self.should_stop_retrying(seq, pause) => {
+                self.on_executed(direction, seq, StepResult::Failed(fault), now)
             }
             Err(fault) => {
-                let next_pause = Millis((pause.0 * 2).min(RETRY_MAX.0));
-                self.phase = Phase::PausingInstall { pause: next_pause };
+                let next_pause = Millis((pause.0 * 2).min(RETRY_DELAY_MAX.0));
+                self.phase = Phase::RetryingInstall { pause: next_pause };
                 vec![
-                    JobEffect::Waits(Some(WaitReason::Retry { error: fault.one_line() })),
+                    JobEffect::SetWaitReason(Some(WaitReason::Retry { error: fault.one_line() })),
                     JobEffect::Wait(pause),
                 ]
             }
@@ -89,8 +89,8 @@ impl JobMachine {
     /// The call that may be running on a node: the last step's action or, during a rollback, the
     /// next undo.
     fn open_call(&self) -> Option<(Direction, u32, NodeUuid)> {
-        let (direction, seq, action) = if self.unwinding.is_some() {
-            let (idx, record) = self.owed()?;
+        let (direction, seq, action) = if self.rollback_cause.is_some() {
+            let (idx, record) = self.next_step_to_undo()?;
             (Direction::Undo, idx, record.step.undo.as_ref()?)
         } else {
             let record = self.steps.last().filter(|record| record.result.is_none())?;

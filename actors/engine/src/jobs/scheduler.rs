@@ -12,7 +12,7 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpCode};
 
-use super::filters::{Bucket, Verdict, verdict};
+use super::filters::{FilterDecision, RateBucket, evaluate_filters};
 use super::slots::{Lane, Slots};
 use crate::state::ClusterState;
 
@@ -21,7 +21,7 @@ use crate::state::ClusterState;
 pub enum Readiness {
     Ready,
     /// This job must end first.
-    Waits(JobId),
+    WaitsFor(JobId),
     /// The job can never begin.
     Fails(Fault),
 }
@@ -30,31 +30,31 @@ pub enum Readiness {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scheduler {
     /// Jobs that [`Scheduler::next`] has not examined yet.
-    new: BTreeSet<(i8, JobId)>,
+    incoming: BTreeSet<(i8, JobId)>,
     queued: BTreeMap<Lane, BTreeSet<(i8, JobId)>>,
     priorities: BTreeMap<JobId, i8>,
     running: Slots,
     /// Jobs that have been granted their locks and need a slot again.
     unblocked: BTreeSet<JobId>,
     /// Cached filter results for queued and running jobs, so that each job is matched only once.
-    verdicts: BTreeMap<JobId, Verdict>,
+    filter_decisions: BTreeMap<JobId, FilterDecision>,
 }
 
 impl Scheduler {
     /// Adds a job that has not begun, or that has to be resumed.
-    pub fn submitted(&mut self, job: JobId, priority: i8) {
+    pub fn enqueue(&mut self, job: JobId, priority: i8) {
         if !self.running.contains(job) && self.priorities.insert(job, priority).is_none() {
-            self.new.insert((priority, job));
+            self.incoming.insert((priority, job));
         }
     }
 
     /// Removes a job that has ended or was canceled before it began.
-    pub fn ended(&mut self, job: JobId) {
+    pub fn remove(&mut self, job: JobId) {
         self.running.remove(job);
         self.unblocked.remove(&job);
-        self.verdicts.remove(&job);
+        self.filter_decisions.remove(&job);
         if let Some(priority) = self.priorities.remove(&job) {
-            self.new.remove(&(priority, job));
+            self.incoming.remove(&(priority, job));
             for queue in self.queued.values_mut() {
                 queue.remove(&(priority, job));
             }
@@ -65,7 +65,7 @@ impl Scheduler {
     pub fn reprioritize(&mut self, job: JobId, priority: i8) {
         let Some(stored) = self.priorities.get_mut(&job) else { return };
         let old_priority = std::mem::replace(stored, priority);
-        for queue in self.queued.values_mut().chain([&mut self.new]) {
+        for queue in self.queued.values_mut().chain([&mut self.incoming]) {
             if queue.remove(&(old_priority, job)) {
                 queue.insert((priority, job));
             }
@@ -73,19 +73,19 @@ impl Scheduler {
     }
 
     /// Frees the slot of a running job that now waits for a lock.
-    pub fn blocked(&mut self, job: JobId) {
+    pub fn mark_blocked(&mut self, job: JobId) {
         self.unblocked.remove(&job);
         self.running.block(job);
     }
 
-    /// Records that a job has its lock. It may continue once [`Scheduler::continuing`] returns it.
+    /// Records that a job has its lock. It may continue once [`Scheduler::resume_unblocked`] returns it.
     pub fn mark_unblocked(&mut self, job: JobId) {
         self.unblocked.insert(job);
     }
 
     /// Gives free slots to unblocked jobs and returns those jobs. Call this before
     /// [`Scheduler::next`], because they hold locks.
-    pub fn continuing(&mut self, running_max: usize) -> Vec<JobId> {
+    pub fn resume_unblocked(&mut self, running_max: usize) -> Vec<JobId> {
         let gets_slot = |job: &JobId| {
             let Some(lane) = self.running.blocked_lane(*job).cloned() else { return true };
             let is_free = self.running.is_free_for(&lane, running_max);
@@ -99,42 +99,43 @@ impl Scheduler {
 
     /// Matches all jobs again after the filters have changed.
     pub fn filters_changed(&mut self, state: &ClusterState) {
-        for (job, cached) in &mut self.verdicts {
+        for (job, cached) in &mut self.filter_decisions {
             if let Some(record) = state.jobs.get(job) {
-                *cached = verdict(state, record);
+                *cached = evaluate_filters(state, record);
             }
         }
         // A job that is now rejected must not wait for a free slot just to end.
-        let is_rejected =
-            |(_, job): &(i8, JobId)| matches!(self.verdicts.get(job), Some(Verdict::Rejected(_)));
+        let is_rejected = |(_, job): &(i8, JobId)| {
+            matches!(self.filter_decisions.get(job), Some(FilterDecision::Rejected(_)))
+        };
         for queue in self.queued.values_mut() {
-            self.new.extend(queue.extract_if(.., is_rejected));
+            self.incoming.extend(queue.extract_if(.., is_rejected));
         }
     }
 
     /// Why a filter keeps a job in the queue.
     #[must_use]
-    pub fn held_back(&self, job: JobId) -> Option<WaitReason> {
-        match self.verdicts.get(&job).filter(|_| !self.is_running(job))? {
-            Verdict::Paused(filter) => Some(WaitReason::Filter { uuid: filter.to_string() }),
-            Verdict::Runs(_) if !self.has_room(job) => Some(WaitReason::RateLimit),
-            Verdict::Runs(_) | Verdict::Rejected(_) => None,
+    pub fn hold_reason(&self, job: JobId) -> Option<WaitReason> {
+        match self.filter_decisions.get(&job).filter(|_| !self.is_running(job))? {
+            FilterDecision::Paused(filter) => Some(WaitReason::Filter { uuid: filter.to_string() }),
+            FilterDecision::Allowed(_) if !self.passes_filters(job) => Some(WaitReason::RateLimit),
+            FilterDecision::Allowed(_) | FilterDecision::Rejected(_) => None,
         }
     }
 
-    fn buckets(&self, job: JobId) -> &[Bucket] {
-        match self.verdicts.get(&job) {
-            Some(Verdict::Runs(buckets)) => buckets,
+    fn buckets(&self, job: JobId) -> &[RateBucket] {
+        match self.filter_decisions.get(&job) {
+            Some(FilterDecision::Allowed(buckets)) => buckets,
             _ => &[],
         }
     }
 
     /// Whether filters and rate limits let a job run beside the running ones.
-    fn has_room(&self, job: JobId) -> bool {
-        let n_running = |bucket: &Bucket| {
-            self.running.all().filter(|other| self.buckets(*other).contains(bucket)).count()
+    fn passes_filters(&self, job: JobId) -> bool {
+        let n_running = |bucket: &RateBucket| {
+            self.running.jobs().filter(|other| self.buckets(*other).contains(bucket)).count()
         };
-        !matches!(self.verdicts.get(&job), Some(Verdict::Paused(_)))
+        !matches!(self.filter_decisions.get(&job), Some(FilterDecision::Paused(_)))
             && self
                 .buckets(job)
                 .iter()
@@ -155,16 +156,17 @@ impl Scheduler {
     /// could not be raised once it is reached.
     pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
         let mut started = Vec::new();
-        for (priority, job) in std::mem::take(&mut self.new) {
+        for (priority, job) in std::mem::take(&mut self.incoming) {
             let starts_now = state.jobs.get(&job).is_some_and(|record| {
-                let verdict = self.verdicts.entry(job).insert_entry(verdict(state, record));
+                let verdict =
+                    self.filter_decisions.entry(job).insert_entry(evaluate_filters(state, record));
                 match verdict.get() {
-                    Verdict::Rejected(_) => true,
-                    Verdict::Paused(_) => record.start.is_some(),
-                    Verdict::Runs(_) => is_unlimited(state, record),
+                    FilterDecision::Rejected(_) => true,
+                    FilterDecision::Paused(_) => record.start.is_some(),
+                    FilterDecision::Allowed(_) => is_unlimited(state, record),
                 }
             });
-            let lane = Lane::of(state.jobs.get(&job).map(AsRef::as_ref));
+            let lane = Lane::for_job(state.jobs.get(&job).map(AsRef::as_ref));
             if starts_now {
                 self.running.occupy(job, lane);
                 started.push(job);
@@ -187,26 +189,26 @@ impl Scheduler {
     /// The queued job that gets the next slot, with its lane and priority.
     fn choose(&self, state: &ClusterState, running_max: usize) -> Option<(Lane, i8, JobId)> {
         let is_ready = |job: JobId| {
-            let waits = state
-                .jobs
-                .get(&job)
-                .is_some_and(|record| matches!(dependencies(state, record), Readiness::Waits(_)));
-            !waits && self.has_room(job)
+            let waits = state.jobs.get(&job).is_some_and(|record| {
+                matches!(check_dependencies(state, record), Readiness::WaitsFor(_))
+            });
+            !waits && self.passes_filters(job)
         };
         let open_lanes =
             self.queued.iter().filter(|(lane, _)| self.running.admits(lane, running_max));
         let heads = open_lanes.filter_map(|(lane, queue)| {
             Some((lane, *queue.iter().find(|(_, job)| is_ready(*job))?))
         });
-        let (lane, (priority, job)) = heads
-            .min_by_key(|(lane, (priority, job))| (*priority, self.running.share(lane), *job))?;
+        let (lane, (priority, job)) = heads.min_by_key(|(lane, (priority, job))| {
+            (*priority, self.running.n_occupied_by(lane), *job)
+        })?;
         Some((lane.clone(), priority, job))
     }
 
     /// The number of jobs that have begun and not ended.
     #[must_use]
     pub fn n_running(&self) -> usize {
-        self.running.all().count()
+        self.running.jobs().count()
     }
 }
 
@@ -218,7 +220,7 @@ fn is_unlimited(state: &ClusterState, record: &JobRecord) -> bool {
     };
     record.start.is_some()
         || record.ops.iter().all(|op| changes_limit(&op.input.op))
-            && !matches!(dependencies(state, record), Readiness::Waits(_))
+            && !matches!(check_dependencies(state, record), Readiness::WaitsFor(_))
 }
 
 /// Whether its dependencies allow a job to begin, and no filter rejects it. A job that has begun
@@ -226,15 +228,15 @@ fn is_unlimited(state: &ClusterState, record: &JobRecord) -> bool {
 #[must_use]
 pub fn readiness(state: &ClusterState, record: &JobRecord) -> Readiness {
     if record.start.is_none()
-        && let Verdict::Rejected(filter) = verdict(state, record)
+        && let FilterDecision::Rejected(filter) = evaluate_filters(state, record)
     {
         let text = format!("job {} was rejected by job filter {filter}", record.id);
         return Readiness::Fails(Fault::new(FaultCode::Canceled, text));
     }
-    dependencies(state, record)
+    check_dependencies(state, record)
 }
 
-fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
+fn check_dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
     if record.start.is_some() {
         return Readiness::Ready;
     }
@@ -255,7 +257,7 @@ fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
         };
         let status = other.status();
         if !status.is_final() {
-            return Readiness::Waits(id);
+            return Readiness::WaitsFor(id);
         }
         if !dependency.states.is_empty() && !dependency.states.contains(&status) {
             let code = match status {

@@ -20,9 +20,9 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn of(record: Option<&JobRecord>) -> Self {
+    pub(super) fn for_job(record: Option<&JobRecord>) -> Self {
         let first = record.and_then(|record| record.ops.first()).map(|op| &op.input);
-        let submitter = Submitter::of(first);
+        let submitter = Submitter::from_first_op(first);
         let first = first.filter(|_| !matches!(submitter, Submitter::Tenant(_)));
         Self { submitter, op_id: first.map_or("", |first| first.op.op_id()) }
     }
@@ -37,7 +37,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn all(&self) -> impl Iterator<Item = JobId> {
+    pub(super) fn jobs(&self) -> impl Iterator<Item = JobId> {
         self.active.keys().chain(self.blocked.keys()).copied()
     }
 
@@ -68,7 +68,7 @@ impl Slots {
     }
 
     /// How many slots the submitter of this lane occupies.
-    pub(super) fn share(&self, lane: &Lane) -> usize {
+    pub(super) fn n_occupied_by(&self, lane: &Lane) -> usize {
         self.count(|other| *other == lane.submitter)
     }
 
@@ -80,11 +80,11 @@ impl Slots {
             n_tenant_jobs + self.count(|other| matches!(other, Submitter::Administrator(_)));
         let quarter = running_max.div_ceil(4);
         match lane.submitter {
-            Submitter::Fencing | Submitter::Watcher => self.share(lane) < running_max,
+            Submitter::Fencing | Submitter::Watcher => self.n_occupied_by(lane) < running_max,
             Submitter::Administrator(_) => n_user_jobs < running_max,
             Submitter::Tenant(_) => {
                 n_user_jobs < running_max
-                    && self.share(lane) < quarter
+                    && self.n_occupied_by(lane) < quarter
                     && n_tenant_jobs < (running_max - quarter).max(1)
             }
         }

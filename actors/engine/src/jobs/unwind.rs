@@ -6,16 +6,16 @@ use gantry_model::jobs::LogKind;
 use gantry_model::jobs::steps::{Act, Direction, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 
-use super::machine::{After, JobMachine};
-use super::protocol::{JobEffect, RETRY_FIRST};
+use super::machine::{AfterCommit, JobMachine};
+use super::protocol::{JobEffect, RETRY_DELAY_MIN};
 use crate::state::JobFact;
 
 impl JobMachine {
-    pub(super) fn begin_unwinding(&mut self, fault: Fault) -> Vec<JobEffect> {
+    pub(super) fn begin_rollback(&mut self, fault: Fault) -> Vec<JobEffect> {
         let op_idx = self.op_number();
         self.pending.push(JobFact::Unwinding { op_idx, fault: fault.clone() });
-        self.unwinding = Some(fault);
-        self.commit(After::Undo)
+        self.rollback_cause = Some(fault);
+        self.commit(AfterCommit::Undo)
     }
 
     /// Returns the last step that still has to be undone: its action may have had an effect, and
@@ -25,13 +25,13 @@ impl JobMachine {
     /// had an effect whatever its result says, and calls set an absolute state, so undoing one that
     /// had no effect is harmless. Steps that are or may be settled are skipped: undoing something
     /// that a later step depends on is worse than leaving it for the administrator.
-    pub(super) fn owed(&self) -> Option<(usize, &StepRecord)> {
+    pub(super) fn next_step_to_undo(&self) -> Option<(usize, &StepRecord)> {
         let may_be_done = |record: &StepRecord| match &record.result {
             Some(StepResult::Done(_)) => true,
             Some(StepResult::Failed(fault)) => fault.code == FaultCode::OutcomeUnknown,
             None => false,
         };
-        let cause = self.unwinding.as_ref();
+        let cause = self.rollback_cause.as_ref();
         let is_undone = |step: &Step| cause.is_some_and(|cause| step.is_undone_after(cause));
         let settles = |record: &StepRecord| record.step.settles && may_be_done(record);
         let n_settled = self.steps.iter().rposition(settles).map_or(0, |idx| idx + 1);
@@ -45,7 +45,7 @@ impl JobMachine {
 
     /// Records that the call of a step certainly had no effect, so that the rollback does not wait
     /// for an unreachable node on which there is nothing to undo.
-    pub(super) fn owe_nothing(&mut self, seq: u32) {
+    pub(super) fn skip_undo(&mut self, seq: u32) {
         let op_idx = self.op_number();
         let Some(record) = self.steps.get_mut(seq as usize) else { return };
         if matches!(record.step.undo, Some(Act::Call { .. })) {
@@ -56,12 +56,12 @@ impl JobMachine {
     }
 
     pub(super) fn undo_next(&mut self) -> Vec<JobEffect> {
-        let next = self.owed().map(|(idx, record)| {
+        let next = self.next_step_to_undo().map(|(idx, record)| {
             (u32::try_from(idx).unwrap_or(u32::MAX), record.step.undo.clone())
         });
         match next {
             Some((seq, Some(Act::Call { .. }))) => {
-                self.act(Direction::Undo, seq, RETRY_FIRST, false)
+                self.execute(Direction::Undo, seq, RETRY_DELAY_MIN, false)
             }
             Some((seq, _)) => {
                 let op_idx = self.op_number();
@@ -70,9 +70,9 @@ impl JobMachine {
                 if let Some(record) = self.steps.get_mut(seq as usize) {
                     record.undone = Some(result);
                 }
-                self.commit(After::Undo)
+                self.commit(AfterCommit::Undo)
             }
-            None => match self.unwinding.clone() {
+            None => match self.rollback_cause.clone() {
                 Some(fault) => self.end_failed(fault),
                 None => Vec::new(),
             },
@@ -95,8 +95,8 @@ impl JobMachine {
             self.log(LogKind::Warning, text, now);
         }
         self.pending.push(JobFact::UndoEnded { op_idx, seq, result });
-        let mut effects = vec![JobEffect::Waits(None)];
-        effects.extend(self.commit(After::Undo));
+        let mut effects = vec![JobEffect::SetWaitReason(None)];
+        effects.extend(self.commit(AfterCommit::Undo));
         effects
     }
 }

@@ -14,17 +14,17 @@ use super::order;
 /// The sort key of a wait queue; lower values go first. The job ID stands for the job's age,
 /// because job IDs only grow and, unlike the order of arrival, survive a leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Urgency {
+pub(super) struct QueuePriority {
     pub(super) priority: i8,
     pub(super) job: JobId,
 }
 
 /// An entry in a wait queue. It names the waiting job separately, because the queue priority may be
 /// inherited from another job.
-pub(super) type Turn = (Urgency, JobId);
+pub(super) type QueueEntry = (QueuePriority, JobId);
 
 /// Returns the modes that conflict with `mode`.
-fn rivals(mode: LockMode) -> &'static [LockMode] {
+fn conflicting_modes(mode: LockMode) -> &'static [LockMode] {
     match mode {
         LockMode::Shared => &[LockMode::Exclusive],
         LockMode::Exclusive => &[LockMode::Exclusive, LockMode::Shared],
@@ -45,14 +45,14 @@ impl<K> Default for Claims<K> {
 }
 
 impl<K: Ord + Copy> Claims<K> {
-    fn of(&self, mode: LockMode) -> &BTreeMap<K, u32> {
+    fn by_mode(&self, mode: LockMode) -> &BTreeMap<K, u32> {
         match mode {
             LockMode::Shared => &self.shared,
             LockMode::Exclusive => &self.exclusive,
         }
     }
 
-    fn of_mut(&mut self, mode: LockMode) -> &mut BTreeMap<K, u32> {
+    fn by_mode_mut(&mut self, mode: LockMode) -> &mut BTreeMap<K, u32> {
         match mode {
             LockMode::Shared => &mut self.shared,
             LockMode::Exclusive => &mut self.exclusive,
@@ -60,11 +60,11 @@ impl<K: Ord + Copy> Claims<K> {
     }
 
     fn add(&mut self, mode: LockMode, key: K) {
-        *self.of_mut(mode).entry(key).or_insert(0) += 1;
+        *self.by_mode_mut(mode).entry(key).or_insert(0) += 1;
     }
 
     fn remove(&mut self, mode: LockMode, key: K) {
-        let claims = self.of_mut(mode);
+        let claims = self.by_mode_mut(mode);
         if let Some(count) = claims.get_mut(&key) {
             *count -= 1;
             if *count == 0 {
@@ -80,35 +80,39 @@ impl<K: Ord + Copy> Claims<K> {
 
 /// The holders and waiters of one lock, or of all members of a level taken together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Cell {
+pub(super) struct LockState {
     held: Claims<JobId>,
-    wanted: Claims<Turn>,
+    waiting: Claims<QueueEntry>,
 }
 
-impl Cell {
+impl LockState {
     fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.wanted.is_empty()
+        self.held.is_empty() && self.waiting.is_empty()
     }
 
     /// Returns the other jobs that hold this lock in a mode that conflicts with `mode`. A job may
     /// appear twice.
-    pub(super) fn holders_against(
+    pub(super) fn conflicting_holders(
         &self,
         mode: LockMode,
         requester: JobId,
     ) -> impl Iterator<Item = JobId> + '_ {
-        rivals(mode)
+        conflicting_modes(mode)
             .iter()
-            .flat_map(|other_mode| self.held.of(*other_mode).keys().copied())
+            .flat_map(|other_mode| self.held.by_mode(*other_mode).keys().copied())
             .filter(move |job| *job != requester)
     }
 
     /// Returns the conflicting waiter that is immediately ahead of `queue_priority` in the queue.
-    pub(super) fn nearest_ahead(&self, mode: LockMode, queue_priority: Urgency) -> Option<JobId> {
-        rivals(mode)
+    pub(super) fn nearest_ahead(
+        &self,
+        mode: LockMode,
+        queue_priority: QueuePriority,
+    ) -> Option<JobId> {
+        conflicting_modes(mode)
             .iter()
             .filter_map(|other_mode| {
-                let ahead = self.wanted.of(*other_mode).range(..(queue_priority, JobId(0)));
+                let ahead = self.waiting.by_mode(*other_mode).range(..(queue_priority, JobId(0)));
                 ahead.map(|(entry, _)| *entry).next_back()
             })
             .max()
@@ -116,11 +120,15 @@ impl Cell {
     }
 
     /// Returns the best queue priority among the other waiters that conflict with `mode`.
-    pub(super) fn first_wanted_against(&self, mode: LockMode, requester: JobId) -> Option<Urgency> {
-        rivals(mode)
+    pub(super) fn first_conflicting_waiter(
+        &self,
+        mode: LockMode,
+        requester: JobId,
+    ) -> Option<QueuePriority> {
+        conflicting_modes(mode)
             .iter()
             .filter_map(|other_mode| {
-                let mut entries = self.wanted.of(*other_mode).keys();
+                let mut entries = self.waiting.by_mode(*other_mode).keys();
                 entries
                     .find(|(_, job)| *job != requester)
                     .map(|(queue_priority, _)| *queue_priority)
@@ -129,8 +137,8 @@ impl Cell {
     }
 
     /// Finds another job that waits for this lock in exclusive mode and holds `base` in any mode.
-    pub(super) fn exclusive_wanter_holding(&self, base: &Self, requester: JobId) -> Option<JobId> {
-        let mut waiters = self.wanted.exclusive.keys().map(|(_, job)| *job);
+    pub(super) fn exclusive_waiter_holding(&self, base: &Self, requester: JobId) -> Option<JobId> {
+        let mut waiters = self.waiting.exclusive.keys().map(|(_, job)| *job);
         waiters.find(|job| *job != requester && base.is_held_by(*job))
     }
 
@@ -141,7 +149,7 @@ impl Cell {
     /// Returns the mode in which the lock is held, and its holders.
     pub(super) fn holders(&self) -> (Option<LockMode>, Vec<JobId>) {
         for mode in [LockMode::Exclusive, LockMode::Shared] {
-            let held = self.held.of(mode);
+            let held = self.held.by_mode(mode);
             if !held.is_empty() {
                 return (Some(mode), held.keys().copied().collect());
             }
@@ -151,9 +159,9 @@ impl Cell {
 
     /// Returns the waiters in queue order.
     pub(super) fn queue(&self) -> Vec<(LockMode, JobId)> {
-        let mut entries: Vec<(Turn, LockMode)> = Vec::new();
+        let mut entries: Vec<(QueueEntry, LockMode)> = Vec::new();
         for mode in [LockMode::Shared, LockMode::Exclusive] {
-            entries.extend(self.wanted.of(mode).keys().map(|entry| (*entry, mode)));
+            entries.extend(self.waiting.by_mode(mode).keys().map(|entry| (*entry, mode)));
         }
         entries.sort_unstable();
         entries.into_iter().map(|((_, job), mode)| (mode, job)).collect()
@@ -163,31 +171,31 @@ impl Cell {
 /// The locks of one level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Level {
-    set: Cell,
+    set: LockState,
     /// The aggregate of all `members`. These are the intention locks that a set lock must respect.
-    any_member: Cell,
+    any_member: LockState,
     /// Contains only locks that are held or waited for.
-    members: BTreeMap<String, Cell>,
+    members: BTreeMap<String, LockState>,
 }
 
 /// All locks that are held or waited for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Cells {
+pub(super) struct LockIndex {
     levels: [Level; LockLevel::ALL.len()],
     /// The configuration lock. It belongs to no level, so it never conflicts with the cluster set.
-    config: Cell,
+    config: LockState,
     /// The number of held locks. A shared lock counts once per holder.
     n_held: usize,
 }
 
-impl Cells {
+impl LockIndex {
     fn level(&self, level: LockLevel) -> &Level {
         &self.levels[level as usize]
     }
 
     /// Returns the lock itself and whatever else can conflict with it: the set for a member, or the
     /// aggregate of the members for a set.
-    pub(super) fn related(&self, name: &LockName) -> impl Iterator<Item = &Cell> + Clone {
+    pub(super) fn related(&self, name: &LockName) -> impl Iterator<Item = &LockState> + Clone {
         let level = self.level(name.level);
         let (own, other) = match &name.member {
             LockMember::Set => (Some(&level.set), Some(&level.any_member)),
@@ -198,17 +206,17 @@ impl Cells {
     }
 
     /// Returns the set lock of a level.
-    pub(super) fn set(&self, level: LockLevel) -> &Cell {
+    pub(super) fn set(&self, level: LockLevel) -> &LockState {
         &self.level(level).set
     }
 
     /// Returns the aggregate of all members of a level.
-    pub(super) fn any_member(&self, level: LockLevel) -> &Cell {
+    pub(super) fn any_member(&self, level: LockLevel) -> &LockState {
         &self.level(level).any_member
     }
 
     /// Returns the lock itself, or `None` for a member that no job holds or waits for.
-    pub(super) fn own(&self, name: &LockName) -> Option<&Cell> {
+    pub(super) fn get(&self, name: &LockName) -> Option<&LockState> {
         match &name.member {
             LockMember::Set => Some(self.set(name.level)),
             LockMember::One(_) if order::is_config(name) => Some(&self.config),
@@ -216,14 +224,14 @@ impl Cells {
         }
     }
 
-    pub(super) fn hold(&mut self, name: &LockName, mode: LockMode, job: JobId) {
+    pub(super) fn add_holder(&mut self, name: &LockName, mode: LockMode, job: JobId) {
         self.n_held += 1;
-        self.change(name, |lock| lock.held.add(mode, job));
+        self.update(name, |lock| lock.held.add(mode, job));
     }
 
-    pub(super) fn let_go(&mut self, name: &LockName, mode: LockMode, job: JobId) {
+    pub(super) fn remove_holder(&mut self, name: &LockName, mode: LockMode, job: JobId) {
         self.n_held -= 1;
-        self.change(name, |lock| lock.held.remove(mode, job));
+        self.update(name, |lock| lock.held.remove(mode, job));
     }
 
     /// Returns the number of held locks. A shared lock counts once per holder.
@@ -231,17 +239,17 @@ impl Cells {
         self.n_held
     }
 
-    pub(super) fn want(&mut self, name: &LockName, mode: LockMode, entry: Turn) {
-        self.change(name, |lock| lock.wanted.add(mode, entry));
+    pub(super) fn add_waiter(&mut self, name: &LockName, mode: LockMode, entry: QueueEntry) {
+        self.update(name, |lock| lock.waiting.add(mode, entry));
     }
 
-    pub(super) fn want_no_more(&mut self, name: &LockName, mode: LockMode, entry: Turn) {
-        self.change(name, |lock| lock.wanted.remove(mode, entry));
+    pub(super) fn remove_waiter(&mut self, name: &LockName, mode: LockMode, entry: QueueEntry) {
+        self.update(name, |lock| lock.waiting.remove(mode, entry));
     }
 
     /// Applies `change` to a lock and to the aggregate of its level. Unused locks are removed, so
     /// the table only grows with the number of locks that are held or waited for.
-    fn change(&mut self, name: &LockName, change: impl Fn(&mut Cell)) {
+    fn update(&mut self, name: &LockName, change: impl Fn(&mut LockState)) {
         if order::is_config(name) {
             return change(&mut self.config);
         }
@@ -259,7 +267,7 @@ impl Cells {
                 }
             }
             Entry::Vacant(vacant) => {
-                let mut lock = Cell::default();
+                let mut lock = LockState::default();
                 change(&mut lock);
                 if !lock.is_empty() {
                     vacant.insert(lock);
@@ -269,7 +277,7 @@ impl Cells {
     }
 
     /// Returns all locks that are in use, in acquisition order.
-    pub(super) fn all(&self) -> Vec<(LockName, &Cell)> {
+    pub(super) fn all(&self) -> Vec<(LockName, &LockState)> {
         let mut locks = Vec::new();
         for level in LockLevel::ALL {
             let level_locks = self.level(level);

@@ -74,7 +74,7 @@ pub enum LockEffect {
         job: JobId,
         /// The attempt that made the request.
         attempt: JobAttempt,
-        reason: LockRefusal,
+        reason: LockError,
     },
     /// The request is queued.
     Waiting {
@@ -88,7 +88,7 @@ pub enum LockEffect {
 
 /// Why a request was not granted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum LockRefusal {
+pub enum LockError {
     /// The table knows a newer attempt of the job.
     #[error("an outdated attempt requested locks; the job now runs as attempt {known}")]
     StaleAttempt {
@@ -141,7 +141,7 @@ pub enum LockRefusal {
     Superseded { by: JobAttempt },
 }
 
-impl LockRefusal {
+impl LockError {
     /// Returns the fault code for this error.
     #[must_use]
     pub fn code(&self) -> FaultCode {

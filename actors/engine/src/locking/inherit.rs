@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 
 use gantry_model::ids::JobId;
 
-use super::cells::Urgency;
-use super::table::{LockTable, Ripple, wants};
+use super::cells::QueuePriority;
+use super::table::{LockTable, StepEffects, locks_to_acquire};
 
 impl LockTable {
     /// Raises a waiting job to the best queue priority of the jobs that wait for its locks.
-    pub(super) fn inherit(&mut self, job: JobId, effects: &mut Ripple) {
+    pub(super) fn inherit(&mut self, job: JobId, effects: &mut StepEffects) {
         let Some(owner) = self.owners.get(&job) else { return };
         let waiting = owner.held.iter().filter_map(|(name, mode)| {
-            let locks = self.cells.related(name);
-            locks.filter_map(|lock| lock.first_wanted_against(*mode, job)).min()
+            let locks = self.index.related(name);
+            locks.filter_map(|lock| lock.first_conflicting_waiter(*mode, job)).min()
         });
         if let Some(queue_priority) = waiting.min() {
             self.raise(job, queue_priority, effects);
@@ -24,12 +24,12 @@ impl LockTable {
     }
 
     /// Passes a waiting job's queue priority on to the holders that block it, transitively.
-    pub(super) fn pass_on(&mut self, job: JobId, effects: &mut Ripple) {
+    pub(super) fn propagate_priority(&mut self, job: JobId, effects: &mut StepEffects) {
         let mut donors = vec![job];
         while let Some(donor) = donors.pop() {
             let Some(pending) = self.pending(donor) else { continue };
-            let queue_priority = pending.urgency;
-            for heir in self.holders_against(donor, &pending.asks) {
+            let queue_priority = pending.queue_priority;
+            for heir in self.conflicting_holders(donor, &pending.items) {
                 if self.raise(heir, queue_priority, effects) {
                     donors.push(heir);
                 }
@@ -40,32 +40,32 @@ impl LockTable {
     /// Revokes an inherited queue priority, because the job it came from no longer waits for
     /// `heirs` or now has a lower priority. A queue priority names its source job, so the jobs that
     /// inherited it are exactly those whose value equals `revoked`.
-    pub(super) fn disinherit(
+    pub(super) fn revoke_inherited(
         &mut self,
         heirs: BTreeSet<JobId>,
-        revoked: Urgency,
-        effects: &mut Ripple,
+        revoked: QueuePriority,
+        effects: &mut StepEffects,
     ) {
         let mut demoted = BTreeSet::new();
         let mut next: Vec<JobId> = heirs.into_iter().collect();
         while let Some(heir) = next.pop() {
             let Some(pending) = self.pending(heir) else { continue };
-            if pending.urgency == revoked && demoted.insert(heir) {
-                next.extend(self.holders_against(heir, &pending.asks));
+            if pending.queue_priority == revoked && demoted.insert(heir) {
+                next.extend(self.conflicting_holders(heir, &pending.items));
             }
         }
         for demoted_job in &demoted {
             if let Some(priority) = self.pending(*demoted_job).map(|pending| pending.priority) {
-                self.reposition(*demoted_job, Urgency { priority, job: *demoted_job });
+                self.reposition(*demoted_job, QueuePriority { priority, job: *demoted_job });
             }
         }
         for demoted_job in &demoted {
             self.inherit(*demoted_job, effects);
-            self.pass_on(*demoted_job, effects);
+            self.propagate_priority(*demoted_job, effects);
         }
         for demoted_job in demoted {
             if let Some(owner) = self.owners.get(&demoted_job)
-                && owner.pending.as_ref().is_some_and(|pending| pending.urgency > revoked)
+                && owner.pending.as_ref().is_some_and(|pending| pending.queue_priority > revoked)
             {
                 effects.woken.extend(owner.watchers.iter().map(|(_, job)| *job));
             }
@@ -73,24 +73,30 @@ impl LockTable {
     }
 
     /// Changes the priority of a waiting job. Does nothing if the job is not waiting.
-    pub(super) fn change_priority(&mut self, job: JobId, priority: i8, effects: &mut Ripple) {
+    pub(super) fn change_priority(&mut self, job: JobId, priority: i8, effects: &mut StepEffects) {
         let owner = self.owners.get_mut(&job);
         let Some(pending) = owner.and_then(|owner| owner.pending.as_mut()) else { return };
-        let before = Urgency { priority: pending.priority, job };
-        let after = Urgency { priority, job };
+        let before = QueuePriority { priority: pending.priority, job };
+        let after = QueuePriority { priority, job };
         pending.priority = priority;
         if after < before {
             self.raise(job, after, effects);
-            self.pass_on(job, effects);
+            self.propagate_priority(job, effects);
         } else {
-            self.disinherit(BTreeSet::from([job]), before, effects);
+            self.revoke_inherited(BTreeSet::from([job]), before, effects);
         }
     }
 
     /// Moves a waiting job forward if `queue_priority` is better than its current one, and returns
     /// whether it moved.
-    fn raise(&mut self, job: JobId, queue_priority: Urgency, effects: &mut Ripple) -> bool {
-        let is_better = self.pending(job).is_some_and(|pending| queue_priority < pending.urgency);
+    fn raise(
+        &mut self,
+        job: JobId,
+        queue_priority: QueuePriority,
+        effects: &mut StepEffects,
+    ) -> bool {
+        let is_better =
+            self.pending(job).is_some_and(|pending| queue_priority < pending.queue_priority);
         if is_better {
             self.reposition(job, queue_priority);
             effects.woken.insert(job);
@@ -98,13 +104,13 @@ impl LockTable {
         is_better
     }
 
-    fn reposition(&mut self, job: JobId, queue_priority: Urgency) {
+    fn reposition(&mut self, job: JobId, queue_priority: QueuePriority) {
         let owner = self.owners.get_mut(&job);
         let Some(pending) = owner.and_then(|owner| owner.pending.as_mut()) else { return };
-        let before = std::mem::replace(&mut pending.urgency, queue_priority);
-        for (name, mode) in wants(&pending.asks) {
-            self.cells.want_no_more(name, mode, (before, job));
-            self.cells.want(name, mode, (queue_priority, job));
+        let before = std::mem::replace(&mut pending.queue_priority, queue_priority);
+        for (name, mode) in locks_to_acquire(&pending.items) {
+            self.index.remove_waiter(name, mode, (before, job));
+            self.index.add_waiter(name, mode, (queue_priority, job));
         }
     }
 }

@@ -40,7 +40,7 @@
 //!      member of that level waits for an exclusive member. (A longer cycle would include a job
 //!      that waits for an exclusive member, and the upgrader blocks such a job directly.)
 //! 3. The table detects both cases when the second job makes its request, and refuses it at once
-//!    with the retryable [`LockRefusal::UpgradeContended`]. The cases cannot arise in any other
+//!    with the retryable [`LockError::UpgradeContended`]. The cases cannot arise in any other
 //!    way, because a waiting job cannot acquire anything.
 //!
 //! Each job has at most one pending request, so it waits for a single set of locks. Releases never
@@ -69,6 +69,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use event::{LockEffect, LockEvent, LockRefusal};
+pub use event::{LockEffect, LockError, LockEvent};
 pub use order::{CHANGES_PER_REQUEST_MAX, config_lock};
 pub use table::LockTable;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
 
-use super::event::LockRefusal;
+use super::event::LockError;
 
 /// The maximum number of changes in one request.
 ///
@@ -16,7 +16,7 @@ use super::event::LockRefusal;
 pub const CHANGES_PER_REQUEST_MAX: usize = 65_536;
 
 /// The locks that a job holds.
-pub(super) type Held = BTreeMap<LockName, LockMode>;
+pub(super) type HeldLocks = BTreeMap<LockName, LockMode>;
 
 const CONFIG: &str = "config";
 
@@ -33,13 +33,13 @@ pub(super) fn is_config(name: &LockName) -> bool {
 }
 
 /// Returns the sort key for the acquisition order: by name, but with the configuration lock last.
-fn place(name: &LockName) -> (bool, &LockName) {
+fn order_key(name: &LockName) -> (bool, &LockName) {
     (is_config(name), name)
 }
 
 /// One validated change in a lock request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Ask {
+pub(super) struct RequestItem {
     pub(super) name: LockName,
     pub(super) change: LockChange,
     /// Whether the change can conflict with other jobs, that is, it is neither a release nor
@@ -47,9 +47,9 @@ pub(super) struct Ask {
     may_conflict: bool,
 }
 
-impl Ask {
+impl RequestItem {
     /// Returns the mode to acquire, or `None` if the change cannot conflict with other jobs.
-    pub(super) fn wanted(&self) -> Option<LockMode> {
+    pub(super) fn mode_to_acquire(&self) -> Option<LockMode> {
         match self.change {
             LockChange::Hold(mode) if self.may_conflict => Some(mode),
             LockChange::Hold(_) | LockChange::Release => None,
@@ -58,56 +58,59 @@ impl Ask {
 }
 
 /// Validates `changes` against the job's held locks and sorts them by name.
-pub(super) fn request(
+pub(super) fn validate_request(
     changes: Vec<(LockName, LockChange)>,
-    held: Option<&Held>,
-) -> Result<Vec<Ask>, LockRefusal> {
+    held: Option<&HeldLocks>,
+) -> Result<Vec<RequestItem>, LockError> {
     if changes.len() > CHANGES_PER_REQUEST_MAX {
         let n_changes = changes.len();
-        return Err(LockRefusal::TooManyChanges { n_changes, max: CHANGES_PER_REQUEST_MAX });
+        return Err(LockError::TooManyChanges { n_changes, max: CHANGES_PER_REQUEST_MAX });
     }
-    let changes = distinct(changes)?;
+    let changes = sort_distinct(changes)?;
     let Some(held) = held else {
-        let to_item =
-            |(name, change)| Ask { name, change, may_conflict: change != LockChange::Release };
+        let to_item = |(name, change)| RequestItem {
+            name,
+            change,
+            may_conflict: change != LockChange::Release,
+        };
         return Ok(changes.into_iter().map(to_item).collect());
     };
     let config = held.get_key_value(&config_lock());
     let highest = config.or_else(|| held.last_key_value()).map(|(name, _)| name);
-    changes.into_iter().map(|(name, change)| judge(name, change, held, highest)).collect()
+    changes.into_iter().map(|(name, change)| validate_change(name, change, held, highest)).collect()
 }
 
 /// Sorts `changes` by name. Fails if a lock appears twice.
-pub(super) fn distinct<T>(
+pub(super) fn sort_distinct<T>(
     mut changes: Vec<(LockName, T)>,
-) -> Result<Vec<(LockName, T)>, LockRefusal> {
+) -> Result<Vec<(LockName, T)>, LockError> {
     changes.sort_by(|(left, _), (right, _)| left.cmp(right));
     match changes.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-        Some(pair) => Err(LockRefusal::NamedTwice { name: pair[0].0.clone() }),
+        Some(pair) => Err(LockError::NamedTwice { name: pair[0].0.clone() }),
         None => Ok(changes),
     }
 }
 
-fn judge(
+fn validate_change(
     name: LockName,
     change: LockChange,
-    held: &Held,
+    held: &HeldLocks,
     highest: Option<&LockName>,
-) -> Result<Ask, LockRefusal> {
+) -> Result<RequestItem, LockError> {
     let LockChange::Hold(mode) = change else {
-        return Ok(Ask { name, change, may_conflict: false });
+        return Ok(RequestItem { name, change, may_conflict: false });
     };
     if is_covered(&name, mode, held) {
-        return Ok(Ask { name, change, may_conflict: false });
+        return Ok(RequestItem { name, change, may_conflict: false });
     }
-    if let Some(highest) = highest.filter(|highest| place(&name) < place(highest)) {
-        return Err(LockRefusal::OutOfOrder { name, highest: highest.clone() });
+    if let Some(highest) = highest.filter(|highest| order_key(&name) < order_key(highest)) {
+        return Err(LockError::OutOfOrder { name, highest: highest.clone() });
     }
     let set_held = is_member(&name) && held.contains_key(&LockName::set(name.level));
     if mode == LockMode::Exclusive && set_held {
-        return Err(LockRefusal::SetHeldShared { name });
+        return Err(LockError::SetHeldShared { name });
     }
-    Ok(Ask { name, change, may_conflict: true })
+    Ok(RequestItem { name, change, may_conflict: true })
 }
 
 /// Whether a lock belongs to the set of its level.
@@ -116,7 +119,7 @@ pub(super) fn is_member(name: &LockName) -> bool {
 }
 
 /// Whether the job already holds the lock or its set in at least `mode`.
-pub(super) fn is_covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
+pub(super) fn is_covered(name: &LockName, mode: LockMode, held: &HeldLocks) -> bool {
     let suffices = |name: &LockName| held.get(name).is_some_and(|held_mode| *held_mode >= mode);
     suffices(name) || is_member(name) && suffices(&LockName::set(name.level))
 }

@@ -7,24 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 
-use super::cells::{Cells, Urgency};
-use super::event::{LockEffect, LockEvent, LockRefusal};
-use super::order::{self, Ask, Held};
+use super::cells::{LockIndex, QueuePriority};
+use super::event::{LockEffect, LockError, LockEvent};
+use super::order::{self, HeldLocks, RequestItem};
 
 /// The holders and waiters of all locks. The module documentation explains the rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LockTable {
     /// Contains only jobs that hold or wait for a lock.
     pub(super) owners: BTreeMap<JobId, Owner>,
-    pub(super) cells: Cells,
+    pub(super) index: LockIndex,
 }
 
 /// A job that holds or waits for locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Owner {
     pub(super) attempt: JobAttempt,
-    pub(super) held: Held,
-    pub(super) pending: Option<Pending>,
+    pub(super) held: HeldLocks,
+    pub(super) pending: Option<PendingRequest>,
     /// The waiting jobs to check again when this job gives up a lock.
     pub(super) watchers: BTreeSet<Watcher>,
 }
@@ -34,19 +34,19 @@ pub(super) type Watcher = (LockName, JobId);
 
 /// A queued request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Pending {
-    pub(super) asks: Vec<Ask>,
+pub(super) struct PendingRequest {
+    pub(super) items: Vec<RequestItem>,
     pub(super) priority: i8,
     /// The request's sort key in the wait queues. It may be inherited from another job.
-    pub(super) urgency: Urgency,
+    pub(super) queue_priority: QueuePriority,
     /// One blocker and the lock on which it blocks. The request waits as long as that holds.
     pub(super) watched: Option<(JobId, LockName)>,
 }
 
 /// The effects that accumulate while the table handles one event.
 #[derive(Default)]
-pub(super) struct Ripple {
-    pub(super) effects: Vec<LockEffect>,
+pub(super) struct StepEffects {
+    pub(super) replies: Vec<LockEffect>,
     /// Waiting jobs that may no longer be blocked.
     pub(super) woken: BTreeSet<JobId>,
 }
@@ -55,27 +55,27 @@ impl LockTable {
     /// Applies one event and returns its effects in the order in which they occurred.
     #[must_use]
     pub fn step(&mut self, event: LockEvent) -> Vec<LockEffect> {
-        let mut effects = Ripple::default();
+        let mut effects = StepEffects::default();
         match event {
             LockEvent::Acquire { job, attempt, priority, changes } => {
                 let outcome = self.acquire(job, attempt, priority, changes, &mut effects);
-                refuse(outcome, job, attempt, &mut effects);
+                report_error(outcome, job, attempt, &mut effects);
             }
             LockEvent::AcquireFree { job, attempt, at_least, names, mode } => {
                 let outcome = self.acquire_free(job, attempt, at_least, names, mode, &mut effects);
-                refuse(outcome, job, attempt, &mut effects);
+                report_error(outcome, job, attempt, &mut effects);
             }
-            LockEvent::Release { job } => self.evict(job, LockRefusal::Withdrawn, &mut effects),
+            LockEvent::Release { job } => self.evict(job, LockError::Withdrawn, &mut effects),
             LockEvent::Restore { job, attempt, held } => {
                 let outcome = self.restore(job, attempt, held, &mut effects);
-                refuse(outcome, job, attempt, &mut effects);
+                report_error(outcome, job, attempt, &mut effects);
             }
             LockEvent::ChangePriority { job, priority } => {
                 self.change_priority(job, priority, &mut effects);
             }
         }
-        self.settle(&mut effects);
-        effects.effects
+        self.grant_woken(&mut effects);
+        effects.replies
     }
 
     /// Returns the locks that a job holds, ordered by name.
@@ -95,10 +95,11 @@ impl LockTable {
     #[must_use]
     pub fn blockers(&self, job: JobId) -> BTreeSet<JobId> {
         let Some(pending) = self.pending(job) else { return BTreeSet::new() };
-        let mut blockers = self.holders_against(job, &pending.asks);
-        for (name, mode) in wants(&pending.asks) {
-            let locks = self.cells.related(name);
-            blockers.extend(locks.filter_map(|lock| lock.nearest_ahead(mode, pending.urgency)));
+        let mut blockers = self.conflicting_holders(job, &pending.items);
+        for (name, mode) in locks_to_acquire(&pending.items) {
+            let locks = self.index.related(name);
+            blockers
+                .extend(locks.filter_map(|lock| lock.nearest_ahead(mode, pending.queue_priority)));
         }
         blockers
     }
@@ -112,14 +113,14 @@ impl LockTable {
     /// Returns the number of held locks. A shared lock counts once per holder.
     #[must_use]
     pub fn n_held(&self) -> usize {
-        self.cells.n_held()
+        self.index.n_held()
     }
 
     /// Lists all locks that are held or waited for, in acquisition order. Waiters are in queue
     /// order, and consecutive waiters with the same mode are grouped.
     #[must_use]
     pub fn rows(&self) -> Vec<LockRow> {
-        self.cells
+        self.index
             .all()
             .into_iter()
             .map(|(name, lock)| {
@@ -142,27 +143,28 @@ impl LockTable {
         attempt: JobAttempt,
         priority: i8,
         changes: Vec<(LockName, LockChange)>,
-        effects: &mut Ripple,
-    ) -> Result<(), LockRefusal> {
+        effects: &mut StepEffects,
+    ) -> Result<(), LockError> {
         self.admit(job, attempt, effects)?;
         let is_waiting = self.is_waiting(job);
         if is_waiting && changes.iter().any(|(_, change)| *change != LockChange::Release) {
-            return Err(LockRefusal::RequestPending);
+            return Err(LockError::RequestPending);
         }
-        let items = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
+        let items =
+            order::validate_request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
         if is_waiting {
-            self.withdraw(job, LockRefusal::Withdrawn, effects);
+            self.withdraw(job, LockError::Withdrawn, effects);
         }
-        self.refuse_circle(job, &items)?;
-        let queue_priority = Urgency { priority, job };
-        if self.obstacle(job, &items, queue_priority).is_none() {
+        self.check_deadlock(job, &items)?;
+        let queue_priority = QueuePriority { priority, job };
+        if self.find_blocker(job, &items, queue_priority).is_none() {
             self.grant(job, attempt, items, effects);
         } else {
             self.enqueue(job, attempt, items, priority, effects);
-            self.settle(effects);
+            self.grant_woken(effects);
             if self.is_waiting(job) {
                 let blockers = self.blockers(job);
-                effects.effects.push(LockEffect::Waiting { job, blockers });
+                effects.replies.push(LockEffect::Waiting { job, blockers });
             }
         }
         Ok(())
@@ -175,25 +177,26 @@ impl LockTable {
         at_least: usize,
         names: Vec<LockName>,
         mode: LockMode,
-        effects: &mut Ripple,
-    ) -> Result<(), LockRefusal> {
+        effects: &mut StepEffects,
+    ) -> Result<(), LockError> {
         self.admit(job, attempt, effects)?;
         if self.is_waiting(job) {
-            return Err(LockRefusal::RequestPending);
+            return Err(LockError::RequestPending);
         }
         let changes = names.into_iter().map(|name| (name, LockChange::Hold(mode))).collect();
-        let mut items = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
+        let mut items =
+            order::validate_request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
         // An opportunistic request must not overtake waiters, whatever its priority.
         items.retain(|item| {
-            item.wanted().is_some_and(|mode| {
-                self.cells.related(&item.name).all(|lock| {
-                    lock.holders_against(mode, job).next().is_none()
-                        && lock.first_wanted_against(mode, job).is_none()
+            item.mode_to_acquire().is_some_and(|mode| {
+                self.index.related(&item.name).all(|lock| {
+                    lock.conflicting_holders(mode, job).next().is_none()
+                        && lock.first_conflicting_waiter(mode, job).is_none()
                 })
             })
         });
         if items.len() < at_least {
-            return Err(LockRefusal::TooFewFree { n_free: items.len(), at_least });
+            return Err(LockError::TooFewFree { n_free: items.len(), at_least });
         }
         self.grant(job, attempt, items, effects);
         Ok(())
@@ -204,35 +207,35 @@ impl LockTable {
         job: JobId,
         attempt: JobAttempt,
         held: Vec<(LockName, LockMode)>,
-        effects: &mut Ripple,
-    ) -> Result<(), LockRefusal> {
-        self.refuse_stale(job, attempt)?;
-        let held = order::distinct(held)?;
+        effects: &mut StepEffects,
+    ) -> Result<(), LockError> {
+        self.check_attempt(job, attempt)?;
+        let held = order::sort_distinct(held)?;
         for (name, mode) in &held {
-            let owner = self.cells.related(name).find_map(|lock| {
-                let mut holders = lock.holders_against(*mode, job);
+            let owner = self.index.related(name).find_map(|lock| {
+                let mut holders = lock.conflicting_holders(*mode, job);
                 holders.next()
             });
             if let Some(owner) = owner {
-                return Err(LockRefusal::RestoreConflict { name: name.clone(), owner });
+                return Err(LockError::RestoreConflict { name: name.clone(), owner });
             }
         }
         self.admit(job, attempt, effects)?;
-        self.evict(job, LockRefusal::Withdrawn, effects);
+        self.evict(job, LockError::Withdrawn, effects);
         if held.is_empty() {
             return Ok(());
         }
         for (name, mode) in &held {
-            self.cells.hold(name, *mode, job);
+            self.index.add_holder(name, *mode, job);
         }
         self.owner(job, attempt).held = held.into_iter().collect();
         Ok(())
     }
 
-    fn refuse_stale(&self, job: JobId, attempt: JobAttempt) -> Result<(), LockRefusal> {
+    fn check_attempt(&self, job: JobId, attempt: JobAttempt) -> Result<(), LockError> {
         match self.owners.get(&job) {
             Some(owner) if owner.attempt > attempt => {
-                Err(LockRefusal::StaleAttempt { known: owner.attempt })
+                Err(LockError::StaleAttempt { known: owner.attempt })
             }
             Some(_) | None => Ok(()),
         }
@@ -243,21 +246,21 @@ impl LockTable {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        effects: &mut Ripple,
-    ) -> Result<(), LockRefusal> {
-        self.refuse_stale(job, attempt)?;
+        effects: &mut StepEffects,
+    ) -> Result<(), LockError> {
+        self.check_attempt(job, attempt)?;
         if self.owners.get(&job).is_some_and(|owner| owner.attempt < attempt) {
-            self.evict(job, LockRefusal::Superseded { by: attempt }, effects);
+            self.evict(job, LockError::Superseded { by: attempt }, effects);
         }
         Ok(())
     }
 
     /// Releases all locks of a job and withdraws its pending request.
-    fn evict(&mut self, job: JobId, reason: LockRefusal, effects: &mut Ripple) {
+    fn evict(&mut self, job: JobId, reason: LockError, effects: &mut StepEffects) {
         self.withdraw(job, reason, effects);
         if let Some(owner) = self.owners.remove(&job) {
             for (name, mode) in &owner.held {
-                self.cells.let_go(name, *mode, job);
+                self.index.remove_holder(name, *mode, job);
             }
             effects.woken.extend(owner.watchers.into_iter().map(|(_, job)| job));
         }
@@ -268,12 +271,12 @@ impl LockTable {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        items: Vec<Ask>,
-        effects: &mut Ripple,
+        items: Vec<RequestItem>,
+        effects: &mut StepEffects,
     ) {
         let mut held = std::mem::take(&mut self.owner(job, attempt).held);
         let mut weakened = Vec::new();
-        for Ask { name, change, .. } in items {
+        for RequestItem { name, change, .. } in items {
             let before = held.get(&name).copied();
             let after = match change {
                 LockChange::Hold(mode) => Some(mode),
@@ -283,25 +286,25 @@ impl LockTable {
                 continue;
             }
             if let Some(mode) = before {
-                self.cells.let_go(&name, mode, job);
+                self.index.remove_holder(&name, mode, job);
             }
             if after < before {
                 weakened.push(name.clone());
             }
             if let Some(mode) = after {
-                self.cells.hold(&name, mode, job);
+                self.index.add_holder(&name, mode, job);
                 held.insert(name, mode);
             } else {
                 held.remove(&name);
             }
         }
         let granted = held.iter().map(|(name, mode)| (name.clone(), *mode)).collect();
-        effects.effects.push(LockEffect::Granted { job, attempt, held: granted });
+        effects.replies.push(LockEffect::Granted { job, attempt, held: granted });
         let owner = self.owner(job, attempt);
         owner.held = held;
         // A woken job watches this job again if it is still blocked by it.
         for name in weakened {
-            effects.woken.extend(hindered_at(&owner.watchers, &name));
+            effects.woken.extend(watchers_blocked_on(&owner.watchers, &name));
         }
         self.forget_if_idle(job);
     }
@@ -309,7 +312,7 @@ impl LockTable {
     pub(super) fn owner(&mut self, job: JobId, attempt: JobAttempt) -> &mut Owner {
         self.owners.entry(job).or_insert_with(|| Owner {
             attempt,
-            held: Held::new(),
+            held: HeldLocks::new(),
             pending: None,
             watchers: BTreeSet::new(),
         })
@@ -322,19 +325,24 @@ impl LockTable {
         }
     }
 
-    pub(super) fn pending(&self, job: JobId) -> Option<&Pending> {
+    pub(super) fn pending(&self, job: JobId) -> Option<&PendingRequest> {
         self.owners.get(&job)?.pending.as_ref()
     }
 }
 
-fn refuse(outcome: Result<(), LockRefusal>, job: JobId, attempt: JobAttempt, effects: &mut Ripple) {
+fn report_error(
+    outcome: Result<(), LockError>,
+    job: JobId,
+    attempt: JobAttempt,
+    effects: &mut StepEffects,
+) {
     if let Err(reason) = outcome {
-        effects.effects.push(LockEffect::Refused { job, attempt, reason });
+        effects.replies.push(LockEffect::Refused { job, attempt, reason });
     }
 }
 
 /// Returns the watchers that are blocked on `name`, on its set or, for a set, on its members.
-fn hindered_at(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
+fn watchers_blocked_on(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
     let watchers_of =
         |name: LockName| watchers.range((name.clone(), JobId(0))..=(name, JobId(u64::MAX)));
     let set = LockName::set(name.level);
@@ -348,6 +356,8 @@ fn hindered_at(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
 }
 
 /// Returns the locks of a request that can conflict with other jobs.
-pub(super) fn wants(items: &[Ask]) -> impl Iterator<Item = (&LockName, LockMode)> {
-    items.iter().filter_map(|item| item.wanted().map(|mode| (&item.name, mode)))
+pub(super) fn locks_to_acquire(
+    items: &[RequestItem],
+) -> impl Iterator<Item = (&LockName, LockMode)> {
+    items.iter().filter_map(|item| item.mode_to_acquire().map(|mode| (&item.name, mode)))
 }

@@ -14,11 +14,11 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, ClusterInfo> {
     if names.is_empty() {
-        return Rows::listed(cluster.map(std::slice::from_ref).unwrap_or_default(), from);
+        return Rows::from_slice(cluster.map(std::slice::from_ref).unwrap_or_default(), from);
     }
-    Rows::named(names, from, move |(_, name)| {
+    Rows::by_name(names, from, move |(_, name)| {
         let found = cluster.filter(|info| info.cluster.name.as_str() == name);
-        found.map(Row::There).ok_or_else(|| unknown("cluster", name))
+        found.map(Row::Found).ok_or_else(|| unknown("cluster", name))
     })
 }
 

@@ -19,7 +19,7 @@ pub enum CompareAs {
     /// As host names: a name equals any of its prefixes that end before a dot.
     Name,
     /// As `[seconds, microseconds]` pairs, of which only the seconds are compared.
-    Moment,
+    Seconds,
 }
 
 /// A field that a filter refers to. `C` identifies the column that supplies its values.
@@ -32,13 +32,13 @@ pub struct FilterField<C> {
 
 /// A filter whose fields are resolved and type-checked.
 #[derive(Debug)]
-pub struct FilterCheck<'f, C>(Part<'f, C>);
+pub struct CompiledFilter<'f, C>(Expr<'f, C>);
 
 #[derive(Debug)]
-enum Part<'f, C> {
-    All(Vec<Part<'f, C>>),
-    Any(Vec<Part<'f, C>>),
-    Not(Box<Part<'f, C>>),
+enum Expr<'f, C> {
+    All(Vec<Expr<'f, C>>),
+    Any(Vec<Expr<'f, C>>),
+    Not(Box<Expr<'f, C>>),
     Condition(Condition<'f, C>),
 }
 
@@ -46,18 +46,18 @@ enum Part<'f, C> {
 struct Condition<'f, C> {
     name: &'f str,
     field: FilterField<C>,
-    test: Test<'f>,
+    test: Operator<'f>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Test<'f> {
+enum Operator<'f> {
     IsTrue,
     Compare(Comparison, &'f FilterValue),
     Matches(&'f Pattern),
     Contains(&'f FilterValue),
 }
 
-impl<'f, C> FilterCheck<'f, C> {
+impl<'f, C> CompiledFilter<'f, C> {
     /// Resolves the fields of `filter` with `find` and checks their types.
     ///
     /// # Errors
@@ -67,53 +67,53 @@ impl<'f, C> FilterCheck<'f, C> {
         filter: &'f Filter,
         find: &impl Fn(&str) -> Option<FilterField<C>>,
     ) -> Result<Self, Fault> {
-        filter.check_limits().map_err(|limit| wrong(format!("filter: {limit}")))?;
-        part(filter, find).map(Self)
+        filter.check_limits().map_err(|limit| wrong_input(format!("filter: {limit}")))?;
+        compile(filter, find).map(Self)
     }
 
     /// Whether the filter matches a row. `value` returns the row's cell for a column.
     ///
     /// # Errors
     /// `WrongInput` if a value has the wrong type for its condition.
-    pub fn wants(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
-        self.0.wants(value)
+    pub fn matches(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
+        self.0.matches(value)
     }
 }
 
-fn part<'f, C>(
+fn compile<'f, C>(
     filter: &'f Filter,
     find: &impl Fn(&str) -> Option<FilterField<C>>,
-) -> Result<Part<'f, C>, Fault> {
+) -> Result<Expr<'f, C>, Fault> {
     let compile_all = |parts: &'f [Filter]| {
-        parts.iter().map(|filter| part(filter, find)).collect::<Result<Vec<_>, Fault>>()
+        parts.iter().map(|filter| compile(filter, find)).collect::<Result<Vec<_>, Fault>>()
     };
-    let condition = |name: &'f str, test: Test<'f>| {
+    let condition = |name: &'f str, test: Operator<'f>| {
         let field = find(name).ok_or_else(|| {
-            wrong(format!("Can't find field named '{name}'"))
+            wrong_input(format!("Can't find field named '{name}'"))
                 .with_detail(FaultDetail::UnknownFilterField(name.to_owned()))
         })?;
-        test.suits(name, field.kind)?;
-        Ok(Part::Condition(Condition { name, field, test }))
+        test.check_kind(name, field.kind)?;
+        Ok(Expr::Condition(Condition { name, field, test }))
     };
     match filter {
-        Filter::All(parts) => compile_all(parts).map(Part::All),
-        Filter::Any(parts) => compile_all(parts).map(Part::Any),
-        Filter::Not(inner) => part(inner, find).map(|inner| Part::Not(Box::new(inner))),
-        Filter::IsTrue { field } => condition(field, Test::IsTrue),
+        Filter::All(parts) => compile_all(parts).map(Expr::All),
+        Filter::Any(parts) => compile_all(parts).map(Expr::Any),
+        Filter::Not(inner) => compile(inner, find).map(|inner| Expr::Not(Box::new(inner))),
+        Filter::IsTrue { field } => condition(field, Operator::IsTrue),
         Filter::Compare { field, comparison, value } => {
-            condition(field, Test::Compare(*comparison, value))
+            condition(field, Operator::Compare(*comparison, value))
         }
-        Filter::Matches { field, pattern } => condition(field, Test::Matches(pattern)),
-        Filter::Contains { field, value } => condition(field, Test::Contains(value)),
+        Filter::Matches { field, pattern } => condition(field, Operator::Matches(pattern)),
+        Filter::Contains { field, value } => condition(field, Operator::Contains(value)),
     }
 }
 
-impl<C> Part<'_, C> {
-    fn wants(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
+impl<C> Expr<'_, C> {
+    fn matches(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
         match self {
             Self::All(parts) => {
                 for part in parts {
-                    if !part.wants(value)? {
+                    if !part.matches(value)? {
                         return Ok(false);
                     }
                 }
@@ -121,60 +121,60 @@ impl<C> Part<'_, C> {
             }
             Self::Any(parts) => {
                 for part in parts {
-                    if part.wants(value)? {
+                    if part.matches(value)? {
                         return Ok(true);
                     }
                 }
                 Ok(false)
             }
-            Self::Not(part) => part.wants(value).map(|is_match| !is_match),
-            Self::Condition(condition) => condition.holds(value),
+            Self::Not(part) => part.matches(value).map(|is_match| !is_match),
+            Self::Condition(condition) => condition.matches(value),
         }
     }
 }
 
 impl<C> Condition<'_, C> {
-    fn holds(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
+    fn matches(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
         let value = match value(&self.field.column) {
             Cell::Value(value) => value,
             // A missing value satisfies every condition except `!=`.
             Cell::Unknown | Cell::NoData | Cell::Unavailable | Cell::Offline => {
-                return Ok(!matches!(self.test, Test::Compare(Comparison::NotEqual, _)));
+                return Ok(!matches!(self.test, Operator::Compare(Comparison::NotEqual, _)));
             }
         };
         let type_error = || self.test.type_mismatch(self.name, &value.to_string());
         match self.test {
-            Test::IsTrue => value.as_bool().ok_or_else(type_error),
-            Test::Matches(pattern) => {
+            Operator::IsTrue => value.as_bool().ok_or_else(type_error),
+            Operator::Matches(pattern) => {
                 value.as_str().map(|text| pattern.is_in(text)).ok_or_else(type_error)
             }
-            Test::Contains(needle) => match value.as_array() {
-                Some(items) => Ok(items.iter().any(|item| is_same(item, needle))),
+            Operator::Contains(needle) => match value.as_array() {
+                Some(items) => Ok(items.iter().any(|item| is_equal(item, needle))),
                 None => Err(type_error()),
             },
-            Test::Compare(comparison, operand) => self
-                .order(&value, operand)
+            Operator::Compare(comparison, operand) => self
+                .compare(&value, operand)
                 .map(|order| comparison.holds(order))
                 .ok_or_else(type_error),
         }
     }
 
     /// Compares a value with the filter's operand. Returns `None` if their types do not match.
-    fn order(&self, value: &Value, operand: &FilterValue) -> Option<Ordering> {
+    fn compare(&self, value: &Value, operand: &FilterValue) -> Option<Ordering> {
         match operand {
             FilterValue::Text(operand) => {
                 let text = value.as_str()?;
                 let ends_label = |rest: &str| rest.is_empty() || rest.starts_with('.');
                 match text.strip_prefix(operand.as_str()) {
                     Some(rest) if self.field.compare == CompareAs::Name && ends_label(rest) => {
-                        Some(self.name_order(text, operand))
+                        Some(self.compare_name_prefix(text, operand))
                     }
                     _ => Some(text.cmp(operand.as_str())),
                 }
             }
             FilterValue::Number(operand) => {
                 let number = match self.field.compare {
-                    CompareAs::Moment => value.as_array()?.first()?,
+                    CompareAs::Seconds => value.as_array()?.first()?,
                     CompareAs::Plain | CompareAs::Name => value,
                 };
                 // Timestamps are stored in microseconds, but filters give them in seconds.
@@ -194,24 +194,24 @@ impl<C> Condition<'_, C> {
 
     /// Compares a host name with one of its prefixes. As in Ganeti, they are equal for `==` and
     /// `!=`, and are compared as plain strings for other operators.
-    fn name_order(&self, name: &str, prefix: &str) -> Ordering {
+    fn compare_name_prefix(&self, name: &str, prefix: &str) -> Ordering {
         match self.test {
-            Test::Compare(Comparison::Equal | Comparison::NotEqual, _) => Ordering::Equal,
+            Operator::Compare(Comparison::Equal | Comparison::NotEqual, _) => Ordering::Equal,
             _ => name.cmp(prefix),
         }
     }
 }
 
-fn is_same(item: &Value, needle: &FilterValue) -> bool {
+fn is_equal(item: &Value, needle: &FilterValue) -> bool {
     match needle {
         FilterValue::Text(needle) => item.as_str() == Some(needle),
         FilterValue::Number(needle) => item.as_i64() == Some(*needle),
     }
 }
 
-impl Test<'_> {
+impl Operator<'_> {
     /// Checks that a field of this kind supports the operator.
-    fn suits(self, name: &str, kind: FieldKind) -> Result<(), Fault> {
+    fn check_kind(self, name: &str, kind: FieldKind) -> Result<(), Fault> {
         let is_supported = match (self, kind) {
             (_, FieldKind::Other)
             | (Self::IsTrue, FieldKind::Bool)
@@ -230,7 +230,7 @@ impl Test<'_> {
                 | FieldKind::Bool,
             ) => false,
         };
-        if is_supported { Ok(()) } else { Err(self.type_mismatch(name, kind_words(kind))) }
+        if is_supported { Ok(()) } else { Err(self.type_mismatch(name, describe_kind(kind))) }
     }
 
     fn type_mismatch(self, name: &str, actual: &str) -> Fault {
@@ -251,11 +251,11 @@ impl Test<'_> {
                 format!("filter: field '{name}' is {actual}, not a list that can contain {needle}")
             }
         };
-        wrong(message).with_detail(FaultDetail::FilterTypeMismatch)
+        wrong_input(message).with_detail(FaultDetail::FilterTypeMismatch)
     }
 }
 
-fn kind_words(kind: FieldKind) -> &'static str {
+fn describe_kind(kind: FieldKind) -> &'static str {
     match kind {
         FieldKind::Text => "a text",
         FieldKind::Number | FieldKind::Float => "a number",
@@ -266,6 +266,6 @@ fn kind_words(kind: FieldKind) -> &'static str {
     }
 }
 
-fn wrong(text: String) -> Fault {
+fn wrong_input(text: String) -> Fault {
     Fault::new(FaultCode::WrongInput, text)
 }

@@ -8,8 +8,10 @@ use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::{Value, json};
 
 use super::nice_sort::nice_rank;
-use super::page::{Row, Rows, last_of};
-use super::table::{Column, Columns, Live, Names, column, count, list, number, sorted_names, text};
+use super::page::{Row, Rows, last_key};
+use super::table::{
+    Column, Columns, LiveData, Names, column, count, list, number, sorted_names, text,
+};
 use crate::state::{ClusterState, not_found};
 
 pub(super) fn rows<'a>(
@@ -20,27 +22,28 @@ pub(super) fn rows<'a>(
     if names.is_empty() {
         let groups = state.groups.values().map(Arc::as_ref);
         let rank = |group: &'a NodeGroup| nice_rank(group.name.as_str());
-        return Rows::sorted(groups, last_of(from).map(nice_rank), rank, |group| {
+        return Rows::sorted(groups, last_key(from).map(nice_rank), rank, |group| {
             group.name.to_string()
         });
     }
-    Rows::named(names, from, |(_, name)| {
+    Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_group(&name).ok());
-        found.map(|group| Row::There(group.as_ref())).ok_or_else(|| not_found("Group", name))
+        found.map(|group| Row::Found(group.as_ref())).ok_or_else(|| not_found("Group", name))
     })
 }
 
-fn instances<'a>(
+fn primary_instances<'a>(
     state: &'a ClusterState,
-    live: Live<'a>,
+    live: LiveData<'a>,
     group: &NodeGroup,
 ) -> impl Iterator<Item = &'a Arc<Instance>> {
-    let by_node =
-        state.nodes_in(group.uuid).filter_map(move |node| live.homes.of(state, node.uuid));
+    let by_node = state
+        .nodes_in(group.uuid)
+        .filter_map(move |node| live.instances_by_node.get(state, node.uuid));
     by_node.flat_map(|on_node| &on_node.primary)
 }
 
-fn inherited(
+fn from_defaults(
     state: &ClusterState,
     group: &NodeGroup,
     value: impl Fn(Defaults<'_>) -> Value,
@@ -82,7 +85,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         "Instances",
         Number,
         "Number of primary instances",
-        |state, live, group| { count(instances(state, live, group).count()) }
+        |state, live, group| { count(primary_instances(state, live, group).count()) }
     ),
     column!(
         "pinst_list",
@@ -90,7 +93,9 @@ const TABLE: &[Column<NodeGroup>] = &[
         Other,
         "List of primary instances",
         |state, live, group| {
-            sorted_names(instances(state, live, group).map(|instance| instance.name.as_str()))
+            sorted_names(
+                primary_instances(state, live, group).map(|instance| instance.name.as_str()),
+            )
         }
     ),
     column!(
@@ -98,7 +103,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         "InstancePolicy",
         Other,
         "Instance policy of the group",
-        |state, _, group| { inherited(state, group, |defaults| defaults.policy().in_ganeti()) }
+        |state, _, group| { from_defaults(state, group, |defaults| defaults.policy().in_ganeti()) }
     ),
     column!(
         "custom_ipolicy",
@@ -108,7 +113,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         |_, _, group| { Cell::Value(json!(group.settings.policy)) }
     ),
     column!("ndparams", "NDParams", Other, "Node parameters", |state, _, group| {
-        inherited(state, group, node_parameters)
+        from_defaults(state, group, node_parameters)
     }),
     column!(
         "custom_ndparams",
@@ -118,7 +123,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         |_, _, group| { Cell::Value(group.settings.ndparams.to_json()) }
     ),
     column!("diskparams", "DiskParameters", Other, "Disk parameters", |state, _, group| {
-        inherited(state, group, disk_parameters)
+        from_defaults(state, group, disk_parameters)
     }),
     column!(
         "custom_diskparams",
@@ -138,8 +143,7 @@ const TABLE: &[Column<NodeGroup>] = &[
     column!("uuid", "UUID", Text, "Group UUID", |_, _, group| text(group.uuid.to_string())),
 ];
 
-const PARAMETERS: &[Column<NodeGroup>] = super::node::ndp!(|state, group, name| inherited(
-    state,
-    group,
-    |defaults| node_parameters(defaults)[name].take()
-));
+const PARAMETERS: &[Column<NodeGroup>] =
+    super::node::ndp!(|state, group, name| from_defaults(state, group, |defaults| {
+        node_parameters(defaults)[name].take()
+    }));

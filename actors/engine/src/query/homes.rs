@@ -12,24 +12,24 @@ use crate::state::ClusterState;
 
 /// The instances of each node. The index is built on first use.
 #[derive(Debug, Default)]
-pub struct Homes(OnceCell<BTreeMap<NodeUuid, AtHome>>);
+pub struct InstancesByNode(OnceCell<BTreeMap<NodeUuid, NodeInstances>>);
 
 /// The instances of one node, in no particular order.
 #[derive(Debug, Default)]
-pub(super) struct AtHome {
+pub(super) struct NodeInstances {
     pub(super) primary: Vec<Arc<Instance>>,
     pub(super) secondary: Vec<Arc<Instance>>,
 }
 
-impl Homes {
+impl InstancesByNode {
     /// Returns the instances of a node, or `None` if it has none.
-    pub(super) fn of(&self, state: &ClusterState, node: NodeUuid) -> Option<&AtHome> {
-        self.0.get_or_init(|| look(state)).get(&node)
+    pub(super) fn get(&self, state: &ClusterState, node: NodeUuid) -> Option<&NodeInstances> {
+        self.0.get_or_init(|| build_index(state)).get(&node)
     }
 }
 
-fn look(state: &ClusterState) -> BTreeMap<NodeUuid, AtHome> {
-    let mut by_node: BTreeMap<NodeUuid, AtHome> = BTreeMap::new();
+fn build_index(state: &ClusterState) -> BTreeMap<NodeUuid, NodeInstances> {
+    let mut by_node: BTreeMap<NodeUuid, NodeInstances> = BTreeMap::new();
     for instance in state.instances.values() {
         by_node.entry(instance.primary).or_default().primary.push(Arc::clone(instance));
         if let Some(node) = instance.secondary {

@@ -10,8 +10,8 @@ use gantry_model::query::{Cell, FieldKind, TablePlace};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use super::page::{Row, Rows, last_of};
-use super::table::{Column, Columns, Live, Names, column, flag, list, number, text};
+use super::page::{Row, Rows, last_key};
+use super::table::{Column, Columns, LiveData, Names, column, flag, list, number, text};
 use crate::state::{ClusterState, unknown};
 
 /// Returns all jobs, or the named jobs without duplicates, as in Ganeti. An unknown job gets a row
@@ -29,7 +29,7 @@ pub(super) fn rows<'a>(
         jobs.sort_by_key(|job| job.id);
         // A job that was archived during the query appears in both lists.
         jobs.dedup_by_key(|job| job.id);
-        let last = last_of(from).and_then(|last| last.parse().ok());
+        let last = last_key(from).and_then(|last| last.parse().ok());
         return Rows::sorted(jobs.into_iter(), last, |job| job.id, |job| job.id.to_string());
     }
     let mut first_index: BTreeMap<JobId, usize> = BTreeMap::new();
@@ -38,19 +38,19 @@ pub(super) fn rows<'a>(
             first_index.entry(id).or_insert(idx);
         }
     }
-    Rows::named(names, from, move |(idx, name)| {
+    Rows::by_name(names, from, move |(idx, name)| {
         let id: JobId = name.parse().map_err(|_| unknown("job", name))?;
         if first_index.get(&id).is_some_and(|first_index| *first_index < idx) {
-            return Ok(Row::Again);
+            return Ok(Row::Duplicate);
         }
         let current = state.jobs.get(&id).map(Arc::as_ref);
         let found = current.or_else(|| archived.iter().find(|job| job.id == id));
-        Ok(found.map_or(Row::Missing { key: number(id.0) }, Row::There))
+        Ok(found.map_or(Row::Missing { key: number(id.0) }, Row::Found))
     })
 }
 
 /// Returns the job's status: the logged one if it is final, otherwise preferably the leader's.
-fn status(live: Live<'_>, job: &JobRecord) -> JobStatus {
+fn status(live: LiveData<'_>, job: &JobRecord) -> JobStatus {
     let durable = job.status();
     if durable.is_final() {
         return durable;
@@ -59,16 +59,16 @@ fn status(live: Live<'_>, job: &JobRecord) -> JobStatus {
 }
 
 /// Formats a timestamp as `[seconds, microseconds]`, as Ganeti does for jobs.
-fn moment(at: Timestamp) -> Value {
+fn timestamp_json(at: Timestamp) -> Value {
     json!([at.seconds(), at.micros_of_second()])
 }
 
-fn time(at: Option<Timestamp>) -> Cell {
-    at.map_or(Cell::Unavailable, |at| Cell::Value(moment(at)))
+fn timestamp_cell(at: Option<Timestamp>) -> Cell {
+    at.map_or(Cell::Unavailable, |at| Cell::Value(timestamp_json(at)))
 }
 
 /// Lists a value for each opcode.
-fn of_ops(job: &JobRecord, value: impl Fn(&OpRecord) -> Value) -> Cell {
+fn list_ops(job: &JobRecord, value: impl Fn(&OpRecord) -> Value) -> Cell {
     list(job.ops.iter().map(value))
 }
 
@@ -78,7 +78,7 @@ fn log_line(line: &LogLine) -> Value {
         LogKind::Message | LogKind::Info | LogKind::Warning => json!(line.text),
         LogKind::DelayTest => json!([line.text]),
     };
-    json!([line.serial, moment(line.at), line.kind.as_str(), content])
+    json!([line.serial, timestamp_json(line.at), line.kind.as_str(), content])
 }
 
 pub(super) const COLUMNS: Columns<JobRecord> = Columns { tables: &[TABLE], aliases: &[] };
@@ -89,31 +89,31 @@ const TABLE: &[Column<JobRecord>] = &[
         status(live, job).as_str()
     )),
     column!("summary", "Summary", Other, "List of per-opcode summaries", |_, _, job| {
-        of_ops(job, |op| json!(op.input.op.summary()))
+        list_ops(job, |op| json!(op.input.op.summary()))
     }),
     column!("priority", "Priority", Number, "Current job priority (19 to -20)", |_, _, job| {
         Cell::Value(serde_json::Value::from(job.priority()))
     }),
     column!(
-        Moment: "received_ts",
+        Seconds: "received_ts",
         "Received",
         Other,
         "Timestamp of when job was received (tuple containing seconds and microseconds)",
-        |_, _, job| time(Some(job.received))
+        |_, _, job| timestamp_cell(Some(job.received))
     ),
     column!(
-        Moment: "start_ts",
+        Seconds: "start_ts",
         "Start",
         Other,
         "Timestamp of job start (tuple containing seconds and microseconds)",
-        |_, _, job| time(job.start)
+        |_, _, job| timestamp_cell(job.start)
     ),
     column!(
-        Moment: "end_ts",
+        Seconds: "end_ts",
         "End",
         Other,
         "Timestamp of job end (tuple containing seconds and microseconds)",
-        |_, _, job| time(job.end)
+        |_, _, job| timestamp_cell(job.end)
     ),
     column!("archived", "Archived", Bool, "Whether job is archived", |state, _, job| {
         flag(!state.jobs.contains_key(&job.id))
@@ -122,36 +122,36 @@ const TABLE: &[Column<JobRecord>] = &[
         list(job.inputs().into_iter())
     }),
     column!("opstatus", "OpCode_status", Other, "List of opcodes status", |_, _, job| {
-        of_ops(job, |op| json!(op.status.as_str()))
+        list_ops(job, |op| json!(op.status.as_str()))
     }),
     column!("opresult", "OpCode_result", Other, "List of opcodes results", |_, _, job| {
-        of_ops(job, OpRecord::shown_result)
+        list_ops(job, OpRecord::shown_result)
     }),
     column!("oplog", "OpCode_log", Other, "List of opcode output logs", |_, _, job| {
-        of_ops(job, |op| Value::Array(op.log.iter().map(log_line).collect()))
+        list_ops(job, |op| Value::Array(op.log.iter().map(log_line).collect()))
     }),
     column!(
         "opstart",
         "OpCode_start",
         Other,
         "List of opcode start timestamps (before acquiring locks)",
-        |_, _, job| of_ops(job, |op| op.start.map_or(Value::Null, moment))
+        |_, _, job| list_ops(job, |op| op.start.map_or(Value::Null, timestamp_json))
     ),
     column!(
         "opexec",
         "OpCode_exec",
         Other,
         "List of opcode execution start timestamps (after acquiring locks)",
-        |_, _, job| of_ops(job, |op| op.exec.map_or(Value::Null, moment))
+        |_, _, job| list_ops(job, |op| op.exec.map_or(Value::Null, timestamp_json))
     ),
     column!(
         "opend",
         "OpCode_end",
         Other,
         "List of opcode execution end timestamps",
-        |_, _, job| { of_ops(job, |op| op.end.map_or(Value::Null, moment)) }
+        |_, _, job| { list_ops(job, |op| op.end.map_or(Value::Null, timestamp_json)) }
     ),
     column!("oppriority", "OpCode_prio", Other, "List of opcode priorities", |_, _, job| {
-        of_ops(job, |op| json!(op.priority()))
+        list_ops(job, |op| json!(op.priority()))
     }),
 ];

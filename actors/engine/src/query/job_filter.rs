@@ -7,7 +7,7 @@ use gantry_model::ids::FilterUuid;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::json;
 
-use super::page::{Row, Rows, last_of};
+use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, list, number, text};
 use crate::state::{ClusterState, not_known};
 
@@ -23,11 +23,11 @@ pub(super) fn rows<'a>(
 ) -> Rows<'a, JobFilter> {
     if names.is_empty() {
         let filters = state.filters.values().map(Arc::as_ref);
-        return Rows::sorted(filters, last_of(from).map(str::to_owned), rank, rank);
+        return Rows::sorted(filters, last_key(from).map(str::to_owned), rank, rank);
     }
-    Rows::named(names, from, |(_, name)| {
+    Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|uuid: FilterUuid| state.filters.get(&uuid));
-        found.map(|filter| Row::There(filter.as_ref())).ok_or_else(|| not_known("Filter", name))
+        found.map(|filter| Row::Found(filter.as_ref())).ok_or_else(|| not_known("Filter", name))
     })
 }
 

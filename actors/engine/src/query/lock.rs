@@ -17,12 +17,12 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, LockRow> {
     if names.is_empty() {
-        return Rows::listed(locks, from);
+        return Rows::from_slice(locks, from);
     }
     let by_name: BTreeMap<String, &LockRow> =
         locks.iter().map(|row| (state.name_of_lock(&row.name), row)).collect();
-    Rows::named(names, from, move |(_, name)| match by_name.get(name) {
-        Some(row) => Ok(Row::There(*row)),
+    Rows::by_name(names, from, move |(_, name)| match by_name.get(name) {
+        Some(row) => Ok(Row::Found(*row)),
         None => Err(unknown("lock", name)),
     })
 }

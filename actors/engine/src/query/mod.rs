@@ -1,6 +1,6 @@
 //! Queries over the cluster state and the observed state, as shown by `gnt-* list`.
 //!
-//! [`Picture`] holds what the nodes have reported, and [`table`] computes the requested columns. To
+//! [`ObservedState`] holds what the nodes have reported, and [`table`] computes the requested columns. To
 //! add a column, add one entry to the table of its resource. Column widths, units and headers on a
 //! terminal are left to the CLI.
 
@@ -21,14 +21,16 @@ mod sightings;
 mod table;
 mod tags;
 
-pub use filter::{CompareAs, FilterCheck, FilterField};
-pub use homes::Homes;
-pub use instance::{Condition, condition, console_of, cut_off_instances, down_instances};
+pub use filter::{CompareAs, CompiledFilter, FilterField};
+pub use homes::InstancesByNode;
+pub use instance::{
+    InstanceProblems, console_info, disconnected_instances, down_instances, instance_problems,
+};
 pub use nice_sort::nice_key;
 pub use page::NAMED_ROWS_MAX;
-pub use picture::{NodePicture, Picture};
-pub use sightings::Sightings;
-pub use table::{Asked, Live, Names, configured, fields, table};
+pub use picture::{ObservedNode, ObservedState};
+pub use sightings::StatusChanges;
+pub use table::{LiveData, Names, QueryParams, fields, query_config, table};
 pub use tags::search_tags;
 
 #[cfg(test)]

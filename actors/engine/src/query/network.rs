@@ -7,16 +7,16 @@ use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::json;
 
 use super::nice_sort::{nice_key, nice_rank};
-use super::page::{Row, Rows, last_of};
+use super::page::{Row, Rows, last_key};
 use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use crate::state::{ClusterState, not_found};
 
 /// The most addresses that are listed individually: a /16, Ganeti's largest network. A larger
 /// subnet has no map, and a longer list of reservations is shown as ranges.
-const SHOWN_MAX: u64 = 65_536;
+const LISTED_ADDRESSES_MAX: u64 = 65_536;
 
 /// The cost of computing a network's map, relative to one value of an ordinary column.
-pub(super) const VALUES_OF_MAP: usize = 2_000;
+pub(super) const MAP_COST: usize = 2_000;
 
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
@@ -26,17 +26,17 @@ pub(super) fn rows<'a>(
     if names.is_empty() {
         let networks = state.networks.values().map(Arc::as_ref);
         let rank = |network: &'a Network| nice_rank(network.name.as_str());
-        return Rows::sorted(networks, last_of(from).map(nice_rank), rank, |network| {
+        return Rows::sorted(networks, last_key(from).map(nice_rank), rank, |network| {
             network.name.to_string()
         });
     }
-    Rows::named(names, from, |(_, name)| {
+    Rows::by_name(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_network(&name).ok());
-        found.map(|network| Row::There(network.as_ref())).ok_or_else(|| not_found("Network", name))
+        found.map(|network| Row::Found(network.as_ref())).ok_or_else(|| not_found("Network", name))
     })
 }
 
-fn some(value: Option<impl ToString>) -> Cell {
+fn optional_text(value: Option<impl ToString>) -> Cell {
     value.map_or(Cell::Unavailable, |value| text(value.to_string()))
 }
 
@@ -57,9 +57,9 @@ fn n_reserved(state: &ClusterState, network: &Network) -> u64 {
 }
 
 /// Returns the address map: `.` for each address that the pools can hand out, `X` for all others.
-fn map(state: &ClusterState, network: &Network) -> Cell {
+fn address_map(state: &ClusterState, network: &Network) -> Cell {
     let range = network.main_subnet().map(|subnet| subnet.range());
-    let Some(range) = range.filter(|range| range.size() <= SHOWN_MAX) else {
+    let Some(range) = range.filter(|range| range.size() <= LISTED_ADDRESSES_MAX) else {
         return Cell::Unavailable;
     };
     let allocatable = network.allocatable();
@@ -67,9 +67,9 @@ fn map(state: &ClusterState, network: &Network) -> Cell {
     text(range.addresses().map(|ip| if is_free(ip) { '.' } else { 'X' }).collect::<String>())
 }
 
-fn external(network: &Network) -> Cell {
+fn external_reservations(network: &Network) -> Cell {
     let reserved = network.external();
-    let items: Vec<String> = if reserved.size() <= SHOWN_MAX {
+    let items: Vec<String> = if reserved.size() <= LISTED_ADDRESSES_MAX {
         reserved.addresses().map(|address| address.to_string()).collect()
     } else {
         reserved.ranges().iter().map(ToString::to_string).collect()
@@ -96,13 +96,19 @@ pub(super) const COLUMNS: Columns<Network> = Columns { tables: &[TABLE], aliases
 
 const TABLE: &[Column<Network>] = &[
     column!("name", "Network", Text, "Network name", |_, _, network| text(network.name.as_str())),
-    column!("network", "Subnet", Text, "IPv4 subnet", |_, _, network| some(network.subnet)),
-    column!("gateway", "Gateway", Other, "IPv4 gateway", |_, _, network| some(network.gateway)),
-    column!("network6", "IPv6Subnet", Other, "IPv6 subnet", |_, _, network| some(network.subnet6)),
-    column!("gateway6", "IPv6Gateway", Other, "IPv6 gateway", |_, _, network| some(
+    column!("network", "Subnet", Text, "IPv4 subnet", |_, _, network| optional_text(
+        network.subnet
+    )),
+    column!("gateway", "Gateway", Other, "IPv4 gateway", |_, _, network| optional_text(
+        network.gateway
+    )),
+    column!("network6", "IPv6Subnet", Other, "IPv6 subnet", |_, _, network| optional_text(
+        network.subnet6
+    )),
+    column!("gateway6", "IPv6Gateway", Other, "IPv6 gateway", |_, _, network| optional_text(
         network.gateway6
     )),
-    column!("mac_prefix", "MacPrefix", Other, "MAC address prefix", |_, _, network| some(
+    column!("mac_prefix", "MacPrefix", Other, "MAC address prefix", |_, _, network| optional_text(
         network.mac_prefix
     )),
     column!("pools", "Pools", Other, "Ranges that ip=pool is limited to", |_, _, network| {
@@ -122,15 +128,15 @@ const TABLE: &[Column<Network>] = &[
         "Number of reserved addresses",
         |state, _, network| { number(n_reserved(state, network)) }
     ),
-    column!("map", "Map", Text, "Free (.) and other (X) addresses", |state, _, network| map(
-        state, network
-    )),
+    column!("map", "Map", Text, "Free (.) and other (X) addresses", |state, _, network| {
+        address_map(state, network)
+    }),
     column!(
         "external_reservations",
         "ExternalReservations",
         Text,
         "Addresses kept from instances",
-        |_, _, network| external(network)
+        |_, _, network| external_reservations(network)
     ),
     column!(
         "group_cnt",

@@ -13,12 +13,12 @@ use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
-use super::homes::AtHome;
+use super::homes::NodeInstances;
 use super::nice_sort::nice_rank;
-use super::page::{Row, Rows, last_of};
-use super::picture::NodePicture;
+use super::page::{Row, Rows, last_key};
+use super::picture::ObservedNode;
 use super::table::{
-    Column, Columns, Live, Names, column, count, flag, list, number, sorted_names, text,
+    Column, Columns, LiveData, Names, column, count, flag, list, number, sorted_names, text,
 };
 use crate::memory;
 use crate::state::{ClusterState, not_found};
@@ -31,39 +31,39 @@ pub(super) fn rows<'a>(
     if names.is_empty() {
         let nodes = state.nodes.values().map(Arc::as_ref);
         let rank = |node: &'a Node| nice_rank(node.name.as_str());
-        return Rows::sorted(nodes, last_of(from).map(nice_rank), rank, |node| {
+        return Rows::sorted(nodes, last_key(from).map(nice_rank), rank, |node| {
             node.name.to_string()
         });
     }
-    Rows::named(names, from, |(_, name)| match state.find_node(name) {
-        Ok(node) => Ok(Row::There(node.as_ref())),
+    Rows::by_name(names, from, |(_, name)| match state.find_node(name) {
+        Ok(node) => Ok(Row::Found(node.as_ref())),
         Err(fault) if fault.code == FaultCode::UnknownEntity => Err(not_found("Node", name)),
         Err(fault) => Err(fault),
     })
 }
 
-fn of_picture(live: Live<'_>, node: &Node, value: impl Fn(&NodePicture) -> Cell) -> Cell {
+fn live_cell(live: LiveData<'_>, node: &Node, value: impl Fn(&ObservedNode) -> Cell) -> Cell {
     if node.offline {
         return Cell::Offline;
     }
-    match live.picture.node(node.uuid) {
+    match live.observed.node(node.uuid) {
         Some(observed) if observed.connected => value(observed),
         _ => Cell::NoData,
     }
 }
 
-fn info(live: Live<'_>, node: &Node, value: fn(&NodeInfo) -> Cell) -> Cell {
-    of_picture(live, node, |observed| value(&observed.info))
+fn info_cell(live: LiveData<'_>, node: &Node, value: fn(&NodeInfo) -> Cell) -> Cell {
+    live_cell(live, node, |observed| value(&observed.info))
 }
 
 /// Returns a spindle count of the pool for the cluster's default disk template.
 fn spindles(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     node: &Node,
     count: fn(&PoolReport) -> u32,
 ) -> Cell {
-    of_picture(live, node, |observed| {
+    live_cell(live, node, |observed| {
         let cluster = state.cluster.as_ref().filter(|_| state.has_exclusive_storage(node));
         let pool = cluster.and_then(|cluster| observed.info.disk_pool(cluster));
         pool.map_or(Cell::NoData, |pool| number(count(pool)))
@@ -72,27 +72,30 @@ fn spindles(
 
 fn disk_pool(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     node: &Node,
     size: fn(&PoolReport) -> MiB,
 ) -> Cell {
-    of_picture(live, node, |observed| {
+    live_cell(live, node, |observed| {
         let pool = state.cluster.as_ref().and_then(|cluster| observed.info.disk_pool(cluster));
         pool.map_or(Cell::Unavailable, |pool| number(size(pool).0))
     })
 }
 
 /// Returns the node's primary or secondary instances, as chosen by `select`.
-fn at_home<'a>(
+fn node_instances<'a>(
     state: &ClusterState,
-    live: Live<'a>,
+    live: LiveData<'a>,
     node: &Node,
-    select: fn(&AtHome) -> &Vec<Arc<Instance>>,
+    select: fn(&NodeInstances) -> &Vec<Arc<Instance>>,
 ) -> &'a [Arc<Instance>] {
-    live.homes.of(state, node.uuid).map(|on_node| select(on_node).as_slice()).unwrap_or_default()
+    live.instances_by_node
+        .get(state, node.uuid)
+        .map(|on_node| select(on_node).as_slice())
+        .unwrap_or_default()
 }
 
-fn names(instances: &[Arc<Instance>]) -> Cell {
+fn instance_names(instances: &[Arc<Instance>]) -> Cell {
     sorted_names(instances.iter().map(|instance| instance.name.as_str()))
 }
 
@@ -113,7 +116,7 @@ fn role(state: &ClusterState, node: &Node) -> ListedRole {
 }
 
 /// Returns the cell for a reported number, where 0 means that the node does not report it.
-fn said(value: u32) -> Cell {
+fn nonzero_number(value: u32) -> Cell {
     if value == 0 { Cell::NoData } else { number(value) }
 }
 
@@ -127,7 +130,7 @@ fn parameter(state: &ClusterState, node: &Node, name: &str) -> Cell {
     parameters(state, node).get(name).map_or(Cell::Unavailable, |value| Cell::Value(value.clone()))
 }
 
-fn state_of(states: &BTreeMap<String, BTreeMap<String, u64>>) -> Cell {
+fn state_cell(states: &BTreeMap<String, BTreeMap<String, u64>>) -> Cell {
     if states.is_empty() { Cell::Unavailable } else { Cell::Value(json!(states)) }
 }
 
@@ -196,34 +199,42 @@ const CONFIGURED: &[Column<Node>] = &[
         "Pinst",
         Number,
         "Number of instances with this node as primary",
-        |state, live, node| count(at_home(state, live, node, |on_node| &on_node.primary).len())
+        |state, live, node| count(
+            node_instances(state, live, node, |on_node| &on_node.primary).len()
+        )
     ),
     column!(
         "sinst_cnt",
         "Sinst",
         Number,
         "Number of instances with this node as secondary",
-        |state, live, node| count(at_home(state, live, node, |on_node| &on_node.secondary).len())
+        |state, live, node| count(
+            node_instances(state, live, node, |on_node| &on_node.secondary).len()
+        )
     ),
     column!(
         "pinst_list",
         "PriInstances",
         Other,
         "List of instances with this node as primary",
-        |state, live, node| names(at_home(state, live, node, |on_node| &on_node.primary))
+        |state, live, node| instance_names(
+            node_instances(state, live, node, |on_node| &on_node.primary)
+        )
     ),
     column!(
         "sinst_list",
         "SecInstances",
         Other,
         "List of instances with this node as secondary",
-        |state, live, node| names(at_home(state, live, node, |on_node| &on_node.secondary))
+        |state, live, node| instance_names(
+            node_instances(state, live, node, |on_node| &on_node.secondary)
+        )
     ),
     // Ganeti never shows these two, even if they are set.
     column!("hv_state", "HypervisorState", Other, "Hypervisor state", |_, _, node| {
-        state_of(&node.hv_state)
+        state_cell(&node.hv_state)
     }),
-    column!("disk_state", "DiskState", Other, "Disk state", |_, _, node| state_of(
+    column!("disk_state", "DiskState", Other, "Disk state", |_, _, node| state_cell(
         &node.disk_state
     )),
 ];
@@ -249,14 +260,14 @@ const LIVE: &[Column<Node>] = &[
         "MTotal",
         Unit,
         "Total amount of memory of physical machine",
-        |_, live, node| info(live, node, |info| number(info.memory_total.0))
+        |_, live, node| info_cell(live, node, |info| number(info.memory_total.0))
     ),
     column!(
         "mnode",
         "MNode",
         Unit,
         "Amount of memory used by node (dom0 for Xen)",
-        |_, live, node| { info(live, node, |info| number(info.memory_node.0)) }
+        |_, live, node| { info_cell(live, node, |info| number(info.memory_node.0)) }
     ),
     column!(
         "mfree",
@@ -264,7 +275,7 @@ const LIVE: &[Column<Node>] = &[
         Unit,
         "Memory available for instance allocations",
         |state, live, node| {
-            of_picture(live, node, |observed| {
+            live_cell(live, node, |observed| {
                 number(memory::free(state, node.uuid, &observed.info).0)
             })
         }
@@ -275,7 +286,7 @@ const LIVE: &[Column<Node>] = &[
         Other,
         "mtotal, mnode, dtotal and ctotal as last reported, even if the node is down",
         |state, live, node| {
-            live.picture.node(node.uuid).map_or(Cell::NoData, |NodePicture { info, .. }| {
+            live.observed.node(node.uuid).map_or(Cell::NoData, |ObservedNode { info, .. }| {
                 let pool = state.cluster.as_ref().and_then(|cluster| info.disk_pool(cluster));
                 Cell::Value(serde_json::json!({
                     "mtotal": info.memory_total, "mnode": info.memory_node,
@@ -285,7 +296,7 @@ const LIVE: &[Column<Node>] = &[
         }
     ),
     column!("ctotal", "CTotal", Number, "Number of logical processors", |_, live, node| {
-        info(live, node, |info| number(info.cpus))
+        info_cell(live, node, |info| number(info.cpus))
     }),
     column!(
         "cnos",
@@ -293,21 +304,21 @@ const LIVE: &[Column<Node>] = &[
         Number,
         "Number of logical processors used by the node OS (dom0 for Xen)",
         // Guests are ordinary processes, so the node OS may use all processors.
-        |_, live, node| info(live, node, |info| number(info.cpus))
+        |_, live, node| info_cell(live, node, |info| number(info.cpus))
     ),
     column!(
         "cnodes",
         "CNodes",
         Number,
         "Number of NUMA domains on node (if exported by hypervisor)",
-        |_, live, node| info(live, node, |info| said(info.numa_nodes))
+        |_, live, node| info_cell(live, node, |info| nonzero_number(info.numa_nodes))
     ),
     column!(
         "csockets",
         "CSockets",
         Number,
         "Number of physical CPU sockets (if exported by hypervisor)",
-        |_, live, node| info(live, node, |info| said(info.cpu_sockets))
+        |_, live, node| info_cell(live, node, |info| nonzero_number(info.cpu_sockets))
     ),
     column!(
         "spfree",
@@ -330,7 +341,7 @@ const LIVE: &[Column<Node>] = &[
         "Random UUID renewed for each system reboot, can be used for detecting reboots by \
          tracking changes",
         |_, live, node| {
-            info(live, node, |info| {
+            info_cell(live, node, |info| {
                 if info.boot_id.is_nil() { Cell::NoData } else { text(info.boot_id.to_string()) }
             })
         }

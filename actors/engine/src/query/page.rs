@@ -39,10 +39,10 @@ const _: () = assert!(PAGE_EMPTY_MAX + ROW_EMPTY_MAX < gantry_wire::EMPTY_CONTAI
 pub const NAMED_ROWS_MAX: usize = 2_000;
 
 /// The maximum encoding overhead of a string, a number or a key.
-const MARK_BYTES: usize = 5;
+const VALUE_OVERHEAD_BYTES: usize = 5;
 
 /// The encoding overhead of a cell.
-const CELL_BYTES: usize = 8;
+const CELL_OVERHEAD_BYTES: usize = 8;
 
 /// The size of a row or page, in each of the dimensions that are limited.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,7 @@ struct Size {
 
 impl Size {
     fn add_cell(&mut self, cell: &Cell) {
-        self.bytes += CELL_BYTES;
+        self.bytes += CELL_OVERHEAD_BYTES;
         match cell {
             Cell::Value(value) => self.add(value),
             Cell::Unknown | Cell::NoData | Cell::Unavailable | Cell::Offline => self.values += 1,
@@ -63,7 +63,7 @@ impl Size {
 
     fn add(&mut self, value: &Value) {
         self.values += 1;
-        self.bytes += MARK_BYTES;
+        self.bytes += VALUE_OVERHEAD_BYTES;
         match value {
             Value::Null | Value::Bool(_) => {}
             Value::Number(_) => self.bytes += size_of::<u64>(),
@@ -78,7 +78,7 @@ impl Size {
                 self.empty += usize::from(items.is_empty());
                 for (key, value) in items {
                     self.values += 1;
-                    self.bytes += MARK_BYTES + key.len();
+                    self.bytes += VALUE_OVERHEAD_BYTES + key.len();
                     self.add(value);
                 }
             }
@@ -95,22 +95,22 @@ impl Size {
 pub(super) struct Page {
     size: Size,
     /// The number of values that were computed only to evaluate the filter.
-    n_looked_at: usize,
+    n_filter_values: usize,
 }
 
 impl Page {
     /// Whether the page has reached one of its limits.
     pub(super) fn is_full(&self) -> bool {
-        let values = self.size.values + self.n_looked_at;
+        let values = self.size.values + self.n_filter_values;
         let max = Size { bytes: PAGE_BYTES_MAX, values: PAGE_VALUES_MAX, empty: PAGE_EMPTY_MAX };
         Size { values, ..self.size }.exceeds(max)
     }
 
     /// Counts a cell that was computed for the filter, and returns it.
-    pub(super) fn looked_at(&mut self, cell: Cell) -> Cell {
+    pub(super) fn count_filter_cell(&mut self, cell: Cell) -> Cell {
         let mut size = Size::default();
         size.add_cell(&cell);
-        self.n_looked_at += size.values;
+        self.n_filter_values += size.values;
         cell
     }
 
@@ -118,7 +118,10 @@ impl Page {
     ///
     /// # Errors
     /// `WrongInput` if the row alone exceeds the size limits.
-    pub(super) fn row(&mut self, cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Fault> {
+    pub(super) fn add_row(
+        &mut self,
+        cells: impl Iterator<Item = Cell>,
+    ) -> Result<Vec<Cell>, Fault> {
         let max = Size { bytes: ROW_BYTES_MAX, values: ROW_VALUES_MAX, empty: ROW_EMPTY_MAX };
         let mut size = Size::default();
         let mut row = Vec::with_capacity(cells.size_hint().0);
@@ -140,22 +143,22 @@ impl Page {
 /// The result of looking up one row.
 pub(super) enum Row<'a, T> {
     /// The object exists.
-    There(&'a T),
+    Found(&'a T),
     /// The object does not exist. `key` is the value by which it was requested.
     Missing { key: Cell },
     /// The object is already in the result.
-    Again,
+    Duplicate,
 }
 
 /// The requested rows, starting at the current page.
 pub(super) struct Rows<'a, T> {
     /// Rows are looked up lazily, until the page is full.
-    pub(super) found: Box<dyn Iterator<Item = Result<Row<'a, T>, Fault>> + 'a>,
-    order: Order<T>,
+    pub(super) iter: Box<dyn Iterator<Item = Result<Row<'a, T>, Fault>> + 'a>,
+    pagination: Pagination<T>,
 }
 
 /// How the start of the next page is identified.
-enum Order<T> {
+enum Pagination<T> {
     /// By index. `n_earlier` rows were on earlier pages.
     Numbered { n_earlier: usize, is_by_name: bool },
     /// By the key of the last row, which stays correct if objects are added or removed meanwhile.
@@ -165,21 +168,21 @@ enum Order<T> {
 impl<'a, T> Rows<'a, T> {
     /// Looks up one row per name, including repeated names, as in Ganeti. `find` receives the index
     /// and the name.
-    pub(super) fn named(
+    pub(super) fn by_name(
         names: &'a [String],
         from: Option<&TablePlace>,
         find: impl Fn((usize, &'a String)) -> Result<Row<'a, T>, Fault> + 'a,
     ) -> Self {
-        let n_earlier = number(from);
-        let found = Box::new(names.iter().enumerate().skip(n_earlier).map(find));
-        Self { found, order: Order::Numbered { n_earlier, is_by_name: true } }
+        let n_earlier = start_index(from);
+        let iter = Box::new(names.iter().enumerate().skip(n_earlier).map(find));
+        Self { iter, pagination: Pagination::Numbered { n_earlier, is_by_name: true } }
     }
 
     /// Returns one row per object, in the given order.
-    pub(super) fn listed(objects: &'a [T], from: Option<&TablePlace>) -> Self {
-        let n_earlier = number(from);
-        let found = Box::new(objects.iter().skip(n_earlier).map(|object| Ok(Row::There(object))));
-        Self { found, order: Order::Numbered { n_earlier, is_by_name: false } }
+    pub(super) fn from_slice(objects: &'a [T], from: Option<&TablePlace>) -> Self {
+        let n_earlier = start_index(from);
+        let iter = Box::new(objects.iter().skip(n_earlier).map(|object| Ok(Row::Found(object))));
+        Self { iter, pagination: Pagination::Numbered { n_earlier, is_by_name: false } }
     }
 
     /// Returns the objects that rank after `last`, sorted. Ranks must be unique. `key` identifies
@@ -194,36 +197,37 @@ impl<'a, T> Rows<'a, T> {
         let mut rest: Vec<_> =
             ranked.filter(|(rank, _)| last.as_ref().is_none_or(|last| rank > last)).collect();
         rest.sort_by(|(left, _), (right, _)| left.cmp(right));
-        let found = Box::new(rest.into_iter().map(|(_, object)| Ok(Row::There(object))));
-        Self { found, order: Order::Sorted { key } }
+        let iter = Box::new(rest.into_iter().map(|(_, object)| Ok(Row::Found(object))));
+        Self { iter, pagination: Pagination::Sorted { key } }
     }
 
     /// Whether `n_seen` rows reach the limit for lookups by name.
-    pub(super) fn are_enough(&self, n_seen: usize) -> bool {
-        matches!(self.order, Order::Numbered { is_by_name: true, .. }) && n_seen >= NAMED_ROWS_MAX
+    pub(super) fn is_at_name_limit(&self, n_seen: usize) -> bool {
+        matches!(self.pagination, Pagination::Numbered { is_by_name: true, .. })
+            && n_seen >= NAMED_ROWS_MAX
     }
 
     /// Returns the start of the next page, given that this page has `n_seen` rows and ends with
     /// `last`.
-    pub(super) fn place(&self, n_seen: usize, last: Option<&T>) -> Option<TablePlace> {
-        match &self.order {
-            Order::Numbered { n_earlier, .. } => {
+    pub(super) fn next_position(&self, n_seen: usize, last: Option<&T>) -> Option<TablePlace> {
+        match &self.pagination {
+            Pagination::Numbered { n_earlier, .. } => {
                 u32::try_from(n_earlier + n_seen).ok().map(TablePlace::Number)
             }
-            Order::Sorted { key } => last.map(|last| TablePlace::After(key(last))),
+            Pagination::Sorted { key } => last.map(|last| TablePlace::After(key(last))),
         }
     }
 }
 
 /// Returns the key of the previous page's last row, for sorted rows.
-pub(super) fn last_of(from: Option<&TablePlace>) -> Option<&str> {
+pub(super) fn last_key(from: Option<&TablePlace>) -> Option<&str> {
     match from {
         Some(TablePlace::After(last)) => Some(last),
         Some(TablePlace::Number(_)) | None => None,
     }
 }
 
-fn number(from: Option<&TablePlace>) -> usize {
+fn start_index(from: Option<&TablePlace>) -> usize {
     match from {
         Some(TablePlace::Number(number)) => *number as usize,
         Some(TablePlace::After(_)) | None => 0,

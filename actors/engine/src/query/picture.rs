@@ -15,7 +15,7 @@ use gantry_wire::BootId;
 
 /// The observed state of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodePicture {
+pub struct ObservedNode {
     /// The run of the node daemon that sent this data.
     pub boot: BootId,
     /// The sequence number of the next expected event.
@@ -30,80 +30,80 @@ pub struct NodePicture {
 
 /// The observed state of all nodes. Clones share each node's data until it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Picture {
-    nodes: BTreeMap<NodeUuid, Arc<NodePicture>>,
+pub struct ObservedState {
+    nodes: BTreeMap<NodeUuid, Arc<ObservedNode>>,
     /// The local overrides of each node that has any.
-    local_acts: BTreeMap<NodeUuid, Vec<LocalAct>>,
+    local_overrides: BTreeMap<NodeUuid, Vec<LocalAct>>,
     /// The nodes that report each guest, so that a guest on a wrong node is found without a scan.
-    places: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
+    guest_locations: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
     /// Whether nodes may still send their first report to a new master.
-    is_new: bool,
+    expects_reports: bool,
     /// Whether this accompanies a historical configuration.
-    is_past: bool,
+    is_historical: bool,
 }
 
-impl Picture {
+impl ObservedState {
     /// Returns an observed state for a historical configuration. Nothing is known about nodes and
     /// guests, not even whether they were down.
     #[must_use]
-    pub fn past() -> Self {
-        Self { is_past: true, ..Self::default() }
+    pub fn historical() -> Self {
+        Self { is_historical: true, ..Self::default() }
     }
 
-    pub(super) fn is_past(&self) -> bool {
-        self.is_past
+    pub(super) fn is_historical(&self) -> bool {
+        self.is_historical
     }
 
     /// Sets whether nodes may still send their first report. After that, silent nodes are down.
     pub fn expect_reports(&mut self, expected: bool) {
-        self.is_new = expected;
+        self.expects_reports = expected;
     }
 
     /// Whether the first report of a node is still expected.
     #[must_use]
-    pub fn awaits(&self, node: NodeUuid) -> bool {
-        self.is_new && !self.nodes.contains_key(&node)
+    pub fn awaits_first_report(&self, node: NodeUuid) -> bool {
+        self.expects_reports && !self.nodes.contains_key(&node)
     }
 
     /// Returns the observed state of one node.
     #[must_use]
-    pub fn node(&self, node: NodeUuid) -> Option<&NodePicture> {
+    pub fn node(&self, node: NodeUuid) -> Option<&ObservedNode> {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
     /// Returns the nodes that report a guest of the instance.
     #[must_use]
-    pub fn places(&self, instance: InstanceUuid) -> &[NodeUuid] {
-        self.places.get(&instance).map(Vec::as_slice).unwrap_or_default()
+    pub fn guest_locations(&self, instance: InstanceUuid) -> &[NodeUuid] {
+        self.guest_locations.get(&instance).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Replaces the local overrides of a node with the full list that the node has sent, and
     /// returns the new entries.
-    pub fn acted(&mut self, node: NodeUuid, actions: Vec<LocalAct>) -> Vec<LocalAct> {
+    pub fn set_local_overrides(&mut self, node: NodeUuid, actions: Vec<LocalAct>) -> Vec<LocalAct> {
         let n_older = actions.len().saturating_sub(LOCAL_ACTS_MAX as usize);
         let actions: Vec<LocalAct> =
             actions.into_iter().skip(n_older).map(LocalAct::shortened).collect();
-        let known = self.local_acts(node);
+        let known = self.local_overrides(node);
         let new = actions.iter().filter(|action| !known.contains(action)).cloned().collect();
         if actions.is_empty() {
-            self.local_acts.remove(&node);
+            self.local_overrides.remove(&node);
         } else {
-            self.local_acts.insert(node, actions);
+            self.local_overrides.insert(node, actions);
         }
         new
     }
 
     /// Returns the local overrides of a node, oldest first.
     #[must_use]
-    pub fn local_acts(&self, node: NodeUuid) -> &[LocalAct] {
-        self.local_acts.get(&node).map(Vec::as_slice).unwrap_or_default()
+    pub fn local_overrides(&self, node: NodeUuid) -> &[LocalAct] {
+        self.local_overrides.get(&node).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the latest local override of an instance on any node.
     #[must_use]
-    pub fn last_local_act(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAct)> {
+    pub fn last_local_override(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAct)> {
         let actions = self
-            .local_acts
+            .local_overrides
             .iter()
             .flat_map(|(node, actions)| actions.iter().map(|action| (*node, action)));
         actions
@@ -112,7 +112,7 @@ impl Picture {
     }
 
     /// Applies a report and returns what the node should send next.
-    pub fn report(&mut self, report: Report) -> ReportAck {
+    pub fn apply_report(&mut self, report: Report) -> ReportAck {
         let Report { node, boot, first, events } = report;
         for (number, event) in (first..).zip(events) {
             match event.shortened() {
@@ -126,14 +126,14 @@ impl Picture {
                         let next = number + 1;
                         let connected = true;
                         let observed =
-                            NodePicture { boot, next, connected, info, guests, unreadable };
+                            ObservedNode { boot, next, connected, info, guests, unreadable };
                         self.replace(node, observed);
                     }
                 }
                 event => match self.nodes.get(&node) {
                     Some(known) if known.boot == boot => {
                         if number == known.next {
-                            self.change(node, event);
+                            self.apply_event(node, event);
                         } else if number > known.next {
                             return ReportAck::Next(known.next);
                         }
@@ -154,7 +154,7 @@ impl Picture {
     }
 
     /// Marks a node as disconnected, which makes its data stale.
-    pub fn disconnected(&mut self, node: NodeUuid) {
+    pub fn mark_disconnected(&mut self, node: NodeUuid) {
         if let Some(known) = self.nodes.get_mut(&node) {
             Arc::make_mut(known).connected = false;
         }
@@ -162,27 +162,27 @@ impl Picture {
 
     /// Removes a node that has left the cluster.
     pub fn forget(&mut self, node: NodeUuid) {
-        self.local_acts.remove(&node);
+        self.local_overrides.remove(&node);
         self.forget_guests(node);
     }
 
     fn forget_guests(&mut self, node: NodeUuid) {
         if let Some(known) = self.nodes.remove(&node) {
             for instance in known.guests.keys() {
-                self.leave(*instance, node);
+                self.remove_location(*instance, node);
             }
         }
     }
 
-    fn replace(&mut self, node: NodeUuid, observed: NodePicture) {
+    fn replace(&mut self, node: NodeUuid, observed: ObservedNode) {
         self.forget_guests(node);
         for instance in observed.guests.keys() {
-            self.places.entry(*instance).or_default().push(node);
+            self.guest_locations.entry(*instance).or_default().push(node);
         }
         self.nodes.insert(node, Arc::new(observed));
     }
 
-    fn change(&mut self, node: NodeUuid, event: ReportEvent) {
+    fn apply_event(&mut self, node: NodeUuid, event: ReportEvent) {
         let Some(known) = self.nodes.get_mut(&node).map(Arc::make_mut) else { return };
         known.next += 1;
         match event {
@@ -193,23 +193,23 @@ impl Picture {
                     return;
                 }
                 if known.guests.insert(instance, guest).is_none() {
-                    self.places.entry(instance).or_default().push(node);
+                    self.guest_locations.entry(instance).or_default().push(node);
                 }
             }
             ReportEvent::Gone { instance, .. } => {
                 if known.guests.remove(&instance).is_some() {
-                    self.leave(instance, node);
+                    self.remove_location(instance, node);
                 }
             }
             ReportEvent::Full { .. } => {}
         }
     }
 
-    fn leave(&mut self, instance: InstanceUuid, node: NodeUuid) {
-        if let Some(nodes) = self.places.get_mut(&instance) {
+    fn remove_location(&mut self, instance: InstanceUuid, node: NodeUuid) {
+        if let Some(nodes) = self.guest_locations.get_mut(&instance) {
             nodes.retain(|other| *other != node);
             if nodes.is_empty() {
-                self.places.remove(&instance);
+                self.guest_locations.remove(&instance);
             }
         }
     }

@@ -14,21 +14,21 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;
 
-use super::picture::Picture;
+use super::picture::ObservedState;
 use crate::state::{ClusterState, TRANSITIONS_MAX, is_busy};
 
 /// The guests whose status may have changed and must be checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sightings {
+pub struct StatusChanges {
     /// The instances to check, each with how its guest ended if that was reported.
     instances: BTreeMap<InstanceUuid, Option<GuestEnd>>,
     /// The nodes that sent a full report. All their primary instances must be checked.
     nodes: BTreeSet<NodeUuid>,
 }
 
-impl Sightings {
+impl StatusChanges {
     /// Marks the guests that a report mentions.
-    pub fn note(&mut self, state: &ClusterState, report: &Report) {
+    pub fn record(&mut self, state: &ClusterState, report: &Report) {
         for event in &report.events {
             match event {
                 ReportEvent::Full { .. } => {
@@ -64,7 +64,7 @@ impl Sightings {
     pub fn take(
         &mut self,
         state: &ClusterState,
-        observed: &Picture,
+        observed: &ObservedState,
         at: Timestamp,
     ) -> Vec<GuestSeen> {
         let nodes = std::mem::take(&mut self.nodes);
@@ -86,7 +86,7 @@ impl Sightings {
                 migrating.insert(id, end);
                 continue;
             }
-            let seen = look(state, observed, id, end, at);
+            let seen = observe_guest(state, observed, id, end, at);
             let seen = seen.filter(|seen| state.transition(seen).is_some());
             changed.extend(seen);
             if changed.len() == TRANSITIONS_MAX {
@@ -98,7 +98,7 @@ impl Sightings {
     }
 
     /// Marks guests again after their changes could not be committed.
-    pub fn put_back(&mut self, seen: &[GuestSeen]) {
+    pub fn requeue(&mut self, seen: &[GuestSeen]) {
         for seen in seen {
             let end = self.instances.entry(seen.instance).or_default();
             *end = end.or(seen.end);
@@ -126,9 +126,9 @@ fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
 
 /// Returns the guest's current state on its primary node, or `None` if that node is disconnected or
 /// cannot read the state.
-fn look(
+fn observe_guest(
     state: &ClusterState,
-    observed: &Picture,
+    observed: &ObservedState,
     id: InstanceUuid,
     end: Option<GuestEnd>,
     at: Timestamp,
@@ -141,7 +141,7 @@ fn look(
     }
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
     let is_stopped_locally = guest.is_none()
-        && observed.last_local_act(id).is_some_and(|(_, action)| {
+        && observed.last_local_override(id).is_some_and(|(_, action)| {
             action.kind == LocalActKind::Stop && action.epoch >= instance.run_epoch
         });
     let ordered = GuestEnd { signal: end.and_then(|end| end.signal), is_ordered: true };

@@ -14,19 +14,19 @@ use gantry_model::query::{
     Table, TablePlace,
 };
 
-use super::filter::{CompareAs, FilterCheck, FilterField};
-use super::homes::Homes;
+use super::filter::{CompareAs, CompiledFilter, FilterField};
+use super::homes::InstancesByNode;
 use super::nice_sort::nice_key;
 use super::page::{Page, Row, Rows};
-use super::picture::Picture;
+use super::picture::ObservedState;
 use super::{cluster, group, instance, job, job_filter, lock, network, node};
 use crate::state::ClusterState;
 
 /// The data that queries need in addition to the replicated state.
 #[derive(Clone, Copy, Debug)]
-pub struct Live<'a> {
+pub struct LiveData<'a> {
     /// What the nodes have reported.
-    pub picture: &'a Picture,
+    pub observed: &'a ObservedState,
     /// The in-memory status of waiting jobs, which differs from their status in the log.
     pub jobs: &'a BTreeMap<JobId, JobStatus>,
     /// Archived jobs, newest first, if the query needs them.
@@ -36,7 +36,7 @@ pub struct Live<'a> {
     /// The cluster information, for cluster queries.
     pub cluster: Option<&'a ClusterInfo>,
     /// Pass this in empty. The first column that needs it fills it.
-    pub homes: &'a Homes,
+    pub instances_by_node: &'a InstancesByNode,
 }
 
 /// The names or IDs of the requested rows. An empty list selects all rows.
@@ -44,7 +44,7 @@ pub type Names<'a> = &'a [String];
 
 /// The parameters of a query.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct QueryParams<'a> {
     pub resource: Resource,
     /// The requested columns. An empty list selects all columns.
     pub fields: &'a [String],
@@ -63,7 +63,7 @@ pub(super) struct Column<T> {
     pub(super) kind: FieldKind,
     pub(super) doc: &'static str,
     pub(super) compare: CompareAs,
-    pub(super) fill: fn(&ClusterState, Live<'_>, &T) -> Cell,
+    pub(super) fill: fn(&ClusterState, LiveData<'_>, &T) -> Cell,
 }
 
 /// All columns of a resource, in several tables by subject.
@@ -139,7 +139,7 @@ impl<T> Column<T> {
 /// # Errors
 /// `WrongInput` if there are more than `QUERY_FIELDS_MAX` names.
 pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
-    check_number("fields", names.len(), QUERY_FIELDS_MAX)?;
+    check_count("fields", names.len(), QUERY_FIELDS_MAX)?;
     Ok(match resource {
         Resource::Instance => instance::COLUMNS.defs(names),
         Resource::Node => node::COLUMNS.defs(names),
@@ -156,22 +156,23 @@ pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
 ///
 /// # Errors
 /// The same as for [`table`].
-pub fn configured(
+pub fn query_config(
     state: &ClusterState,
     cluster: Option<&ClusterInfo>,
     resource: Resource,
     fields: &[String],
     names: Names<'_>,
 ) -> Result<Table, Fault> {
-    let observed = &Picture::past();
+    let observed = &ObservedState::historical();
     let jobs = &BTreeMap::new();
-    let by_node = &Homes::default();
-    let live = Live { picture: observed, jobs, archived: &[], locks: &[], cluster, homes: by_node };
-    table(state, live, Asked { resource, fields, names, filter: None, from: None })
+    let by_node = &InstancesByNode::default();
+    let live =
+        LiveData { observed, jobs, archived: &[], locks: &[], cluster, instances_by_node: by_node };
+    table(state, live, QueryParams { resource, fields, names, filter: None, from: None })
 }
 
 /// Rejects an oversized request before any work is done.
-fn check_number(what: &str, n_requested: usize, n_max: usize) -> Result<(), Fault> {
+fn check_count(what: &str, n_requested: usize, n_max: usize) -> Result<(), Fault> {
     if n_requested <= n_max {
         return Ok(());
     }
@@ -184,34 +185,42 @@ fn check_number(what: &str, n_requested: usize, n_max: usize) -> Result<(), Faul
 /// # Errors
 /// `UnknownEntity` or `ResourceNotUnique` if a requested name is unknown or ambiguous. `WrongInput`
 /// if the filter cannot be applied, or if the request or a single row exceeds its limits.
-pub fn table(state: &ClusterState, live: Live<'_>, query: Asked<'_>) -> Result<Table, Fault> {
-    check_number("names", query.names.len(), QUERY_NAMES_MAX)?;
-    check_number("fields", query.fields.len(), QUERY_FIELDS_MAX)?;
-    let by_name = query.rows_by_name();
+pub fn table(
+    state: &ClusterState,
+    live: LiveData<'_>,
+    query: QueryParams<'_>,
+) -> Result<Table, Fault> {
+    check_count("names", query.names.len(), QUERY_NAMES_MAX)?;
+    check_count("fields", query.fields.len(), QUERY_FIELDS_MAX)?;
+    let by_name = query.names_from_filter();
     let names = by_name.as_deref().unwrap_or(query.names);
     match query.resource {
         Resource::Instance => {
             let rows = instance::rows(state, names, query.from);
-            fill(state, live, &instance::COLUMNS, query, rows)
+            fill_page(state, live, &instance::COLUMNS, query, rows)
         }
         Resource::Node => {
-            fill(state, live, &node::COLUMNS, query, node::rows(state, names, query.from))
+            fill_page(state, live, &node::COLUMNS, query, node::rows(state, names, query.from))
         }
         Resource::Group => {
-            fill(state, live, &group::COLUMNS, query, group::rows(state, names, query.from))
+            fill_page(state, live, &group::COLUMNS, query, group::rows(state, names, query.from))
         }
-        Resource::Network => {
-            fill(state, live, &network::COLUMNS, query, network::rows(state, names, query.from))
-        }
+        Resource::Network => fill_page(
+            state,
+            live,
+            &network::COLUMNS,
+            query,
+            network::rows(state, names, query.from),
+        ),
         Resource::Filter => {
             let rows = job_filter::rows(state, names, query.from);
-            fill(state, live, &job_filter::COLUMNS, query, rows)
+            fill_page(state, live, &job_filter::COLUMNS, query, rows)
         }
         Resource::Job => {
             let rows = job::rows(state, live.archived, names, query.from);
-            fill(state, live, &job::COLUMNS, query, rows)
+            fill_page(state, live, &job::COLUMNS, query, rows)
         }
-        Resource::Lock => fill(
+        Resource::Lock => fill_page(
             state,
             live,
             &lock::COLUMNS,
@@ -220,13 +229,13 @@ pub fn table(state: &ClusterState, live: Live<'_>, query: Asked<'_>) -> Result<T
         ),
         Resource::Cluster => {
             let rows = cluster::rows(live.cluster, names, query.from);
-            fill(state, live, &cluster::COLUMNS, query, rows)
+            fill_page(state, live, &cluster::COLUMNS, query, rows)
         }
     }
 }
 
 /// Returns the name of the column that identifies a row.
-fn key(resource: Resource) -> &'static str {
+fn key_column(resource: Resource) -> &'static str {
     match resource {
         Resource::Instance
         | Resource::Node
@@ -240,12 +249,12 @@ fn key(resource: Resource) -> &'static str {
 }
 
 /// The cost of looking up a row by name, in values. A name may be a prefix of many names.
-const VALUES_OF_NAME: usize = 20;
+const NAME_LOOKUP_COST: usize = 20;
 
-impl Asked<'_> {
+impl QueryParams<'_> {
     /// Estimates how many values the query has to compute, as a measure of its run time.
     #[must_use]
-    pub fn n_values(&self, state: &ClusterState) -> usize {
+    pub fn estimated_cost(&self, state: &ClusterState) -> usize {
         let n_instances = state.instances.len();
         let (n_objects, n_columns, overhead) = match self.resource {
             Resource::Instance => (n_instances, instance::COLUMNS.iter().count(), 0),
@@ -254,7 +263,7 @@ impl Asked<'_> {
             Resource::Group => (state.groups.len(), group::COLUMNS.iter().count(), n_instances),
             Resource::Network => {
                 // Each network may have a map of thousands of addresses, and scans all instances.
-                let overhead = state.networks.len() * (network::VALUES_OF_MAP + n_instances);
+                let overhead = state.networks.len() * (network::MAP_COST + n_instances);
                 (state.networks.len(), network::COLUMNS.iter().count(), overhead)
             }
             Resource::Filter => (state.filters.len(), job_filter::COLUMNS.iter().count(), 0),
@@ -265,15 +274,16 @@ impl Asked<'_> {
         let n_rows = if self.names.is_empty() { n_objects } else { self.names.len() };
         let n_shown = if self.fields.is_empty() { n_columns } else { self.fields.len() };
         let per_row = n_shown + self.filter.map_or(0, Filter::n_conditions);
-        n_rows * per_row + self.names.len() * VALUES_OF_NAME + overhead
+        n_rows * per_row + self.names.len() * NAME_LOOKUP_COST + overhead
     }
 
     /// Returns the names that the filter selects, if it only selects by name and `names` is empty.
     #[must_use]
-    pub fn rows_by_name(&self) -> Option<Vec<String>> {
+    pub fn names_from_filter(&self) -> Option<Vec<String>> {
         let resource = self.resource;
         let filter = self.filter.filter(|_| self.names.is_empty())?;
-        let values = filter.asks_only_for(key(resource)).filter(|values| !values.is_empty())?;
+        let values =
+            filter.asks_only_for(key_column(resource)).filter(|values| !values.is_empty())?;
         // A value of another type is not a name. The filter's type check rejects it later.
         let name = |value: &FilterValue| match (resource, value) {
             (Resource::Job, FilterValue::Number(id)) => Some(id.to_string()),
@@ -285,11 +295,11 @@ impl Asked<'_> {
     }
 }
 
-fn fill<T>(
+fn fill_page<T>(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     columns: &Columns<T>,
-    query: Asked<'_>,
+    query: QueryParams<'_>,
     mut rows: Rows<'_, T>,
 ) -> Result<Table, Fault> {
     let shown: Vec<(FieldDef, Option<&Column<T>>)> = if query.fields.is_empty() {
@@ -306,33 +316,33 @@ fn fill<T>(
         let column = columns.find(name).1?;
         Some(FilterField { column, kind: column.kind, compare: column.compare })
     };
-    let filter = query.filter.map(|filter| FilterCheck::new(filter, &find)).transpose()?;
-    let key = key(query.resource);
+    let filter = query.filter.map(|filter| CompiledFilter::new(filter, &find)).transpose()?;
+    let key = key_column(query.resource);
     let cell = |row: &Row<'_, T>, column: &Column<T>| match row {
-        Row::There(object) => (column.fill)(state, live, object),
+        Row::Found(object) => (column.fill)(state, live, object),
         Row::Missing { key: value } if column.name == key => value.clone(),
-        Row::Missing { .. } | Row::Again => Cell::Unavailable,
+        Row::Missing { .. } | Row::Duplicate => Cell::Unavailable,
     };
     let page = RefCell::new(Page::default());
     let mut filled = Vec::new();
     let mut rest = None;
     let mut n_seen = 0;
     let mut last = None;
-    while let Some(row) = rows.found.next() {
-        if page.borrow().is_full() || rows.are_enough(n_seen) {
-            rest = rows.place(n_seen, last);
+    while let Some(row) = rows.iter.next() {
+        if page.borrow().is_full() || rows.is_at_name_limit(n_seen) {
+            rest = rows.next_position(n_seen, last);
             break;
         }
         let row = row?;
         n_seen += 1;
         match &row {
-            Row::There(object) => last = Some(*object),
+            Row::Found(object) => last = Some(*object),
             Row::Missing { .. } => {}
-            Row::Again => continue,
+            Row::Duplicate => continue,
         }
         let is_match = match &filter {
             Some(filter) => {
-                filter.wants(&|column| page.borrow_mut().looked_at(cell(&row, column)))?
+                filter.matches(&|column| page.borrow_mut().count_filter_cell(cell(&row, column)))?
             }
             None => true,
         };
@@ -341,7 +351,7 @@ fn fill<T>(
                 Some(column) => cell(&row, column),
                 None => Cell::Unknown,
             });
-            filled.push(page.borrow_mut().row(cells)?);
+            filled.push(page.borrow_mut().add_row(cells)?);
         }
     }
     let fields = shown.into_iter().map(|(def, _)| def).collect();

@@ -13,8 +13,8 @@ use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 
 use super::{
-    Applied, BATCH_MAX, ClusterState, Command, Emitted, Entry, HistoryEvent, InitCluster, JobEntry,
-    REQUESTS_MAX,
+    Applied, BATCH_MAX, ClusterState, Command, EmittedRecord, Entry, HistoryEvent, InitCluster,
+    JobEntry, REQUESTS_MAX,
 };
 
 impl ClusterState {
@@ -31,7 +31,7 @@ impl ClusterState {
         &mut self,
         revision: Revision,
         entry: &Entry,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
     ) -> Applied {
         debug_assert!(revision > self.revision, "entries are applied once, in order");
         self.revision = revision;
@@ -41,19 +41,19 @@ impl ClusterState {
         let outcome = match &entry.command {
             Command::Init(init) => self.init(init),
             Command::TakeOver { node } => {
-                self.noting_changes(None, entry.at, out, |state| state.take_over(*node))
+                self.with_history(None, entry.at, out, |state| state.take_over(*node))
             }
             Command::Submit { reign, request, jobs, secrets } => self
-                .check_reign(*reign)
+                .check_term(*reign)
                 .and_then(|()| self.submit(*request, jobs, secrets, entry.at, out)),
             Command::Archive { reign, jobs } => {
-                self.check_reign(*reign).and_then(|()| self.archive(jobs, entry.at, out))
+                self.check_term(*reign).and_then(|()| self.archive(jobs, entry.at, out))
             }
             Command::Job(job_entry) => self
-                .check_reign(job_entry.reign)
-                .and_then(|()| self.journal_noting(job_entry, entry.at, out))
+                .check_term(job_entry.reign)
+                .and_then(|()| self.journal_with_history(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
-            Command::Place { reign, job } => self.check_reign(*reign).map(|()| {
+            Command::Place { reign, job } => self.check_term(*reign).map(|()| {
                 // The job may have ended after this entry was proposed, and that is final.
                 if self.unfinished.contains(job) {
                     self.change_job(*job, |job| job.attempt = job.attempt.next());
@@ -61,36 +61,36 @@ impl ClusterState {
                 Applied::Done
             }),
             Command::Config { reign, deltas } => self
-                .check_reign(*reign)
+                .check_term(*reign)
                 .and_then(|()| {
                     let change = |state: &mut Self| state.change_config(deltas, entry.at);
-                    self.noting_changes(None, entry.at, out, change)
+                    self.with_history(None, entry.at, out, change)
                 })
                 .map(|()| Applied::Done),
             Command::Transitions { reign, seen } => self
-                .check_reign(*reign)
-                .and_then(|()| self.note_transitions(seen, entry.at, out))
+                .check_term(*reign)
+                .and_then(|()| self.record_transitions(seen, entry.at, out))
                 .map(|()| Applied::Done),
             #[cfg(feature = "next-version")]
-            Command::Trial { reign, value } => self.check_reign(*reign).map(|()| {
+            Command::Trial { reign, value } => self.check_term(*reign).map(|()| {
                 self.trial = *value;
                 Applied::Done
             }),
             Command::RaiseLevel { reign, to } => {
-                self.check_reign(*reign).and_then(|()| self.raise_level(*to))
+                self.check_term(*reign).and_then(|()| self.raise_level(*to))
             }
             Command::Cancel { reign, job } => self
-                .check_reign(*reign)
+                .check_term(*reign)
                 .and_then(|()| self.cancel(*job, entry.at))
                 .map(|()| Applied::Done),
             Command::Acknowledge { reign, jobs } => {
-                self.check_reign(*reign).map(|()| self.acknowledge(jobs))
+                self.check_term(*reign).map(|()| self.acknowledge(jobs))
             }
             Command::Expire { reign, jobs } => {
-                self.check_reign(*reign).map(|()| self.expire(jobs, entry.at))
+                self.check_term(*reign).map(|()| self.expire(jobs, entry.at))
             }
             Command::ChangePriority { reign, job, priority } => self
-                .check_reign(*reign)
+                .check_term(*reign)
                 .and_then(|()| self.change_priority(*job, *priority))
                 .map(|()| Applied::Done),
         };
@@ -98,11 +98,11 @@ impl ClusterState {
     }
 
     /// Applies `change` and records the old values of the changed objects in the history.
-    fn noting_changes<T>(
+    fn with_history<T>(
         &mut self,
         job: Option<JobId>,
         at: Timestamp,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
         change: impl FnOnce(&mut Self) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let before = self.clone();
@@ -113,16 +113,16 @@ impl ClusterState {
         Ok(result)
     }
 
-    fn journal_noting(
+    fn journal_with_history(
         &mut self,
         entry: &JobEntry,
         at: Timestamp,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
     ) -> Result<(), Fault> {
-        self.noting_changes(Some(entry.job), at, out, |state| state.journal(entry, at))
+        self.with_history(Some(entry.job), at, out, |state| state.apply_job_entry(entry, at))
     }
 
-    fn check_reign(&self, term: ReignId) -> Result<(), Fault> {
+    fn check_term(&self, term: ReignId) -> Result<(), Fault> {
         if term != self.reign {
             let text = format!("reign {term} is over, the current one is {}", self.reign);
             return Err(Fault::new(FaultCode::StaleToken, text));
@@ -132,7 +132,7 @@ impl ClusterState {
 
     /// Checks that the cluster is neither destroyed nor merged into another. Such a cluster accepts
     /// no new work, but the job that destroyed it may still finish.
-    pub(super) fn check_lives(&self) -> Result<(), Fault> {
+    pub(super) fn check_active(&self) -> Result<(), Fault> {
         if self.destroyed {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has been destroyed"));
         }
@@ -173,7 +173,7 @@ impl ClusterState {
         jobs: &[NewJob],
         secrets: &BTreeMap<SecretName, SealedSecret>,
         at: Timestamp,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
     ) -> Result<Applied, Fault> {
         if let Some(ids) = self.requests.get(&request) {
             return Ok(Applied::Jobs(ids.as_ref().clone()));
@@ -204,7 +204,7 @@ impl ClusterState {
     }
 
     fn check_jobs(&self, jobs: &[NewJob]) -> Result<(), Fault> {
-        self.check_lives()?;
+        self.check_active()?;
         if jobs.len() > BATCH_MAX || jobs.iter().any(|job| job.ops.len() > BATCH_MAX) {
             let text = format!("more than {BATCH_MAX} jobs or opcodes in one submission");
             return Err(Fault::new(FaultCode::WrongInput, text));
@@ -212,7 +212,7 @@ impl ClusterState {
         if jobs.iter().any(|job| job.ops.is_empty()) {
             return Err(Fault::new(FaultCode::WrongInput, "a job needs at least one opcode"));
         }
-        self.check_queue_room(jobs)?;
+        self.check_queue_capacity(jobs)?;
         let numbers = (self.last_job.0 + 1..).map(JobId);
         if let Some((id, _)) = numbers.zip(jobs).find(|(id, job)| !can_resolve(*id, job)) {
             let text = format!("job {id} would depend on a job before the first one");
@@ -226,7 +226,7 @@ impl ClusterState {
         self.last_job = id;
         let record = JobRecord {
             id,
-            ops: job.ops.iter().map(|input| queued(id, input)).collect(),
+            ops: job.ops.iter().map(|input| queued_op(id, input)).collect(),
             received: at,
             start: None,
             end: None,
@@ -308,7 +308,7 @@ fn can_resolve(id: JobId, job: &NewJob) -> bool {
     dependencies.all(|dependency| dependency.resolved(id).is_some())
 }
 
-fn queued(id: JobId, input: &OpRequest) -> OpRecord {
+fn queued_op(id: JobId, input: &OpRequest) -> OpRecord {
     let mut input = input.clone();
     for dependency in &mut input.common.depends {
         if let Some(resolved) = dependency.resolved(id) {

@@ -22,11 +22,11 @@ impl ClusterState {
         deltas: &[ConfigDelta],
         at: Timestamp,
     ) -> Result<(), Fault> {
-        self.check_lives()?;
+        self.check_active()?;
         let mut changed = self.clone();
         for delta in deltas {
-            changed.change_one(delta, at)?;
-            changed.relink_after(delta);
+            changed.apply_delta(delta, at)?;
+            changed.refresh_links_after(delta);
         }
         for delta in deltas {
             changed.track_replicas(self, delta, at);
@@ -35,11 +35,11 @@ impl ClusterState {
         Ok(())
     }
 
-    fn change_one(&mut self, delta: &ConfigDelta, at: Timestamp) -> Result<(), Fault> {
+    fn apply_delta(&mut self, delta: &ConfigDelta, at: Timestamp) -> Result<(), Fault> {
         match delta {
             ConfigDelta::ClusterDestroy => self.destroy(),
             ConfigDelta::ClusterHandOver { successor, expected, epochs } => {
-                self.hand_over(successor, *expected, epochs)
+                self.merge_into(successor, *expected, epochs)
             }
             ConfigDelta::NodeAdd(node) => self.add_node(node),
             ConfigDelta::NodeRemove { node } => self.remove_node(*node),
@@ -61,14 +61,14 @@ impl ClusterState {
             }
             ConfigDelta::NetworkRemove { network } => self.remove_network(*network),
             ConfigDelta::AddressesReserve { instance, addresses } => {
-                self.take_addresses(*instance, addresses.iter().copied())
+                self.reserve_addresses(*instance, addresses.iter().copied())
             }
             ConfigDelta::AddressesRelease { instance, addresses } => {
                 self.free_addresses(*instance, addresses.iter().copied());
                 Ok(())
             }
             ConfigDelta::PortsReserve { instance, ports } => {
-                self.take_ports(*instance, ports.iter().copied())
+                self.reserve_ports(*instance, ports.iter().copied())
             }
             ConfigDelta::PortsRelease { instance, ports } => {
                 self.free_ports(*instance, ports.iter().copied());
@@ -82,10 +82,14 @@ impl ClusterState {
             ConfigDelta::OsPrivate { os, parameters } => self.set_os_private(os, parameters),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
-                self.change_cluster(Some(*expected), at, |current| replace(current, cluster))
+                self.change_cluster(Some(*expected), at, |current| {
+                    replace_settings(current, cluster)
+                })
             }
             ConfigDelta::ClusterChange { expected, change } => {
-                self.change_cluster(*expected, at, |cluster| switch(cluster, change, at))
+                self.change_cluster(*expected, at, |cluster| {
+                    apply_cluster_change(cluster, change, at)
+                })
             }
             ConfigDelta::TokenIssue(token) => self.issue_token(token, at),
             ConfigDelta::TokenRedeem { secret_hash, key_hash } => {
@@ -117,7 +121,7 @@ impl ClusterState {
         if !self.instances.is_empty() {
             return refuse(FaultCode::WrongState, "the cluster still has instances");
         }
-        self.check_nothing_detached(None)?;
+        self.check_no_detached_disks(None)?;
         self.destroyed = true;
         Ok(())
     }
@@ -147,13 +151,13 @@ impl ClusterState {
             let text = format!("instance {} is still on node {}", instance.name, node.name);
             return refuse(FaultCode::WrongState, text);
         }
-        self.check_nothing_detached(Some(uuid))?;
+        self.check_no_detached_disks(Some(uuid))?;
         let name = node.name.clone();
         self.node_names.remove(&name);
         self.nodes.remove(&uuid);
-        self.forget_tokens(|token| token.node == uuid);
-        self.forget_copies(uuid);
-        self.not_pending(uuid);
+        self.remove_tokens(|token| token.node == uuid);
+        self.forget_image_copies(uuid);
+        self.clear_pending_renewal(uuid);
         self.revoke(uuid.into());
         Ok(())
     }
@@ -224,7 +228,7 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn forget_tokens(&mut self, should_remove: impl Fn(&JoinTokenRecord) -> bool) {
+    pub(super) fn remove_tokens(&mut self, should_remove: impl Fn(&JoinTokenRecord) -> bool) {
         let hashes: Vec<String> = self
             .tokens
             .iter()
@@ -256,7 +260,7 @@ impl ClusterState {
             let text = format!("node {node} is not a master candidate any more");
             return Err(Fault::new(FaultCode::WrongState, text).retry_later());
         }
-        self.forget_tokens(|old| old.has_expired(at) || old.node_name == token.node_name);
+        self.remove_tokens(|old| old.has_expired(at) || old.node_name == token.node_name);
         self.tokens.insert(token.secret_hash.clone(), Arc::new(token.clone()));
         Ok(())
     }
@@ -289,7 +293,7 @@ impl ClusterState {
             let text = format!("an instance with id {} is already in the cluster", instance.uuid);
             return refuse(FaultCode::AlreadyExists, text);
         }
-        self.check_places(instance.primary, instance.secondary)?;
+        self.check_instance_nodes(instance.primary, instance.secondary)?;
         self.reserve(instance)?;
         self.instance_names.insert(instance.name.clone(), instance.uuid);
         self.instances.insert(instance.uuid, Arc::new(instance.clone()));
@@ -297,7 +301,7 @@ impl ClusterState {
     }
 
     fn check_memory(&self, node: NodeUuid, limit: MiB) -> Result<(), Fault> {
-        if crate::memory::promised(self, node) <= limit {
+        if crate::memory::reserved(self, node) <= limit {
             return Ok(());
         }
         let text = format!(
@@ -309,7 +313,11 @@ impl ClusterState {
     }
 
     /// Checks that the nodes exist and are distinct.
-    fn check_places(&self, primary: NodeUuid, secondary: Option<NodeUuid>) -> Result<(), Fault> {
+    fn check_instance_nodes(
+        &self,
+        primary: NodeUuid,
+        secondary: Option<NodeUuid>,
+    ) -> Result<(), Fault> {
         if secondary == Some(primary) {
             let text = format!("node {primary} cannot be primary and secondary of one instance");
             return refuse(FaultCode::WrongState, text);
@@ -330,8 +338,8 @@ impl ClusterState {
                 return refuse(FaultCode::ResourceNotUnique, text);
             }
         }
-        self.take_ports(instance.uuid, instance.ports())?;
-        self.take_addresses(instance.uuid, instance.addresses())
+        self.reserve_ports(instance.uuid, instance.ports())?;
+        self.reserve_addresses(instance.uuid, instance.addresses())
     }
 
     pub(super) fn release(&mut self, instance: &Instance) {
@@ -360,7 +368,7 @@ impl ClusterState {
         at: Timestamp,
     ) -> Result<(), Fault> {
         if let InstanceChange::Move { primary, secondary, .. } = change {
-            self.check_places(*primary, *secondary)?;
+            self.check_instance_nodes(*primary, *secondary)?;
         }
         self.update_indexes(uuid, change)?;
         let Some(instance) = self.instances.get_mut(&uuid) else {
@@ -396,7 +404,7 @@ impl ClusterState {
             }
             InstanceChange::DiskDamage { disks, damage } => mark_damage(instance, disks, *damage),
             InstanceChange::Snapshots(snapshots) => instance.snapshots.clone_from(snapshots),
-            InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
+            InstanceChange::Hardware(hardware) => set_hardware(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
                 instance.name = name.clone();
                 instance.disks = disks.clone();
@@ -430,7 +438,7 @@ impl ClusterState {
         match change {
             InstanceChange::Hardware(hardware) => {
                 let Some(current) = lookup(self) else { return Ok(()) };
-                self.check_places(current.primary, hardware.secondary)?;
+                self.check_instance_nodes(current.primary, hardware.secondary)?;
                 self.release(&current);
                 let nics = hardware.nics.clone();
                 let disks = hardware.disks.clone();
@@ -453,12 +461,12 @@ impl ClusterState {
 }
 
 /// Replaces the cluster's settings and keeps its other fields.
-fn replace(current: &mut Cluster, new: &Cluster) {
+fn replace_settings(current: &mut Cluster, new: &Cluster) {
     let Cluster { uuid, ctime, serial, tags, ca_certificate, images, .. } = current.clone();
     *current = Cluster { uuid, ctime, serial, tags, ca_certificate, images, ..new.clone() };
 }
 
-fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {
+fn apply_cluster_change(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {
     if let Some(time) = change.watcher_pause {
         let pause = WatcherPause { since: at, time };
         cluster.settings.watcher_pause = Some(pause).filter(|pause| pause.time.0 > 0);
@@ -473,7 +481,7 @@ fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {
 
 /// Raises the run epoch, which fences off any guest of an older epoch.
 fn raise_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
-    check_above(instance, epoch, instance.run_epoch)?;
+    check_epoch_above(instance, epoch, instance.run_epoch)?;
     instance.run_epoch = epoch;
     instance.open_migration = instance.open_migration.filter(|open| open.epoch > epoch);
     Ok(())
@@ -485,7 +493,7 @@ fn mark_damage(instance: &mut Instance, disks: &[DiskUuid], damage: Option<DiskD
     }
 }
 
-fn fit_out(instance: &mut Instance, hardware: Hardware) {
+fn set_hardware(instance: &mut Instance, hardware: Hardware) {
     let Hardware { hvparams, beparams, disk_template, disks, secondary, nics } = hardware;
     instance.hvparams = hvparams;
     instance.beparams = beparams;
@@ -497,12 +505,12 @@ fn fit_out(instance: &mut Instance, hardware: Hardware) {
 
 /// Reserves the epoch of a migration. No other start may use it, even if the migration fails.
 fn begin_migration(instance: &mut Instance, open: OpenMigration) -> Result<(), Fault> {
-    check_above(instance, open.epoch, instance.last_epoch())?;
+    check_epoch_above(instance, open.epoch, instance.last_epoch())?;
     instance.open_migration = Some(open);
     Ok(())
 }
 
-fn check_above(instance: &Instance, epoch: RunEpoch, last: RunEpoch) -> Result<(), Fault> {
+fn check_epoch_above(instance: &Instance, epoch: RunEpoch, last: RunEpoch) -> Result<(), Fault> {
     if epoch > last {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use super::config::refuse;
 impl ClusterState {
     /// Returns all detached disks with their secrets redacted, each with the names of its nodes.
     #[must_use]
-    pub fn detached_by_name(&self) -> Vec<(DetachedDisk, Vec<String>)> {
+    pub fn detached_disks(&self) -> Vec<(DetachedDisk, Vec<String>)> {
         let with_node_names = |detached: &Arc<DetachedDisk>| {
             let mut redacted = DetachedDisk::clone(detached);
             redacted.disk.location.redact();
@@ -26,7 +26,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// `WrongState` if there is one. The message explains how to delete it.
-    pub fn check_nothing_detached(&self, node: Option<NodeUuid>) -> Result<(), Fault> {
+    pub fn check_no_detached_disks(&self, node: Option<NodeUuid>) -> Result<(), Fault> {
         let mut disks = self.detached.values();
         let Some(found) =
             disks.find(|detached| node.is_none_or(|node| detached.nodes.contains(&node)))
@@ -48,7 +48,7 @@ impl ClusterState {
     /// instance is removed.
     pub(super) fn detach_disk(&mut self, detached: &DetachedDisk) -> Result<(), Fault> {
         self.detached.insert(detached.disk.uuid, Arc::new(detached.clone()));
-        self.take_ports(detached.disk.instance, detached.disk.location.ports())
+        self.reserve_ports(detached.disk.instance, detached.disk.location.ports())
     }
 
     pub(super) fn attach_disk(&mut self, disk: DiskUuid) -> Result<(), Fault> {

@@ -13,8 +13,8 @@ use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::past::Old;
-use super::{Change, ClusterState};
+use super::past::OldValues;
+use super::{ChangeRecord, ClusterState};
 
 /// Fields that jobs use internally. The history leaves them out.
 const BOOKKEEPING: [&str; 3] = ["run_epoch", "open_migration", "unstopped"];
@@ -38,10 +38,10 @@ impl ClusterState {
             });
         }
         compare_clusters(self.cluster.as_ref(), later.cluster.as_ref(), &mut changes)?;
-        compare_all(&self.groups, &later.groups, group, &mut changes)?;
-        compare_all(&self.networks, &later.networks, network, &mut changes)?;
-        compare_all(&self.nodes, &later.nodes, node, &mut changes)?;
-        compare_all(&self.instances, &later.instances, instance, &mut changes)?;
+        compare_all(&self.groups, &later.groups, group_object, &mut changes)?;
+        compare_all(&self.networks, &later.networks, network_object, &mut changes)?;
+        compare_all(&self.nodes, &later.nodes, node_object, &mut changes)?;
+        compare_all(&self.instances, &later.instances, instance_object, &mut changes)?;
         changes.iter_mut().for_each(redact);
         Ok(changes)
     }
@@ -50,7 +50,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// The same as for [`ClusterState::differences`].
-    pub fn describe(&self, change: &Change) -> Result<Vec<PlannedChange>, serde_json::Error> {
+    pub fn describe(&self, change: &ChangeRecord) -> Result<Vec<PlannedChange>, serde_json::Error> {
         let mut changes = Vec::new();
 
         if let (Some(old), Some(new)) = (change.master, self.master) {
@@ -66,10 +66,10 @@ impl ClusterState {
         if let Some(old) = &change.cluster {
             compare_clusters(Some(old), self.cluster.as_ref(), &mut changes)?;
         }
-        compare_replaced(&change.groups, &self.groups, group, &mut changes)?;
-        compare_replaced(&change.networks, &self.networks, network, &mut changes)?;
-        compare_replaced(&change.nodes, &self.nodes, node, &mut changes)?;
-        compare_replaced(&change.instances, &self.instances, instance, &mut changes)?;
+        compare_replaced(&change.groups, &self.groups, group_object, &mut changes)?;
+        compare_replaced(&change.networks, &self.networks, network_object, &mut changes)?;
+        compare_replaced(&change.nodes, &self.nodes, node_object, &mut changes)?;
+        compare_replaced(&change.instances, &self.instances, instance_object, &mut changes)?;
         changes.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
         changes.iter_mut().for_each(redact);
         let mut details = Vec::new();
@@ -77,17 +77,17 @@ impl ClusterState {
             split(change, &mut details);
         }
         for change in &mut details {
-            self.name_ids(&mut change.before);
-            self.name_ids(&mut change.after);
+            self.replace_ids_with_names(&mut change.before);
+            self.replace_ids_with_names(&mut change.after);
         }
         Ok(details)
     }
 
     /// Replaces an object ID, or a list of IDs, with the names of the objects.
-    pub fn name_ids(&self, value: &mut Value) {
+    pub fn replace_ids_with_names(&self, value: &mut Value) {
         if let Value::Array(items) = value {
             for item in items {
-                self.name_ids(item);
+                self.replace_ids_with_names(item);
             }
         } else if let Some(name) = value.as_str().and_then(|id| self.name_of(id.parse().ok()?)) {
             *value = name.into();
@@ -95,19 +95,19 @@ impl ClusterState {
     }
 }
 
-fn group(group: &NodeGroup) -> ChangedObject {
+fn group_object(group: &NodeGroup) -> ChangedObject {
     ChangedObject::Group(group.name.to_string())
 }
 
-fn network(network: &Network) -> ChangedObject {
+fn network_object(network: &Network) -> ChangedObject {
     ChangedObject::Network(network.name.to_string())
 }
 
-fn node(node: &Node) -> ChangedObject {
+fn node_object(node: &Node) -> ChangedObject {
     ChangedObject::Node(node.name.to_string())
 }
 
-fn instance(instance: &Instance) -> ChangedObject {
+fn instance_object(instance: &Instance) -> ChangedObject {
     ChangedObject::Instance(instance.name.to_string())
 }
 
@@ -185,7 +185,7 @@ fn compare_all<K: Ord + Clone, T: Serialize>(
 }
 
 fn compare_replaced<K: Ord, T: Serialize>(
-    before: &Old<K, T>,
+    before: &OldValues<K, T>,
     after: &OrdMap<K, Arc<T>>,
     name: impl Fn(&T) -> ChangedObject,
     changes: &mut Vec<PlannedChange>,
@@ -221,8 +221,8 @@ fn compare<T: Serialize>(
         // The two states share unchanged objects.
         (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {}
         (Some(old), Some(new)) => {
-            let old_fields = fields(old.as_ref())?;
-            let new_fields = fields(new.as_ref())?;
+            let old_fields = to_fields(old.as_ref())?;
+            let new_fields = to_fields(new.as_ref())?;
             let added = new_fields.keys().filter(|field| !old_fields.contains_key(*field));
             for field in old_fields.keys().chain(added) {
                 let value = |object_fields: &Map<String, Value>| {
@@ -241,7 +241,7 @@ fn compare<T: Serialize>(
         (old, new) => {
             let Some(present) = old.or(new) else { return Ok(()) };
             let value = |version: Option<&Arc<T>>| match version {
-                Some(object) => fields(object.as_ref()).map(Value::Object),
+                Some(object) => to_fields(object.as_ref()).map(Value::Object),
                 None => Ok(Value::Null),
             };
             let object = name(present.as_ref());
@@ -252,7 +252,7 @@ fn compare<T: Serialize>(
     Ok(())
 }
 
-fn fields<T: Serialize>(object: &T) -> Result<Map<String, Value>, serde_json::Error> {
+fn to_fields<T: Serialize>(object: &T) -> Result<Map<String, Value>, serde_json::Error> {
     Ok(match serde_json::to_value(object)? {
         Value::Object(fields) => fields,
         other => Map::from_iter([(String::new(), other)]),

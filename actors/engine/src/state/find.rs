@@ -26,7 +26,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// `StaleToken` if it does not. The caller must then not act on the message.
-    pub fn check_placement(&self, job: JobId, attempt: JobAttempt) -> Result<(), Fault> {
+    pub fn check_attempt(&self, job: JobId, attempt: JobAttempt) -> Result<(), Fault> {
         let record = self.jobs.get(&job).filter(|record| !record.status().is_final());
         if record.is_some_and(|record| record.attempt == attempt) {
             return Ok(());
@@ -39,22 +39,22 @@ impl ClusterState {
     /// is powered off or offline, or if an unfinished job will mark it offline or re-add it. That
     /// job may need the locks of the waiting jobs.
     #[must_use]
-    pub fn is_given_up(&self, node: NodeUuid) -> bool {
+    pub fn is_abandoned(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
         let abandons_node = |op: &OpCode| match op {
             OpCode::NodeSetParams(op) => op.offline == Some(true) && op.node_name == node.name,
             OpCode::NodeAdd(op) => op.readd.is_some() && op.node_uuid == node.uuid,
             _ => false,
         };
-        !node.powered || node.offline || self.is_to_be_done(abandons_node)
+        !node.powered || node.offline || self.has_pending_op(abandons_node)
     }
 
     /// Whether an unfinished job will mark this node offline by force. Jobs then do not even wait
     /// for calls in progress, because a connected node may be busy or may never answer.
     #[must_use]
-    pub fn is_forced_off(&self, node: NodeUuid) -> bool {
+    pub fn is_being_forced_offline(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
-        self.is_to_be_done(|op| match op {
+        self.has_pending_op(|op| match op {
             OpCode::NodeSetParams(op) => {
                 op.offline == Some(true) && op.force && op.node_name == node.name
             }
@@ -63,7 +63,7 @@ impl ClusterState {
     }
 
     /// Whether an unfinished job has an opcode that matches `predicate`. Dry runs do not count.
-    fn is_to_be_done(&self, predicate: impl Fn(&OpCode) -> bool) -> bool {
+    fn has_pending_op(&self, predicate: impl Fn(&OpCode) -> bool) -> bool {
         let unfinished = self.unfinished.iter().filter_map(|job| self.jobs.get(job));
         let mut ops = unfinished.flat_map(|job| &job.ops).map(|op| &op.input);
         ops.any(|input| !input.common.dry_run && predicate(&input.op))
@@ -113,7 +113,7 @@ impl ClusterState {
             return Ok(node);
         }
         let name = NodeName::new(input).map_err(|_| not_known("Node", input))?;
-        let uuid = complete("Node", &self.node_names, &name, NodeName::as_str)?;
+        let uuid = expand_name("Node", &self.node_names, &name, NodeName::as_str)?;
         self.nodes.get(uuid).ok_or_else(|| not_known("Node", input))
     }
 
@@ -127,7 +127,7 @@ impl ClusterState {
             return Ok(instance);
         }
         let name = InstanceName::new(input).map_err(|_| not_known("Instance", input))?;
-        let uuid = complete("Instance", &self.instance_names, &name, InstanceName::as_str)?;
+        let uuid = expand_name("Instance", &self.instance_names, &name, InstanceName::as_str)?;
         self.instances.get(uuid).ok_or_else(|| not_known("Instance", input))
     }
 
@@ -143,7 +143,7 @@ impl ClusterState {
     }
 }
 
-fn complete<'a, N: Ord + Clone, U: Clone>(
+fn expand_name<'a, N: Ord + Clone, U: Clone>(
     kind: &str,
     names: &'a OrdMap<N, U>,
     input: &N,

@@ -77,7 +77,7 @@ impl ClusterState {
         at: Timestamp,
         change: impl FnOnce(&mut NodeGroup),
     ) -> Result<(), Fault> {
-        let group = self.groups.get_mut(&uuid).ok_or_else(|| no_group(uuid))?;
+        let group = self.groups.get_mut(&uuid).ok_or_else(|| unknown_group(uuid))?;
         let group = Arc::make_mut(group);
         change(group);
         group.serial = group.serial.next();
@@ -87,7 +87,7 @@ impl ClusterState {
 
     /// Removes an empty group. The last group is never empty, because it contains the master.
     pub(super) fn remove_group(&mut self, uuid: GroupUuid) -> Result<(), Fault> {
-        let group = self.groups.remove(&uuid).ok_or_else(|| no_group(uuid))?;
+        let group = self.groups.remove(&uuid).ok_or_else(|| unknown_group(uuid))?;
         if let Some(node) = self.nodes_in(uuid).next() {
             let text = format!("node {} is still in group {}", node.name, group.name);
             return refuse(FaultCode::WrongState, text);
@@ -113,7 +113,7 @@ impl ClusterState {
     }
 }
 
-fn no_group(uuid: GroupUuid) -> Fault {
+fn unknown_group(uuid: GroupUuid) -> Fault {
     unknown("node group", &uuid.to_string())
 }
 

@@ -16,7 +16,7 @@ use gantry_wire::{CodecError, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Applied, BATCH_MAX, Change, ClusterState, FINISHED_JOBS_MAX};
+use super::{Applied, BATCH_MAX, ChangeRecord, ClusterState, FINISHED_JOBS_MAX};
 
 /// Size in bytes above which an encoded record is truncated. A larger job first loses the log lines
 /// of its opcodes, then their results, so that it fits into a message to another replica (16 MiB).
@@ -36,7 +36,7 @@ pub struct HistoryHead {
 impl HistoryHead {
     /// The head after one more record.
     #[must_use]
-    pub fn after(&self, encoded: &[u8]) -> Self {
+    pub fn with_record(&self, encoded: &[u8]) -> Self {
         let digest = Sha256::new().chain_update(&self.chain).chain_update(encoded).finalize();
         Self { count: self.count + 1, chain: hex(&digest) }
     }
@@ -69,7 +69,7 @@ pub enum HistoryEvent {
     /// The guest of an instance changed its state.
     Guest { instance: InstanceUuid, transition: Transition },
     /// The configuration changed.
-    Change(Box<Change>),
+    Change(Box<ChangeRecord>),
 }
 
 impl HistoryRecord {
@@ -104,7 +104,7 @@ impl HistoryRecord {
 
 /// A new history record and its encoding. The caller that applied the entry must store it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Emitted {
+pub struct EmittedRecord {
     pub record: HistoryRecord,
     pub encoded: Vec<u8>,
 }
@@ -115,7 +115,7 @@ impl ClusterState {
         &mut self,
         jobs: &[JobId],
         at: Timestamp,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
     ) -> Result<Applied, Fault> {
         if jobs.len() > BATCH_MAX {
             let text = format!("more than {BATCH_MAX} jobs to archive at once");
@@ -132,7 +132,7 @@ impl ClusterState {
     }
 
     /// Archives the oldest finished jobs beyond the limit.
-    pub(super) fn archive_excess(&mut self, at: Timestamp, out: &mut Vec<Emitted>) {
+    pub(super) fn archive_excess(&mut self, at: Timestamp, out: &mut Vec<EmittedRecord>) {
         let n_finished = self.jobs.len() - self.unfinished.len();
         let n_excess = n_finished.saturating_sub(FINISHED_JOBS_MAX);
         if n_excess == 0 {
@@ -153,14 +153,19 @@ impl ClusterState {
         depends.map(|dependency| dependency.job).chain(self.unfinished.iter().copied()).collect()
     }
 
-    fn evict_job(&mut self, id: JobId, at: Timestamp, out: &mut Vec<Emitted>) -> bool {
+    fn evict_job(&mut self, id: JobId, at: Timestamp, out: &mut Vec<EmittedRecord>) -> bool {
         let Some(job) = self.jobs.remove(&id) else { return false };
         let event = HistoryEvent::Job { job: Box::new(job.as_ref().clone()), cut: false };
         self.emit(event, at, out);
         true
     }
 
-    pub(super) fn emit(&mut self, event: HistoryEvent, at: Timestamp, out: &mut Vec<Emitted>) {
+    pub(super) fn emit(
+        &mut self,
+        event: HistoryEvent,
+        at: Timestamp,
+        out: &mut Vec<EmittedRecord>,
+    ) {
         let position = self.history.count;
         let revision = self.revision;
         let mut record = HistoryRecord { position, revision, at, event };
@@ -182,7 +187,7 @@ impl ClusterState {
             *cut = true;
             encoded = encode(&record);
         }
-        self.history = self.history.after(&encoded);
-        out.push(Emitted { record, encoded });
+        self.history = self.history.with_record(&encoded);
+        out.push(EmittedRecord { record, encoded });
     }
 }

@@ -35,50 +35,50 @@ pub struct Membership {
     /// Whether a joint consensus is in progress. `voters` is then the union of both voter sets.
     pub is_joint: bool,
     /// Members to which the leader has no connection.
-    pub silent: BTreeSet<NodeUuid>,
+    pub unreachable: BTreeSet<NodeUuid>,
 }
 
 impl Membership {
     /// Whether a node is a voter or a learner.
     #[must_use]
-    pub fn has(&self, node: &NodeUuid) -> bool {
+    pub fn contains(&self, node: &NodeUuid) -> bool {
         self.voters.contains(node) || self.learners.contains(node)
     }
 }
 
 /// Temporary requests that take precedence over the nodes' role flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HolderRequests {
+pub struct MembershipRequests {
     /// Nodes that are about to leave the cluster.
     pub leaving: BTreeSet<NodeUuid>,
     /// The candidate that should become the leader.
-    pub next: Option<NodeUuid>,
+    pub next_leader: Option<NodeUuid>,
 }
 
 /// The next membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HolderStep {
+pub enum MembershipStep {
     /// Add a node that is ready for the log as a learner.
-    Add(NodeUuid),
+    AddLearner(NodeUuid),
     /// Make these nodes the voters. Other former voters become learners.
-    Vote(BTreeSet<NodeUuid>),
+    SetVoters(BTreeSet<NodeUuid>),
     /// Remove a learner. It is then told to discard its log, and the cluster key is rotated.
-    Remove(NodeUuid),
+    RemoveLearner(NodeUuid),
     /// Transfer leadership to a voter. This is the current leader's last action.
-    HandOver(NodeUuid),
+    TransferLeadership(NodeUuid),
 }
 
 impl ClusterState {
     /// Whether a node should be a Raft member: an active candidate or witness that is not leaving.
     #[must_use]
-    pub fn is_to_hold(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
+    pub fn should_be_member(&self, node: NodeUuid, requests: &MembershipRequests) -> bool {
         let known = self.nodes.get(&node);
         known.is_some_and(|node| node.is_to_hold_log()) && !requests.leaving.contains(&node)
     }
 
     /// Whether a node may be the master: an active candidate that is not leaving.
     #[must_use]
-    pub fn may_lead(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
+    pub fn may_lead(&self, node: NodeUuid, requests: &MembershipRequests) -> bool {
         let known = self.nodes.get(&node);
         known.is_some_and(|node| node.role() == NodeRole::Candidate)
             && !requests.leaving.contains(&node)
@@ -90,14 +90,15 @@ impl ClusterState {
         self.nodes.get(node).is_some_and(|node| node.is_witness())
     }
 
-    /// The desired Raft members: the leader and all nodes that satisfy [`Self::is_to_hold`].
+    /// The desired Raft members: the leader and all nodes that satisfy [`Self::should_be_member`].
     #[must_use]
-    pub fn wanted_holders(
+    pub fn desired_members(
         &self,
         leader: NodeUuid,
-        requests: &HolderRequests,
+        requests: &MembershipRequests,
     ) -> BTreeSet<NodeUuid> {
-        let members = self.nodes.keys().copied().filter(|node| self.is_to_hold(*node, requests));
+        let members =
+            self.nodes.keys().copied().filter(|node| self.should_be_member(*node, requests));
         members.chain([leader]).collect()
     }
 
@@ -106,36 +107,39 @@ impl ClusterState {
     /// `reports` holds the recent status of each node, including the leader. A node without an
     /// entry is unreachable.
     #[must_use]
-    pub fn next_holder_step(
+    pub fn next_membership_step(
         &self,
         leader: NodeUuid,
-        requests: &HolderRequests,
+        requests: &MembershipRequests,
         membership: &Membership,
         reports: &BTreeMap<NodeUuid, LogHeld>,
-    ) -> Option<HolderStep> {
-        let wanted = self.wanted_holders(leader, requests);
-        let next =
-            requests.next.or_else(|| self.keeper_of_the_key(leader, requests, membership, reports));
-        let voters = self.wanted_voters(leader, next, &wanted, membership, reports);
+    ) -> Option<MembershipStep> {
+        let wanted = self.desired_members(leader, requests);
+        let next = requests
+            .next_leader
+            .or_else(|| self.find_member_with_key(leader, requests, membership, reports));
+        let voters = self.desired_voters(leader, next, &wanted, membership, reports);
         if membership.is_joint || voters != membership.voters {
-            return Some(HolderStep::Vote(voters));
+            return Some(MembershipStep::SetVoters(voters));
         }
         if let Some(node) = membership.learners.difference(&wanted).next() {
-            return Some(HolderStep::Remove(*node));
+            return Some(MembershipStep::RemoveLearner(*node));
         }
         let is_ready = |node: &NodeUuid| reports.get(node).is_some_and(|report| report.holds);
-        if let Some(node) = wanted.iter().find(|node| !membership.has(node) && is_ready(node)) {
-            return Some(HolderStep::Add(*node));
+        if let Some(node) = wanted.iter().find(|node| !membership.contains(node) && is_ready(node))
+        {
+            return Some(MembershipStep::AddLearner(*node));
         }
-        self.heir(leader, next, requests, &voters, reports).map(HolderStep::HandOver)
+        self.select_next_leader(leader, next, requests, &voters, reports)
+            .map(MembershipStep::TransferLeadership)
     }
 
     /// If the leader has lost the cluster key, finds a member that has it. That member becomes the
     /// leader and sends the key back.
-    fn keeper_of_the_key(
+    fn find_member_with_key(
         &self,
         leader: NodeUuid,
-        requests: &HolderRequests,
+        requests: &MembershipRequests,
         membership: &Membership,
         reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
@@ -144,16 +148,16 @@ impl ClusterState {
         let has_key = |report: &LogHeld| report.holds && !report.lacks_key(generation);
         let mut others =
             reports.iter().filter(|(_, report)| has_key(report)).map(|(node, _)| *node);
-        others.find(|node| membership.has(node) && self.may_lead(*node, requests))
+        others.find(|node| membership.contains(node) && self.may_lead(*node, requests))
     }
 
     /// The voter that should replace the leader, if any: the requested node or, if the leader is no
     /// longer a candidate, the first voter that responds.
-    fn heir(
+    fn select_next_leader(
         &self,
         leader: NodeUuid,
         next: Option<NodeUuid>,
-        requests: &HolderRequests,
+        requests: &MembershipRequests,
         voters: &BTreeSet<NodeUuid>,
         reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
@@ -172,7 +176,7 @@ impl ClusterState {
     /// group, current voters come first, which keeps the set stable. Only one witness is eligible,
     /// and it comes last in its group. The next leader also votes, even if that temporarily makes
     /// the number even.
-    fn wanted_voters(
+    fn desired_voters(
         &self,
         leader: NodeUuid,
         next: Option<NodeUuid>,
@@ -206,7 +210,7 @@ impl ClusterState {
         }
         ranked.sort_by_key(|node| rank_in_group[node]);
         let n_voters = n_voters(ranked.len());
-        let is_silent = |node: &_| membership.silent.contains(node);
+        let is_silent = |node: &_| membership.unreachable.contains(node);
         let n_silent = ranked[..n_voters].iter().filter(|node| is_silent(node)).count();
         // A reachable majority matters more than an even spread over the groups.
         if 2 * n_silent > n_voters {

@@ -64,7 +64,7 @@ impl ClusterState {
     }
 
     /// Forgets a node's image copies. An image without copies stays listed, so the loss is visible.
-    pub(super) fn forget_copies(&mut self, node: NodeUuid) {
+    pub(super) fn forget_image_copies(&mut self, node: NodeUuid) {
         for image in self.cluster.iter_mut().flat_map(|cluster| &mut Arc::make_mut(cluster).images)
         {
             image.nodes.remove(&node);

@@ -12,12 +12,12 @@ use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
 use super::apply::end_unfinished_ops;
-use super::touch::canceled;
+use super::touch::canceled_fault;
 use super::{ClusterState, JobEntry, JobFact};
 
 impl ClusterState {
     /// Applies all facts of a job entry, or none of them.
-    pub(super) fn journal(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
+    pub(super) fn apply_job_entry(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
         let Some(job) = self.jobs.get(&entry.job) else {
             let text = format!("job {} does not exist", entry.job);
             return Err(Fault::new(FaultCode::UnknownEntity, text));
@@ -35,11 +35,11 @@ impl ClusterState {
         }
         let begins = entry.facts.iter().any(|fact| matches!(fact, JobFact::OpBegan { .. }));
         if begins && job.cancel {
-            return Err(canceled(entry.job));
+            return Err(canceled_fault(entry.job));
         }
         let mut changed = self.clone();
         for fact in &entry.facts {
-            changed.note(entry, fact, at)?;
+            changed.apply_fact(entry, fact, at)?;
         }
         if changed.jobs.get(&entry.job).is_some_and(|job| job.status().is_final()) {
             changed.finish_job(entry.job, at);
@@ -48,7 +48,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn note(&mut self, entry: &JobEntry, fact: &JobFact, at: Timestamp) -> Result<(), Fault> {
+    fn apply_fact(&mut self, entry: &JobEntry, fact: &JobFact, at: Timestamp) -> Result<(), Fault> {
         match fact {
             JobFact::Locks(held) if held.is_empty() => {
                 self.locks.remove(&entry.job);
@@ -60,7 +60,7 @@ impl ClusterState {
             }
             JobFact::OpBegan { op_idx, start, exec, plan } => self.with_job(entry, |job| {
                 job.start = job.start.or(Some(*start));
-                let op = op_of(job, *op_idx)?;
+                let op = op_mut(job, *op_idx)?;
                 op.status = JobStatus::Running;
                 op.start = Some(*start);
                 op.exec = Some(*exec);
@@ -77,7 +77,7 @@ impl ClusterState {
                         text: text.clone(),
                         progress: progress.clone(),
                     };
-                    op_of(job, *op_idx)?.log.push(line);
+                    op_mut(job, *op_idx)?.log.push(line);
                     Ok(())
                 })
             }
@@ -85,11 +85,11 @@ impl ClusterState {
                 self.begin_step(entry, *op_idx, *seq, step, at)
             }
             JobFact::StepEnded { op_idx, seq, result } => self.with_job(entry, |job| {
-                step_of(job, *op_idx, *seq)?.result = Some(result.clone());
+                step_mut(job, *op_idx, *seq)?.result = Some(result.clone());
                 Ok(())
             }),
             JobFact::Unwinding { op_idx, fault } => self.with_job(entry, |job| {
-                op_of(job, *op_idx)?.unwinding = Some(fault.clone());
+                op_mut(job, *op_idx)?.unwinding = Some(fault.clone());
                 Ok(())
             }),
             JobFact::UndoEnded { op_idx, seq, result } => {
@@ -97,7 +97,7 @@ impl ClusterState {
             }
             JobFact::OpEnded { op_idx, status, result, fault } => self.with_job(entry, |job| {
                 job.start = job.start.or(Some(at));
-                let op = op_of(job, *op_idx)?;
+                let op = op_mut(job, *op_idx)?;
                 op.status = *status;
                 op.result = with_follow_ups(op.result.take(), result.clone());
                 op.fault.clone_from(fault);
@@ -123,12 +123,12 @@ impl ClusterState {
             let last_job = self.last_job;
             self.change_config(deltas, at)?;
             if self.last_job != last_job {
-                self.adopt(entry, op_idx, last_job.next())?;
+                self.link_follow_ups(entry, op_idx, last_job.next())?;
             }
             result = Some(StepResult::Done(CallOutcome::default()));
         }
         self.with_job(entry, |job| {
-            let op = op_of(job, op_idx)?;
+            let op = op_mut(job, op_idx)?;
             if op.steps.len() != seq as usize || seq >= STEPS_MAX {
                 let text = format!("step {seq} cannot follow {} steps", op.steps.len());
                 return Err(Fault::new(FaultCode::InternalError, text));
@@ -140,11 +140,16 @@ impl ClusterState {
 
     /// Makes the jobs from `first` on follow-ups of an opcode. They become its result and inherit
     /// its priority, debug level, comment and reason trail.
-    fn adopt(&mut self, entry: &JobEntry, op_idx: u32, first: JobId) -> Result<(), Fault> {
+    fn link_follow_ups(
+        &mut self,
+        entry: &JobEntry,
+        op_idx: u32,
+        first: JobId,
+    ) -> Result<(), Fault> {
         let ids = (first.0..=self.last_job.0).map(JobId);
         let mut parent = None;
         self.with_job(entry, |job| {
-            let op = op_of(job, op_idx)?;
+            let op = op_mut(job, op_idx)?;
             let jobs = ids.clone().map(|id| SubmittedJob { is_accepted: true, id }).collect();
             op.result = Some(json!(SubmittedJobs { jobs }));
             parent = Some(op.input.common.clone());
@@ -174,7 +179,7 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         let mut undo = None;
         self.with_job(entry, |job| {
-            let record = step_of(job, op_idx, seq)?;
+            let record = step_mut(job, op_idx, seq)?;
             if record.undone.is_none() && matches!(result, StepResult::Done(_)) {
                 undo.clone_from(&record.step.undo);
             }
@@ -214,16 +219,16 @@ fn with_follow_ups(submitted: Option<Value>, result: Option<Value>) -> Option<Va
     }
 }
 
-fn op_of(job: &mut JobRecord, op_idx: u32) -> Result<&mut OpRecord, Fault> {
+fn op_mut(job: &mut JobRecord, op_idx: u32) -> Result<&mut OpRecord, Fault> {
     let id = job.id;
     job.ops.get_mut(op_idx as usize).ok_or_else(|| {
         Fault::new(FaultCode::InternalError, format!("job {id} has no opcode {op_idx}"))
     })
 }
 
-fn step_of(job: &mut JobRecord, op_idx: u32, seq: u32) -> Result<&mut StepRecord, Fault> {
+fn step_mut(job: &mut JobRecord, op_idx: u32, seq: u32) -> Result<&mut StepRecord, Fault> {
     let id = job.id;
-    op_of(job, op_idx)?.steps.get_mut(seq as usize).ok_or_else(|| {
+    op_mut(job, op_idx)?.steps.get_mut(seq as usize).ok_or_else(|| {
         Fault::new(FaultCode::InternalError, format!("job {id} has no step {op_idx}.{seq}"))
     })
 }

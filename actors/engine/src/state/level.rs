@@ -4,7 +4,7 @@
 //! at the level of the program that created the cluster ([`InitCluster::level`]), and
 //! [`Command::RaiseLevel`] increases it by one. It never decreases. [`Command::level`] is the
 //! lowest level that permits a command. The store checks this before it proposes the command, and
-//! `apply` checks it again. [`next`] decides whether the level may rise.
+//! `apply` checks it again. [`decide_level`] decides whether the level may rise.
 //!
 //! Nothing has been released yet, so everything belongs to level 1, and only the test-only next
 //! version has more.
@@ -45,20 +45,20 @@ pub const NEXT_LEVELS: Levels = Levels { lowest: STATE_LEVEL_LOWEST, newest: NEX
 /// An operation requires a higher state level than the cluster has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} requires state level {needs}, but the cluster is at {level}. The level rises \
+    "{operation} requires state level {required}, but the cluster is at {level}. The level rises \
      automatically when all nodes that hold the log support it; `gantry cluster info` lists those \
      that do not"
 )]
-pub struct NotPermitted {
-    pub what: &'static str,
+pub struct LevelTooLow {
+    pub operation: &'static str,
     /// The lowest level that permits the operation.
-    pub needs: u32,
+    pub required: u32,
     /// The cluster's current level.
     pub level: u32,
 }
 
-impl From<NotPermitted> for Fault {
-    fn from(error: NotPermitted) -> Self {
+impl From<LevelTooLow> for Fault {
+    fn from(error: LevelTooLow) -> Self {
         Self::new(FaultCode::WrongState, error.to_string())
     }
 }
@@ -107,13 +107,13 @@ impl ClusterState {
     /// and again when it is applied.
     ///
     /// # Errors
-    /// [`NotPermitted`] if the command requires a higher level.
-    pub fn check_level(&self, command: &Command) -> Result<(), NotPermitted> {
-        let needs = command.level();
+    /// [`LevelTooLow`] if the command requires a higher level.
+    pub fn check_level(&self, command: &Command) -> Result<(), LevelTooLow> {
+        let required = command.level();
         // Before the first entry the level is 0, which counts as the first level.
         let level = self.level.max(LEVEL_FIRST);
-        if needs > level {
-            return Err(NotPermitted { what: command.kind(), needs, level });
+        if required > level {
+            return Err(LevelTooLow { operation: command.kind(), required, level });
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ pub enum LevelDecision {
         to: u32,
     },
     /// Some member supports a newer level, but others do not or did not respond.
-    Held {
+    Blocked {
         /// The newest level that any member supports.
         newest: u32,
         /// The members that prevent the upgrade.
@@ -154,7 +154,7 @@ pub enum LevelDecision {
 /// Decides whether the level may rise. `supported` maps every Raft member, voter or learner, to the
 /// levels that it has just reported, or to `None` if it did not respond.
 #[must_use]
-pub fn next(level: u32, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelDecision {
+pub fn decide_level(level: u32, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelDecision {
     let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
     if newest <= level {
         return LevelDecision::Newest;
@@ -165,5 +165,5 @@ pub fn next(level: u32, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> Level
         .filter(|(_, levels)| !levels.is_some_and(|levels| levels.knows(to)))
         .map(|(node, _)| *node)
         .collect();
-    if by.is_empty() { LevelDecision::Raise { to } } else { LevelDecision::Held { newest, by } }
+    if by.is_empty() { LevelDecision::Raise { to } } else { LevelDecision::Blocked { newest, by } }
 }

@@ -22,7 +22,7 @@ impl ClusterState {
         cluster_tags.chain(node_tags).chain(instance_tags).any(is_merge_tag)
     }
 
-    pub(super) fn hand_over(
+    pub(super) fn merge_into(
         &mut self,
         successor: &Successor,
         expected: Revision,

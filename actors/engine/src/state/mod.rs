@@ -44,7 +44,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 pub use command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
-pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
+pub use fencing::{FENCING_SOURCE, Fencing, FencingEffect, MISSED_POLLS_MAX};
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
 use gantry_model::config::backups::Repository;
@@ -63,17 +63,19 @@ use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::params::PrivateParams;
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_wire::{CodecError, RequestId};
-pub use history::{Emitted, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord};
-pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};
+pub use history::{
+    EmittedRecord, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord,
+};
+pub use holders::{Membership, MembershipRequests, MembershipStep, VOTERS_MAX, n_voters};
 use imbl::{OrdMap, OrdSet};
+pub use level::{LevelTooLow, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
 #[cfg(feature = "next-version")]
 pub use level::{NEXT_LEVEL, NEXT_LEVELS};
-pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
-pub use past::{Change, author_of};
-pub use pool::PoolStanding;
-pub use reconnecting::Reconnecting;
-pub use recovery::{NUMBERS_SKIPPED, next_generation};
-pub use repositories::Rounds;
+pub use past::{ChangeRecord, author_of};
+pub use pool::PoolStatus;
+pub use reconnecting::ReconnectScheduler;
+pub use recovery::{RECOVERY_ID_GAP, next_generation};
+pub use repositories::BackupScheduler;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 pub use submitter::Submitter;

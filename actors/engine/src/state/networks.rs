@@ -81,7 +81,7 @@ impl ClusterState {
         params: Option<&NicParams>,
         at: Timestamp,
     ) -> Result<(), Fault> {
-        self.networks.get(&network).ok_or_else(|| no_network(network))?;
+        self.networks.get(&network).ok_or_else(|| unknown_network(network))?;
         self.change_group(group, at, |group| {
             group.networks.remove(&network);
             group.networks.extend(params.map(|params| (network, params.clone())));
@@ -89,7 +89,7 @@ impl ClusterState {
     }
 
     pub(super) fn remove_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
-        let network = self.networks.remove(&uuid).ok_or_else(|| no_network(uuid))?;
+        let network = self.networks.remove(&uuid).ok_or_else(|| unknown_network(uuid))?;
         if self.groups_on(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
             return refuse(FaultCode::WrongState, format!("network {} is in use", network.name));
         }
@@ -97,7 +97,7 @@ impl ClusterState {
     }
 
     /// Reserves addresses for an instance. Addresses that it already owns are not a conflict.
-    pub(super) fn take_addresses(
+    pub(super) fn reserve_addresses(
         &mut self,
         instance: InstanceUuid,
         addresses: impl Iterator<Item = (NetworkUuid, Address)>,
@@ -106,7 +106,7 @@ impl ClusterState {
             let location = match self.networks.get(&uuid) {
                 Some(network) => format!("in network {}", network.name),
                 None if uuid == NO_NETWORK => "by an import".to_owned(),
-                None => return Err(no_network(uuid)),
+                None => return Err(unknown_network(uuid)),
             };
             let owner = self.addresses.entry(uuid).or_default().insert(address, instance);
             if owner.is_some_and(|owner| owner != instance) {
@@ -138,6 +138,6 @@ impl ClusterState {
 /// its instance exists.
 pub const NO_NETWORK: NetworkUuid = NetworkUuid(uuid::Uuid::nil());
 
-fn no_network(uuid: NetworkUuid) -> Fault {
+fn unknown_network(uuid: NetworkUuid) -> Fault {
     unknown("network", &uuid.to_string())
 }

@@ -21,43 +21,43 @@ use super::ClusterState;
 const TEXT_CHARS_MAX: usize = 200;
 
 /// The previous values of objects; `None` for an object that did not exist.
-pub(super) type Old<K, T> = Vec<(K, Option<Arc<T>>)>;
+pub(super) type OldValues<K, T> = Vec<(K, Option<Arc<T>>)>;
 
 /// The old values that one log entry replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Change {
+pub struct ChangeRecord {
     pub author: Author,
     /// The previous master, if another node took over.
     pub master: Option<NodeUuid>,
     pub cluster: Option<Arc<Cluster>>,
-    pub groups: Old<GroupUuid, NodeGroup>,
-    pub networks: Old<NetworkUuid, Network>,
-    pub nodes: Old<NodeUuid, Node>,
-    pub instances: Old<InstanceUuid, Instance>,
+    pub groups: OldValues<GroupUuid, NodeGroup>,
+    pub networks: OldValues<NetworkUuid, Network>,
+    pub nodes: OldValues<NodeUuid, Node>,
+    pub instances: OldValues<InstanceUuid, Instance>,
 }
 
 impl ClusterState {
     /// The old values of the objects that differ from `before`; `None` if none does. The two states
     /// share unchanged data, so the cost does not depend on the size of the cluster.
-    pub(super) fn change_since(&self, before: &Self, job: Option<JobId>) -> Option<Change> {
-        let change = Change {
+    pub(super) fn change_since(&self, before: &Self, job: Option<JobId>) -> Option<ChangeRecord> {
+        let change = ChangeRecord {
             author: Author::default(),
             master: before.master.filter(|_| before.master != self.master),
             cluster: before.cluster.clone().filter(|_| before.cluster != self.cluster),
-            groups: replaced(&before.groups, &self.groups),
-            networks: replaced(&before.networks, &self.networks),
-            nodes: replaced(&before.nodes, &self.nodes),
-            instances: replaced(&before.instances, &self.instances),
+            groups: old_values(&before.groups, &self.groups),
+            networks: old_values(&before.networks, &self.networks),
+            nodes: old_values(&before.nodes, &self.nodes),
+            instances: old_values(&before.instances, &self.instances),
         };
-        (change != Change::default()).then(|| {
+        (change != ChangeRecord::default()).then(|| {
             let job = job.and_then(|job| before.jobs.get(&job));
-            Change { author: job.map(|job| author_of(job)).unwrap_or_default(), ..change }
+            ChangeRecord { author: job.map(|job| author_of(job)).unwrap_or_default(), ..change }
         })
     }
 
     /// Reverts the most recent change. The result is for display only: never apply entries to it.
-    pub fn undo(&mut self, change: &Change) {
+    pub fn undo(&mut self, change: &ChangeRecord) {
         self.master = change.master.or(self.master);
         self.cluster = change.cluster.clone().or(self.cluster.take());
         restore(&mut self.groups, &change.groups);
@@ -107,7 +107,10 @@ pub fn author_of(job: &JobRecord) -> Author {
     }
 }
 
-fn replaced<K: Ord + Copy, T: Eq>(old: &OrdMap<K, Arc<T>>, new: &OrdMap<K, Arc<T>>) -> Old<K, T> {
+fn old_values<K: Ord + Copy, T: Eq>(
+    old: &OrdMap<K, Arc<T>>,
+    new: &OrdMap<K, Arc<T>>,
+) -> OldValues<K, T> {
     let old_value = |item| match item {
         DiffItem::Add(id, _) => (K::clone(id), None),
         DiffItem::Update { old: (id, old), .. } | DiffItem::Remove(id, old) => {
@@ -117,7 +120,7 @@ fn replaced<K: Ord + Copy, T: Eq>(old: &OrdMap<K, Arc<T>>, new: &OrdMap<K, Arc<T
     if old.ptr_eq(new) { Vec::new() } else { old.diff(new).map(old_value).collect() }
 }
 
-fn restore<K: Ord + Copy, T>(objects: &mut OrdMap<K, Arc<T>>, old: &Old<K, T>) {
+fn restore<K: Ord + Copy, T>(objects: &mut OrdMap<K, Arc<T>>, old: &OldValues<K, T>) {
     for (id, old) in old {
         match old {
             Some(old) => objects.insert(*id, Arc::clone(old)),

@@ -13,34 +13,34 @@ use super::ClusterState;
 
 /// The current and the desired number of master candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PoolStanding {
+pub struct PoolStatus {
     /// How many candidates there are.
-    pub now: usize,
+    pub current: usize,
     /// The configured pool size, or the number of eligible nodes if that is lower.
-    pub wanted: usize,
+    pub desired: usize,
 }
 
 impl ClusterState {
     /// The status of the pool if the nodes in `except` are left out.
     #[must_use]
-    pub fn pool_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStanding {
+    pub fn pool_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStatus {
         let others = || self.nodes.values().filter(|node| !except.contains(&node.uuid));
         let n_eligible = others().filter(|node| node.may_be_candidate()).count();
-        let now = others().filter(|node| node.role() == NodeRole::Candidate).count();
-        PoolStanding { now, wanted: n_eligible.min(self.pool_size()) }
+        let current = others().filter(|node| node.role() == NodeRole::Candidate).count();
+        PoolStatus { current, desired: n_eligible.min(self.pool_size()) }
     }
 
     /// Whether there are fewer candidates than the configured pool size.
     #[must_use]
-    pub fn pool_has_room(&self) -> bool {
-        self.pool_without(&BTreeSet::new()).now < self.pool_size()
+    pub fn pool_needs_candidate(&self) -> bool {
+        self.pool_without(&BTreeSet::new()).current < self.pool_size()
     }
 
     /// The nodes to promote, in name order, so that the pool reaches `size` without the nodes in
     /// `except`. No node is ever demoted.
     #[must_use]
     pub fn promotions(&self, size: u32, except: &BTreeSet<NodeUuid>) -> Vec<Arc<Node>> {
-        let n_remaining = self.pool_without(except).now;
+        let n_remaining = self.pool_without(except).current;
         let by_name = self.node_names.values().filter_map(|node| self.nodes.get(node));
         let is_eligible = |node: &&Arc<Node>| {
             node.may_be_candidate() && !node.master_candidate && !except.contains(&node.uuid)

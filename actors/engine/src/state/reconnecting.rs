@@ -14,18 +14,18 @@ use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
-use super::watcher::{PRIORITY, STARTS_MAX, WATCHER, busy};
+use super::watcher::{PRIORITY, STARTS_MAX, WATCHER, busy_instances};
 
 /// The delay after the first job; it doubles up to the maximum. A shorter delay would fill the job
 /// list during a long outage, and DRBD itself reconnects as soon as the network is back.
-const PAUSE_FIRST: Millis = Millis(60_000);
-const PAUSE_LONGEST: Millis = Millis(3_600_000);
+const RETRY_DELAY_INITIAL: Millis = Millis(60_000);
+const RETRY_DELAY_MAX: Millis = Millis(3_600_000);
 
 /// For each disconnected instance, the time of its last job and the delay until the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reconnecting(BTreeMap<InstanceUuid, (Timestamp, Millis)>);
+pub struct ReconnectScheduler(BTreeMap<InstanceUuid, (Timestamp, Millis)>);
 
-impl Reconnecting {
+impl ReconnectScheduler {
     /// The jobs to submit now.
     #[must_use]
     pub fn step(
@@ -38,7 +38,7 @@ impl Reconnecting {
         if disconnected.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
-        let busy = busy(state);
+        let busy = busy_instances(state);
         let mut jobs = Vec::new();
         for instance in disconnected.iter().filter_map(|id| state.instances.get(id)) {
             let last = self.0.get(&instance.uuid);
@@ -46,8 +46,9 @@ impl Reconnecting {
             if !is_due || busy.contains(&instance.name) || jobs.len() == STARTS_MAX {
                 continue;
             }
-            let delay =
-                last.map_or(PAUSE_FIRST, |(_, previous)| Millis(previous.0 * 2).min(PAUSE_LONGEST));
+            let delay = last.map_or(RETRY_DELAY_INITIAL, |(_, previous)| {
+                Millis(previous.0 * 2).min(RETRY_DELAY_MAX)
+            });
             self.0.insert(instance.uuid, (now, delay));
             let source = WATCHER.into();
             let text = "its replicas are not connected".into();

@@ -21,7 +21,7 @@ use super::{ClusterState, STATE_LEVEL};
 
 /// The minimum gap in the numbering after a recovery, regardless of the clock. It covers a busy
 /// week that the survivor may have missed. A larger gap would make job ids unwieldy.
-pub const NUMBERS_SKIPPED: u64 = 1_000_000;
+pub const RECOVERY_ID_GAP: u64 = 1_000_000;
 
 /// Job ids set aside per second. A cluster that sustains a higher rate could collide with the ids
 /// of another generation. A higher value would make job ids unwieldy.
@@ -33,12 +33,12 @@ const YEAR_2020: u64 = 1_577_836_800;
 /// How long the watcher is paused after a recovery: in effect, until an administrator has checked
 /// where instances run and resumes it. The state may predate the last moves, and an instance must
 /// not run twice.
-const UNTIL_CONTINUED: Millis = Millis(366 * 24 * 3600 * 1000);
+const RECOVERY_WATCHER_PAUSE: Millis = Millis(366 * 24 * 3600 * 1000);
 
 /// The recovery generation after `former`: the seconds since 2020, but well above `former`.
 #[must_use]
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
-    now.seconds().saturating_sub(YEAR_2020).max(former + NUMBERS_SKIPPED)
+    now.seconds().saturating_sub(YEAR_2020).max(former + RECOVERY_ID_GAP)
 }
 
 impl ClusterState {
@@ -49,7 +49,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// `WrongState` if the cluster is missing or destroyed; `UnknownEntity` if `node` is not in it.
-    pub fn begun_anew(
+    pub fn into_recovered(
         mut self,
         node: NodeUuid,
         address: Option<String>,
@@ -72,19 +72,19 @@ impl ClusterState {
         self.generation = next_generation(self.generation, at);
         self.trust_mut().key_is_known = true;
         if let Some(cluster) = &mut self.cluster {
-            let pause = WatcherPause { since: at, time: UNTIL_CONTINUED };
+            let pause = WatcherPause { since: at, time: RECOVERY_WATCHER_PAUSE };
             Arc::make_mut(cluster).settings.watcher_pause = Some(pause);
         }
         let next_job = self.generation * JOBS_PER_SECOND;
-        self.last_job = JobId(next_job.max(self.last_job.0 + NUMBERS_SKIPPED));
+        self.last_job = JobId(next_job.max(self.last_job.0 + RECOVERY_ID_GAP));
         for job in self.unfinished.clone() {
             if let Some(job) = self.jobs.get_mut(&job) {
                 let job = Arc::make_mut(job);
-                job.attempt = JobAttempt(self.generation.max(job.attempt.0 + NUMBERS_SKIPPED));
+                job.attempt = JobAttempt(self.generation.max(job.attempt.0 + RECOVERY_ID_GAP));
             }
         }
         self.free_reserved_addresses();
-        self.doubt_instances();
+        self.mark_instances_unstopped();
         for member in self.nodes.clone().values() {
             let is_survivor = member.uuid == node;
             let role = match (is_survivor, member.role()) {
@@ -115,7 +115,7 @@ impl ClusterState {
     }
 
     /// Records that every instance may have run on any node since this state was saved.
-    fn doubt_instances(&mut self) {
+    fn mark_instances_unstopped(&mut self) {
         let hosts: Vec<NodeUuid> =
             self.nodes.values().filter(|node| node.vm_capable).map(|node| node.uuid).collect();
         for instance in self.instances.clone().keys() {
@@ -168,24 +168,25 @@ mod tests {
             epoch: growing.run_epoch,
         };
         growing.disks[0].growth = Some(growth);
-        log.config(vec![ConfigDelta::InstanceAdd(Box::new(growing.clone()))]);
-        let after = anew(log.state).instances[&growing.uuid].disks[0].growth.expect("unfinished");
+        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(growing.clone()))]);
+        let after =
+            recover(log.state).instances[&growing.uuid].disks[0].growth.expect("unfinished");
         assert_ne!(after.epoch, growing.last_epoch());
     }
 
-    fn anew(state: ClusterState) -> ClusterState {
-        begun(state, Timestamp(7))
+    fn recover(state: ClusterState) -> ClusterState {
+        recover_at(state, Timestamp(7))
     }
 
-    fn begun(state: ClusterState, now: Timestamp) -> ClusterState {
+    fn recover_at(state: ClusterState, now: Timestamp) -> ClusterState {
         let address = Some("192.0.2.77:1811".into());
-        state.begun_anew(node_id(2), address, Revision(1_000_000_000), now).expect("recovers")
+        state.into_recovered(node_id(2), address, Revision(1_000_000_000), now).expect("recovers")
     }
 
     fn with_two_candidates() -> Log {
         let mut log = Log::new();
         if !log.state.nodes.contains_key(&node_id(2)) {
-            log.config(vec![ConfigDelta::NodeAdd(Box::new(node(2)))]);
+            log.apply_config(vec![ConfigDelta::NodeAdd(Box::new(node(2)))]);
         }
         log
     }
@@ -193,7 +194,7 @@ mod tests {
     #[test]
     fn recovering_node_becomes_the_only_candidate() {
         let log = with_two_candidates();
-        let state = anew(log.state.clone());
+        let state = recover(log.state.clone());
         let role = |number| state.nodes[&node_id(number)].role();
         assert_eq!((state.master, role(2)), (Some(node_id(2)), NodeRole::Candidate));
         assert_ne!(role(1), NodeRole::Candidate);
@@ -205,8 +206,8 @@ mod tests {
     #[test]
     fn every_other_node_is_asked_whether_it_runs_an_instance() {
         let mut log = with_two_candidates();
-        log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
-        let state = anew(log.state);
+        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+        let state = recover(log.state);
         let recovered = &state.instances[&instance(1).uuid];
         assert!(!recovered.unstopped.contains(&recovered.primary));
         assert_eq!(recovered.unstopped.len(), state.nodes.len() - 1);
@@ -214,7 +215,7 @@ mod tests {
 
     #[test]
     fn watcher_is_paused_after_a_recovery() {
-        let state = anew(with_two_candidates().state);
+        let state = recover(with_two_candidates().state);
         let months = Timestamp(7 + 90 * 24 * 3600 * 1_000_000);
         assert!(state.watcher_pause(months).is_some());
     }
@@ -224,12 +225,12 @@ mod tests {
         let mut log = with_two_candidates();
         let job = log.submit(new_job(1));
         let before = log.state.clone();
-        let state = anew(before.clone());
-        assert!(state.last_job.0 >= before.last_job.0 + NUMBERS_SKIPPED);
-        assert!(state.jobs[&job].attempt.0 > NUMBERS_SKIPPED);
+        let state = recover(before.clone());
+        assert!(state.last_job.0 >= before.last_job.0 + RECOVERY_ID_GAP);
+        assert!(state.jobs[&job].attempt.0 > RECOVERY_ID_GAP);
         let guest = instance(1);
         assert_eq!(before.next_epoch(&guest), guest.run_epoch.next());
-        assert!(state.next_epoch(&guest).0 >= NUMBERS_SKIPPED);
+        assert!(state.next_epoch(&guest).0 >= RECOVERY_ID_GAP);
     }
 
     #[test]
@@ -237,14 +238,14 @@ mod tests {
         const HOUR: u64 = 3600;
         let at = |hour: u64| Timestamp((YEAR_2020 + 1_000_000 * HOUR + hour * HOUR) * 1_000_000);
         let copy = with_two_candidates().state.clone();
-        let recovered = begun(copy.clone(), at(0));
-        let imported = begun(copy, at(1));
+        let recovered = recover_at(copy.clone(), at(0));
+        let imported = recover_at(copy, at(1));
         assert!(imported.generation > recovered.generation);
         // This leaves room for the ids that the first generation assigned in that hour.
         assert!(imported.last_job.0 - recovered.last_job.0 >= HOUR);
         let guest = instance(1);
         assert!(imported.next_epoch(&guest).0 - recovered.next_epoch(&guest).0 >= HOUR);
-        let again = begun(recovered.clone(), at(1));
+        let again = recover_at(recovered.clone(), at(1));
         assert!(again.generation > recovered.generation, "also within a short time");
     }
 
@@ -252,9 +253,9 @@ mod tests {
     fn recovery_fails_without_a_cluster_or_for_an_unknown_node() {
         let revision = Revision(9);
         let at = Timestamp(0);
-        let empty = ClusterState::default().begun_anew(node_id(1), None, revision, at);
+        let empty = ClusterState::default().into_recovered(node_id(1), None, revision, at);
         assert_eq!(empty.expect_err("no cluster").code, FaultCode::WrongState);
-        let unknown = with_two_candidates().state.begun_anew(node_id(77), None, revision, at);
+        let unknown = with_two_candidates().state.into_recovered(node_id(77), None, revision, at);
         assert_eq!(unknown.expect_err("unknown node").code, FaultCode::UnknownEntity);
     }
 }

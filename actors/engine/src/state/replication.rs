@@ -15,7 +15,7 @@ use super::ClusterState;
 
 impl ClusterState {
     /// Copies the current addresses and parameters into the links of an instance's disks.
-    pub fn relink(&self, instance: &mut Instance) {
+    pub fn refresh_links(&self, instance: &mut Instance) {
         let address = |node: Option<NodeUuid>| {
             let Some(node) = node.and_then(|uuid| self.nodes.get(&uuid)) else {
                 return String::new();
@@ -38,7 +38,7 @@ impl ClusterState {
 
     /// Refreshes the links that a change may have made stale, without changing serial numbers. This
     /// also corrects an outdated link that a job writes back.
-    pub(super) fn relink_after(&mut self, delta: &ConfigDelta) {
+    pub(super) fn refresh_links_after(&mut self, delta: &ConfigDelta) {
         let affected: Vec<&Arc<Instance>> = match delta {
             ConfigDelta::InstanceAdd(new) => Vec::from_iter(self.instances.get(&new.uuid)),
             ConfigDelta::InstanceChange { instance, .. } => {
@@ -57,7 +57,7 @@ impl ClusterState {
         };
         let refreshed = |old: &Arc<Instance>| {
             let mut new = Instance::clone(old);
-            self.relink(&mut new);
+            self.refresh_links(&mut new);
             (new != **old).then(|| (new.uuid, Arc::new(new)))
         };
         let changed: Vec<_> = affected.into_iter().filter(has_link).filter_map(refreshed).collect();
@@ -66,7 +66,7 @@ impl ClusterState {
 
     /// Reserves ports for an instance. Ports that it already owns are not a conflict. Two
     /// concurrent jobs may choose the same port; the second one gets a retryable fault.
-    pub(super) fn take_ports(
+    pub(super) fn reserve_ports(
         &mut self,
         instance: InstanceUuid,
         ports: impl Iterator<Item = u16>,

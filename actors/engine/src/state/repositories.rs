@@ -19,7 +19,7 @@ use gantry_model::units::Timestamp;
 use super::ClusterState;
 
 /// The source in the reason trail of a scheduled job.
-const SCHEDULE: &str = "gantry:backup-schedule";
+const SCHEDULE_SOURCE: &str = "gantry:backup-schedule";
 
 /// Maximum number of concurrent scheduled backups, each on a different node. More would take queue
 /// slots from other jobs.
@@ -61,24 +61,25 @@ impl ClusterState {
 
 /// Tracks the backup rounds that are in progress.
 #[derive(Default)]
-pub struct Rounds(BTreeMap<RepositoryName, Round>);
+pub struct BackupScheduler(BTreeMap<RepositoryName, Round>);
 
 struct Round {
     due: Timestamp,
     /// Instances whose backup job has been seen. A long round may outlive the archival of its jobs.
-    served: BTreeSet<InstanceName>,
+    submitted: BTreeSet<InstanceName>,
 }
 
 /// If the schedule submitted this job, returns its opcode and the due time of its round.
-fn scheduled(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
+fn parse_scheduled_job(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
     let first = &job.ops.first()?.input;
-    let reason = first.common.reason.iter().find(|reason| reason.source == SCHEDULE)?;
+    let reason = first.common.reason.iter().find(|reason| reason.source == SCHEDULE_SOURCE)?;
     Some((&first.op, Timestamp(reason.at_ns / 1000)))
 }
 
-fn job(op: OpCode, repository: &Repository, due: Timestamp) -> NewJob {
+fn scheduled_job(op: OpCode, repository: &Repository, due: Timestamp) -> NewJob {
     let text = format!("the schedule of repository {}", repository.name);
-    let reason = Reason { source: SCHEDULE.to_owned(), text, at_ns: due.0.saturating_mul(1000) };
+    let reason =
+        Reason { source: SCHEDULE_SOURCE.to_owned(), text, at_ns: due.0.saturating_mul(1000) };
     NewJob {
         ops: vec![OpRequest {
             op,
@@ -93,7 +94,7 @@ fn is_covered(instance: &Instance, repository: &Repository) -> bool {
     has_data && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
 }
 
-impl Rounds {
+impl BackupScheduler {
     /// Returns the jobs to submit now, and the rounds that have ended. `state` must contain all
     /// accepted jobs from earlier calls.
     pub fn step(
@@ -111,7 +112,7 @@ impl Rounds {
         let mut ends = Vec::new();
         for repository in state.repositories.values() {
             let Some(due) = repository.due(now) else { continue };
-            let new = || Round { due, served: BTreeSet::new() };
+            let new = || Round { due, submitted: BTreeSet::new() };
             let round = self.0.entry(repository.name.clone()).or_insert_with(new);
             if round.step(state, repository, &mut jobs) {
                 ends.push(RepositoryChange::RoundEnded(repository.name.clone(), round.due));
@@ -133,10 +134,10 @@ impl Round {
         let mut busy_nodes = BTreeSet::new();
         let mut n_running = 0;
         for (id, record) in &state.jobs {
-            match scheduled(record) {
+            match parse_scheduled_job(record) {
                 Some((OpCode::BackupCreate(op), due)) if op.repository == name => {
                     if due == self.due {
-                        self.served.insert(op.instance_name.clone());
+                        self.submitted.insert(op.instance_name.clone());
                     }
                     if state.unfinished.contains(id) {
                         n_running += 1;
@@ -156,18 +157,18 @@ impl Round {
             }
         }
         let covered = state.instances.values().filter(|instance| is_covered(instance, repository));
-        for instance in covered.filter(|instance| !self.served.contains(&instance.name)) {
+        for instance in covered.filter(|instance| !self.submitted.contains(&instance.name)) {
             if n_running < RUNNING_MAX && busy_nodes.insert(instance.primary) {
                 n_running += 1;
                 let instance_name = instance.name.clone();
                 let repository_name = name.clone();
                 let op = BackupCreate { instance_name, repository: repository_name, full: false };
-                jobs.push(job(op.into(), repository, self.due));
+                jobs.push(scheduled_job(op.into(), repository, self.due));
             }
         }
         if n_running == 0 {
             let op = BackupPrune { repository: name, instance_name: None, backups: Vec::new() };
-            jobs.push(job(op.into(), repository, self.due));
+            jobs.push(scheduled_job(op.into(), repository, self.due));
         }
         false
     }

@@ -6,11 +6,11 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
 use gantry_model::opcodes::{NewJob, OpRequest};
 
-use super::{ClusterState, FENCING, UNFINISHED_JOBS_MAX, WATCHER};
+use super::{ClusterState, FENCING_SOURCE, UNFINISHED_JOBS_MAX, WATCHER};
 
 /// Extra slots in a full queue. Tenants, the watcher and fencing each get this many more than the
 /// previous class. It is the number of jobs that the watcher may submit at once.
-const RESERVE: usize = super::watcher::STARTS_MAX;
+const RESERVED_JOBS: usize = super::watcher::STARTS_MAX;
 
 /// Who submitted a job, according to its reason trail. Only administrators and the gateway can
 /// write the trail.
@@ -29,12 +29,12 @@ pub enum Submitter {
 impl Submitter {
     /// Determines the submitter from a job's first opcode.
     #[must_use]
-    pub fn of(first: Option<&OpRequest>) -> Self {
+    pub fn from_first_op(first: Option<&OpRequest>) -> Self {
         let trail = first.map_or(&[][..], |op| &op.common.reason);
         let entry = |source| trail.iter().find(|entry| entry.source == source);
         match entry(USER_SOURCE).map(|user| user.text.clone()) {
             Some(user) if entry(TENANT_SOURCE).is_some() => Self::Tenant(user),
-            None if entry(FENCING).is_some() => Self::Fencing,
+            None if entry(FENCING_SOURCE).is_some() => Self::Fencing,
             None if entry(WATCHER).is_some() => Self::Watcher,
             user => Self::Administrator(user.unwrap_or_default()),
         }
@@ -45,18 +45,18 @@ impl Submitter {
         UNFINISHED_JOBS_MAX
             + match self {
                 Self::Administrator(_) => 0,
-                Self::Tenant(_) => RESERVE,
-                Self::Watcher => 2 * RESERVE,
-                Self::Fencing => 3 * RESERVE,
+                Self::Tenant(_) => RESERVED_JOBS,
+                Self::Watcher => 2 * RESERVED_JOBS,
+                Self::Fencing => 3 * RESERVED_JOBS,
             }
     }
 }
 
 impl ClusterState {
-    pub(super) fn check_queue_room(&self, jobs: &[NewJob]) -> Result<(), Fault> {
+    pub(super) fn check_queue_capacity(&self, jobs: &[NewJob]) -> Result<(), Fault> {
         let mut counts: BTreeMap<_, usize> = BTreeMap::new();
         for job in jobs {
-            *counts.entry(Submitter::of(job.ops.first())).or_default() += 1;
+            *counts.entry(Submitter::from_first_op(job.ops.first())).or_default() += 1;
         }
         for (submitter, n_new) in counts {
             let n_unfinished = self.unfinished.len();
@@ -82,6 +82,9 @@ impl ClusterState {
 
     fn n_unfinished_of(&self, submitter: &Submitter) -> usize {
         let jobs = self.unfinished.iter().filter_map(|id| self.jobs.get(id));
-        jobs.filter(|job| Submitter::of(job.ops.first().map(|op| &op.input)) == *submitter).count()
+        jobs.filter(|job| {
+            Submitter::from_first_op(job.ops.first().map(|op| &op.input)) == *submitter
+        })
+        .count()
     }
 }

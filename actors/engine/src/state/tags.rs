@@ -39,33 +39,33 @@ impl ClusterState {
                     let node = Arc::make_mut(node);
                     change(&mut node.tags, &mut node.serial, &mut node.mtime)
                 }
-                None => gone("node", uuid),
+                None => refuse_unknown("node", uuid),
             },
             Tagged::Nodegroup(uuid) => match self.groups.get_mut(&uuid) {
                 Some(group) => {
                     let group = Arc::make_mut(group);
                     change(&mut group.tags, &mut group.serial, &mut group.mtime)
                 }
-                None => gone("node group", uuid),
+                None => refuse_unknown("node group", uuid),
             },
             Tagged::Network(uuid) => match self.networks.get_mut(&uuid) {
                 Some(network) => {
                     let network = Arc::make_mut(network);
                     change(&mut network.tags, &mut network.serial, &mut network.mtime)
                 }
-                None => gone("network", uuid),
+                None => refuse_unknown("network", uuid),
             },
             Tagged::Instance(uuid) => match self.instances.get_mut(&uuid) {
                 Some(instance) => {
                     let instance = Arc::make_mut(instance);
                     change(&mut instance.tags, &mut instance.serial, &mut instance.mtime)
                 }
-                None => gone("instance", uuid),
+                None => refuse_unknown("instance", uuid),
             },
         }
     }
 }
 
-fn gone(what: &str, uuid: impl std::fmt::Display) -> Result<(), Fault> {
+fn refuse_unknown(what: &str, uuid: impl std::fmt::Display) -> Result<(), Fault> {
     refuse(FaultCode::UnknownEntity, format!("{what} {uuid} does not exist"))
 }

@@ -18,7 +18,7 @@ impl ClusterState {
         self.change_job(id, |job| {
             job.cancel = true;
             if is_unstarted {
-                end_unfinished_ops(job, JobStatus::Canceled, &canceled(id), at);
+                end_unfinished_ops(job, JobStatus::Canceled, &canceled_fault(id), at);
             }
         });
         if is_unstarted {
@@ -76,6 +76,6 @@ impl ClusterState {
 }
 
 /// The fault with which a canceled job ends.
-pub(super) fn canceled(id: JobId) -> Fault {
+pub(super) fn canceled_fault(id: JobId) -> Fault {
     Fault::new(FaultCode::Canceled, format!("job {id} was canceled"))
 }

@@ -12,7 +12,7 @@ use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestPast, GuestSeen, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
 
-use super::{ClusterState, Emitted, HistoryEvent};
+use super::{ClusterState, EmittedRecord, HistoryEvent};
 
 /// Maximum number of transitions in one entry. The failure of a node with 1,000 guests causes this
 /// many at once. A larger entry would delay the entries behind it.
@@ -32,16 +32,16 @@ impl ClusterState {
             Some((GuestState::Running, epoch)) if has_moved(last, seen) => {
                 (Some(GuestState::Running), epoch, TransitionCause::Moved)
             }
-            Some((state, epoch)) => (Some(state), epoch, cause_of(last, state, epoch)?),
+            Some((state, epoch)) => (Some(state), epoch, cause_if_present(last, state, epoch)?),
             // The guest started and exited before it was observed.
             None if seen.end.is_some()
                 && last.is_none_or(|last| {
                     last.state.is_none_or(GuestState::is_over) && last.epoch < instance.run_epoch
                 }) =>
             {
-                (None, instance.run_epoch, end_of(seen, instance))
+                (None, instance.run_epoch, exit_cause(seen, instance))
             }
-            None => (None, last?.epoch, cause_of_end(last?, seen, instance)?),
+            None => (None, last?.epoch, cause_if_absent(last?, seen, instance)?),
         };
         let node = seen.node;
         let since = seen.at;
@@ -53,7 +53,7 @@ impl ClusterState {
     }
 
     /// The end of the previous run, if the next run started before that end was recorded.
-    fn end_before(&self, seen: &GuestSeen) -> Option<Transition> {
+    fn end_of_previous_run(&self, seen: &GuestSeen) -> Option<Transition> {
         let last = self.last_transition(seen.instance)?;
         let (_, epoch) = seen.guest?;
         seen.end
@@ -63,18 +63,20 @@ impl ClusterState {
     }
 
     /// Records the reports that are still changes, and ignores the rest.
-    pub(super) fn note_transitions(
+    pub(super) fn record_transitions(
         &mut self,
         reports: &[GuestSeen],
         at: Timestamp,
-        out: &mut Vec<Emitted>,
+        out: &mut Vec<EmittedRecord>,
     ) -> Result<(), Fault> {
         if reports.len() > TRANSITIONS_MAX {
             let text = format!("more than {TRANSITIONS_MAX} transitions in one entry");
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         for seen in reports {
-            for transition in [self.end_before(seen), self.transition(seen)].into_iter().flatten() {
+            for transition in
+                [self.end_of_previous_run(seen), self.transition(seen)].into_iter().flatten()
+            {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
                 let past = GuestPast::after(former, transition);
                 self.guests.insert(seen.instance, Arc::new(past));
@@ -95,7 +97,7 @@ fn has_moved(last: Option<&Transition>, seen: &GuestSeen) -> bool {
 }
 
 /// The cause of the state of an existing guest; `None` if there is no change to record.
-fn cause_of(
+fn cause_if_present(
     last: Option<&Transition>,
     state: GuestState,
     epoch: RunEpoch,
@@ -124,7 +126,7 @@ fn cause_of(
 
 /// The cause of a guest's absence; `None` if it was already gone. A guest that shut itself down
 /// keeps that cause after it disappears, because nothing else distinguishes it from a crashed one.
-fn cause_of_end(
+fn cause_if_absent(
     last: &Transition,
     seen: &GuestSeen,
     instance: &Instance,
@@ -137,11 +139,11 @@ fn cause_of_end(
         (Some(_), AdminState::Up) if seen.end.is_none() && seen.node_booted > last.since => {
             Some(TransitionCause::NodeDown)
         }
-        (Some(_), _) => Some(end_of(seen, instance)),
+        (Some(_), _) => Some(exit_cause(seen, instance)),
     }
 }
 
-fn end_of(seen: &GuestSeen, instance: &Instance) -> TransitionCause {
+fn exit_cause(seen: &GuestSeen, instance: &Instance) -> TransitionCause {
     let was_ordered = seen.end.is_some_and(|end| end.is_ordered);
     match instance.admin_state {
         AdminState::Up if !was_ordered => TransitionCause::Died,

@@ -37,17 +37,15 @@ impl ClusterState {
                 Ok(())
             }
             TrustChange::KeyRotate { expected, secrets } => self.rotate_key(*expected, secrets),
-            TrustChange::AuthorityFound(authority) => self.find_authority(authority),
-            TrustChange::AuthorityAdd { authority, secret } => {
-                self.add_authority(authority, secret)
-            }
-            TrustChange::AuthorityDrop { fingerprint } => self.drop_authority(fingerprint),
-            TrustChange::AuthoritySwitch { fingerprint } => self.switch_authority(fingerprint),
+            TrustChange::AuthorityFound(authority) => self.init_ca(authority),
+            TrustChange::AuthorityAdd { authority, secret } => self.add_ca(authority, secret),
+            TrustChange::AuthorityDrop { fingerprint } => self.drop_ca(fingerprint),
+            TrustChange::AuthoritySwitch { fingerprint } => self.switch_ca(fingerprint),
             TrustChange::AuthorityRetire { fingerprint, pending } => {
-                self.retire_authority(fingerprint, pending)
+                self.retire_ca(fingerprint, pending)
             }
             TrustChange::Issue { holder, record } => {
-                self.note_issued(*holder, record);
+                self.record_issued(*holder, record);
                 Ok(())
             }
             TrustChange::Revoke { holder } => {
@@ -55,13 +53,13 @@ impl ClusterState {
                 Ok(())
             }
             TrustChange::NodeRenewed { node } => {
-                self.not_pending(*node);
+                self.clear_pending_renewal(*node);
                 Ok(())
             }
         }
     }
 
-    fn note_issued(&mut self, holder: HolderUuid, record: &IssuedRecord) {
+    fn record_issued(&mut self, holder: HolderUuid, record: &IssuedRecord) {
         let issued = &mut self.trust_mut().issued;
         issued.insert(holder, record.clone());
         if issued.len() > ISSUED_MAX
@@ -75,7 +73,7 @@ impl ClusterState {
     /// Revokes all current certificates of `holder`, and the unused join tokens that it may know.
     pub(super) fn revoke(&mut self, holder: HolderUuid) {
         let node = NodeUuid(holder.0);
-        self.forget_tokens(|token| token.redeemed_by.is_none() && token.shown_to.contains(&node));
+        self.remove_tokens(|token| token.redeemed_by.is_none() && token.shown_to.contains(&node));
         let revision = self.revision;
         let revoked = &mut self.trust_mut().revoked;
         revoked.insert(holder, revision);
@@ -89,7 +87,7 @@ impl ClusterState {
 
     /// The peers that nodes without the log must not accept commands from.
     #[must_use]
-    pub fn distrust(&self) -> Distrust {
+    pub fn revocation_list(&self) -> Distrust {
         let witnesses = self.nodes.values().filter(|node| node.is_witness());
         let witnesses = witnesses.map(|node| node.uuid).collect();
         Distrust { revoked: self.trust.revoked.clone(), witnesses }
@@ -155,28 +153,24 @@ impl ClusterState {
         Ok(())
     }
 
-    fn find_authority(&mut self, authority: &AuthorityRecord) -> Result<(), Fault> {
+    fn init_ca(&mut self, authority: &AuthorityRecord) -> Result<(), Fault> {
         if self.trust.signing.is_some() {
             return refuse(FaultCode::AlreadyExists, "the cluster already has an authority");
         }
-        self.check_key(&authority.fingerprint)?;
+        self.check_ca_key(&authority.fingerprint)?;
         self.trust_mut().signing = Some(authority.clone());
         self.publish_bundle();
         Ok(())
     }
 
-    fn check_key(&self, fingerprint: &str) -> Result<(), Fault> {
+    fn check_ca_key(&self, fingerprint: &str) -> Result<(), Fault> {
         if self.secrets.contains_key(&SecretName::authority(fingerprint)) {
             return Ok(());
         }
         refuse(FaultCode::WrongState, format!("the key of authority {fingerprint} is not sealed"))
     }
 
-    fn add_authority(
-        &mut self,
-        authority: &AuthorityRecord,
-        secret: &SealedSecret,
-    ) -> Result<(), Fault> {
+    fn add_ca(&mut self, authority: &AuthorityRecord, secret: &SealedSecret) -> Result<(), Fault> {
         if self.trust.signing.is_none() {
             return refuse(FaultCode::WrongState, "the cluster has no authority yet");
         }
@@ -191,7 +185,7 @@ impl ClusterState {
     }
 
     /// Also rolls back the addition of a CA, so it must succeed if the CA was never added.
-    fn drop_authority(&mut self, fingerprint: &str) -> Result<(), Fault> {
+    fn drop_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.signing.as_ref().is_some_and(|signing| signing.fingerprint == fingerprint) {
             return refuse(FaultCode::WrongState, "the signing authority cannot be dropped");
         }
@@ -203,12 +197,12 @@ impl ClusterState {
         Ok(())
     }
 
-    fn switch_authority(&mut self, fingerprint: &str) -> Result<(), Fault> {
+    fn switch_ca(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.authority(fingerprint).is_none() {
             let text = format!("authority {fingerprint} is not known");
             return refuse(FaultCode::UnknownEntity, text);
         }
-        self.check_key(fingerprint)?;
+        self.check_ca_key(fingerprint)?;
         let trust = self.trust_mut();
         if trust.other.as_ref().is_some_and(|other| other.fingerprint == fingerprint) {
             std::mem::swap(&mut trust.signing, &mut trust.other);
@@ -217,11 +211,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn retire_authority(
-        &mut self,
-        fingerprint: &str,
-        pending: &BTreeSet<NodeUuid>,
-    ) -> Result<(), Fault> {
+    fn retire_ca(&mut self, fingerprint: &str, pending: &BTreeSet<NodeUuid>) -> Result<(), Fault> {
         let old = self.trust.other.clone().filter(|other| other.fingerprint == fingerprint);
         let Some(authority) = old else {
             let text = format!("authority {fingerprint} cannot be retired");
@@ -233,25 +223,25 @@ impl ClusterState {
         trust.other = None;
         trust.retiring = Some(RetiringAuthority { authority, pending });
         self.secrets.remove(&SecretName::authority(fingerprint));
-        self.forget_tokens(|token| token.redeemed_by.is_none());
-        self.forget_retired();
+        self.remove_tokens(|token| token.redeemed_by.is_none());
+        self.forget_retired_ca();
         self.publish_bundle();
         Ok(())
     }
 
     /// Records that a node no longer needs the retiring CA, because it renewed or was removed.
-    pub(super) fn not_pending(&mut self, node: NodeUuid) {
+    pub(super) fn clear_pending_renewal(&mut self, node: NodeUuid) {
         let is_pending =
             self.trust.retiring.as_ref().is_some_and(|retiring| retiring.pending.contains(&node));
         if is_pending {
             if let Some(retiring) = &mut self.trust_mut().retiring {
                 retiring.pending.remove(&node);
             }
-            self.forget_retired();
+            self.forget_retired_ca();
         }
     }
 
-    fn forget_retired(&mut self) {
+    fn forget_retired_ca(&mut self) {
         if self.trust.retiring.as_ref().is_some_and(|retiring| retiring.pending.is_empty()) {
             self.trust_mut().retiring = None;
         }

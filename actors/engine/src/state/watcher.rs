@@ -29,18 +29,18 @@ pub(super) const PRIORITY: i8 = -10;
 /// How long an instance must be down before it is restarted. During a move or a reinstall, a guest
 /// can disappear shortly before its job is known. A shorter time would cause needless jobs, a
 /// longer one more downtime.
-const SETTLED: Millis = Millis(4_000);
+const GRACE_PERIOD: Millis = Millis(4_000);
 
 /// Maximum number of consecutive restarts of an instance, as in Ganeti. More would fill the queue
 /// for a guest that needs an operator; fewer would give up during an outage of a few minutes.
 pub const ATTEMPTS_MAX: usize = 5;
 
 /// The delay after the first restart; it doubles with each further one.
-const PAUSE_FIRST: Millis = Millis(60_000);
+const RETRY_DELAY_INITIAL: Millis = Millis(60_000);
 
 /// After an instance has run this long, earlier attempts no longer count. This must exceed the
 /// longest retry delay.
-const STABLE: Millis = Millis(20 * 60_000);
+const STABLE_UPTIME: Millis = Millis(20 * 60_000);
 
 /// Maximum number of restarts submitted at once. A rebooted node has a few hundred instances; many
 /// more would fill the queue, which holds [`super::UNFINISHED_JOBS_MAX`] jobs.
@@ -52,15 +52,15 @@ pub enum WatcherEffect {
     /// Submit this job.
     Start { instance: InstanceName, job: Box<NewJob> },
     /// The instance was restarted too often. It stays down until an operator starts it.
-    GivenUp { instance: InstanceName },
+    Abandoned { instance: InstanceName },
 }
 
 /// Tracks since when instances have been down. A new master starts with an empty watcher.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Watcher {
-    down: BTreeMap<InstanceUuid, Timestamp>,
+    down_since: BTreeMap<InstanceUuid, Timestamp>,
     /// Instances that were already reported as abandoned.
-    given_up: BTreeSet<InstanceUuid>,
+    abandoned: BTreeSet<InstanceUuid>,
 }
 
 impl Watcher {
@@ -72,32 +72,33 @@ impl Watcher {
         down: &BTreeSet<InstanceUuid>,
         now: Timestamp,
     ) -> Vec<WatcherEffect> {
-        self.down.retain(|id, _| down.contains(id));
-        self.given_up.retain(|id| down.contains(id));
+        self.down_since.retain(|id, _| down.contains(id));
+        self.abandoned.retain(|id| down.contains(id));
         for id in down {
-            self.down.entry(*id).or_insert(now);
+            self.down_since.entry(*id).or_insert(now);
         }
-        if self.down.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
+        if self.down_since.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
-        let overdue = self.down.iter().filter(|(_, since)| since.has_passed(SETTLED, now));
+        let overdue =
+            self.down_since.iter().filter(|(_, since)| since.has_passed(GRACE_PERIOD, now));
         let due: Vec<&Arc<Instance>> =
             overdue.filter_map(|(id, _)| state.instances.get(id)).collect();
         if due.is_empty() {
             return Vec::new();
         }
-        let busy = busy(state);
-        let restarts = tried(state);
+        let busy = busy_instances(state);
+        let restarts = restart_times(state);
         let mut effects = Vec::new();
         for instance in due.into_iter().filter(|instance| !busy.contains(&instance.name)) {
             let ends = restarts.get(&instance.name).map(Vec::as_slice).unwrap_or_default();
-            let attempts = attempts(ends, state.died_at(instance.uuid).unwrap_or(now));
+            let attempts = recent_attempts(ends, state.died_at(instance.uuid).unwrap_or(now));
             if attempts.len() >= ATTEMPTS_MAX {
-                if self.given_up.insert(instance.uuid) {
-                    effects.push(WatcherEffect::GivenUp { instance: instance.name.clone() });
+                if self.abandoned.insert(instance.uuid) {
+                    effects.push(WatcherEffect::Abandoned { instance: instance.name.clone() });
                 }
             } else if effects.len() < STARTS_MAX && may_start(attempts, now) {
-                let job = Box::new(start(state, instance, now));
+                let job = Box::new(startup_job(state, instance, now));
                 effects.push(WatcherEffect::Start { instance: instance.name.clone(), job });
             }
         }
@@ -114,8 +115,8 @@ impl ClusterState {
 
     /// Describes, for the operator, the watcher's attempts to restart an instance that is down.
     pub(crate) fn restart_attempts(&self, instance: &Instance) -> Option<String> {
-        let ends = tried(self).remove(&instance.name)?;
-        match attempts(&ends, self.died_at(instance.uuid)?).len() {
+        let ends = restart_times(self).remove(&instance.name)?;
+        match recent_attempts(&ends, self.died_at(instance.uuid)?).len() {
             0 => None,
             n_attempts @ ..ATTEMPTS_MAX => Some(format!(
                 "the watcher has made {n_attempts} of {ATTEMPTS_MAX} attempts to restart it"
@@ -133,11 +134,11 @@ impl ClusterState {
 
 /// Whether an unfinished job refers to the instance.
 pub(crate) fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
-    busy(state).contains(&instance.name)
+    busy_instances(state).contains(&instance.name)
 }
 
 /// The instances that unfinished jobs refer to.
-pub(super) fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
+pub(super) fn busy_instances(state: &ClusterState) -> BTreeSet<InstanceName> {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let names = |op: &OpCode| -> Vec<InstanceName> {
         let mut op = op.clone();
@@ -147,7 +148,7 @@ pub(super) fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
 }
 
 /// The end times of the watcher's jobs for each instance, oldest first.
-fn tried(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
+fn restart_times(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, started_by_watcher(job)) {
@@ -169,11 +170,11 @@ fn started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
     first.common.reason.iter().any(|reason| reason.source == WATCHER).then_some(&op.instance_name)
 }
 
-/// The most recent restarts in `ends` after which the instance did not stay up for [`STABLE`].
-fn attempts(ends: &[Timestamp], died: Timestamp) -> &[Timestamp] {
+/// The most recent restarts in `ends` after which the instance did not stay up for [`STABLE_UPTIME`].
+fn recent_attempts(ends: &[Timestamp], died: Timestamp) -> &[Timestamp] {
     let mut next = died;
     let counts = |end: &&Timestamp| {
-        let soon = next.0.saturating_sub(end.0) < STABLE.0 * 1000;
+        let soon = next.0.saturating_sub(end.0) < STABLE_UPTIME.0 * 1000;
         next = **end;
         soon
     };
@@ -184,10 +185,10 @@ fn attempts(ends: &[Timestamp], died: Timestamp) -> &[Timestamp] {
 /// Whether an instance may be started again after these attempts.
 fn may_start(attempts: &[Timestamp], now: Timestamp) -> bool {
     let Some((last, earlier)) = attempts.split_last() else { return true };
-    last.has_passed(Millis(PAUSE_FIRST.0 << earlier.len().min(ATTEMPTS_MAX)), now)
+    last.has_passed(Millis(RETRY_DELAY_INITIAL.0 << earlier.len().min(ATTEMPTS_MAX)), now)
 }
 
-fn start(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
+fn startup_job(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
     let node = state.name_of_node(instance.primary);
     let reason = Reason {
         source: WATCHER.to_owned(),

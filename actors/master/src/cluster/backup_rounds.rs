@@ -1,8 +1,8 @@
-//! Submits the jobs of scheduled backups: a thin shell around [`Rounds`].
+//! Submits the jobs of scheduled backups: a thin shell around [`BackupScheduler`].
 
 use std::time::Duration;
 
-use gantry_engine::state::{Command, Rounds};
+use gantry_engine::state::{BackupScheduler, Command};
 use gantry_model::deltas::ConfigDelta;
 use gantry_runtime::Context;
 use gantry_wire::RequestId;
@@ -14,7 +14,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 impl ClusterActor {
     /// Polls for due backups. The next poll is scheduled only after this poll's jobs are committed.
-    pub(super) fn run_backup_rounds(&self, mut rounds: Rounds, ctx: &mut Context<Self>) {
+    pub(super) fn run_backup_rounds(&self, mut rounds: BackupScheduler, ctx: &mut Context<Self>) {
         ctx.after(LOOK_EVERY, move |actor, ctx| {
             let context = actor.context.clone();
             let (jobs, ends) = rounds.step(&context.state(), context.now());

@@ -166,7 +166,7 @@ impl Handler<CertificateIssue> for ClusterActor {
             tracing::info!(%role, %id, holder, by = %requester_role,
                 "an operator's certificate was issued");
             let certificate = CertificateIssued { chain, trust };
-            let revocations = context.state().distrust();
+            let revocations = context.state().revocation_list();
             Ok(OperatorCertificate { certificate, endpoint, distrust: revocations })
         };
         ctx.spawn_then(signing, move |_, issued, _| reply.send(issued));
@@ -237,7 +237,7 @@ impl Handler<QueryDistrust> for ClusterActor {
         reply: Reply<Result<Distrust, Fault>>,
         _ctx: &mut Context<Self>,
     ) {
-        reply.send(self.context.believed_state().map(|state| state.distrust()));
+        reply.send(self.context.believed_state().map(|state| state.revocation_list()));
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gantry_engine::query::Picture;
+use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -95,7 +95,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
-fn signs(state: &ClusterState, observed: &Picture) -> (u64, usize, usize) {
+fn signs(state: &ClusterState, observed: &ObservedState) -> (u64, usize, usize) {
     let nodes = state.nodes.keys().filter_map(|node| observed.node(*node));
     let troubles: Vec<_> =
         nodes.filter(|node| node.connected).map(|node| node.info.troubles.len()).collect();

@@ -434,7 +434,7 @@ async fn welcome(
         address: member.address.clone(),
         chain,
         hold_log: candidate,
-        distrust: state.distrust(),
+        distrust: state.revocation_list(),
         master: master.as_ref().clone(),
     })
 }

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gantry_engine::state::level::{LevelDecision, next};
+use gantry_engine::state::level::{LevelDecision, decide_level};
 use gantry_engine::state::{ClusterState, Command};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -59,7 +59,7 @@ async fn raise(context: MasterContext) -> LevelStanding {
     loop {
         let supported = context.store.survey_levels().await;
         let state = context.state();
-        let LevelDecision::Raise { to } = next(state.level, &supported) else {
+        let LevelDecision::Raise { to } = decide_level(state.level, &supported) else {
             return standing(&state, &supported);
         };
         match context.commit(Command::RaiseLevel { reign: context.reign, to }).await {
@@ -75,8 +75,8 @@ async fn raise(context: MasterContext) -> LevelStanding {
 fn standing(state: &ClusterState, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelStanding {
     let level = state.level;
     let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
-    let blockers = match next(level, supported) {
-        LevelDecision::Held { by, .. } => by,
+    let blockers = match decide_level(level, supported) {
+        LevelDecision::Blocked { by, .. } => by,
         LevelDecision::Raise { .. } | LevelDecision::Newest => Vec::new(),
     };
     let held_by = blockers.into_iter().map(|node| LevelHolder {

@@ -32,8 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_engine::jobs::Scheduler;
-use gantry_engine::query::{Picture, Sightings};
-use gantry_engine::state::{ClusterState, Reconnecting, Watcher};
+use gantry_engine::query::{ObservedState, StatusChanges};
+use gantry_engine::state::{ClusterState, ReconnectScheduler, Watcher};
 use gantry_model::fault_injection;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, follow_ups};
@@ -66,17 +66,17 @@ pub(crate) struct ClusterActor {
     context: MasterContext,
     locks: LocalRef<LockActor>,
     /// What the nodes have reported. Shared with the queries that are being computed.
-    picture: Arc<Picture>,
+    picture: Arc<ObservedState>,
     /// Counts changes of the observed state, except for new node measurements.
     n_reports: u64,
     questions: Questions,
     /// When this actor started to collect reports.
     began: Instant,
     /// Guests whose status may have changed and is not in the log yet.
-    sightings: Sightings,
+    sightings: StatusChanges,
     writes_transitions: bool,
     watcher: Watcher,
-    reconnecting: Reconnecting,
+    reconnecting: ReconnectScheduler,
     health: Arc<health::Health>,
     scheduler: Scheduler,
     /// Granted locks of jobs that wait to get a running slot again.
@@ -111,10 +111,10 @@ impl ClusterActor {
             n_reports: 0,
             questions: Questions::default(),
             began,
-            sightings: Sightings::default(),
+            sightings: StatusChanges::default(),
             writes_transitions: false,
             watcher: Watcher::default(),
-            reconnecting: Reconnecting::default(),
+            reconnecting: ReconnectScheduler::default(),
             health: Arc::default(),
             scheduler: Scheduler::default(),
             grants: BTreeMap::new(),
@@ -139,7 +139,7 @@ impl ClusterActor {
 
     /// Frees the running slot of a job that waits for a lock.
     pub(crate) fn job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
-        self.scheduler.blocked(job);
+        self.scheduler.mark_blocked(job);
         self.begin_jobs(ctx);
     }
 
@@ -175,7 +175,7 @@ impl ClusterActor {
         self.traces.remove(&job);
         self.waits.remove(&job);
         self.grants.remove(&job);
-        self.scheduler.ended(job);
+        self.scheduler.remove(job);
         let state = self.context.state();
         if let Some(record) = state.jobs.get(&job) {
             if record.ops.iter().any(|op| changes_nodes(&op.input.op)) {
@@ -201,7 +201,7 @@ impl ClusterActor {
         let state = self.context.state();
         let running_max =
             state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;
-        for job in self.scheduler.continuing(running_max) {
+        for job in self.scheduler.resume_unblocked(running_max) {
             if let Some((reply, granted)) = self.grants.remove(&job) {
                 reply.send(Ok(granted));
             }
@@ -318,7 +318,7 @@ impl Actor for ClusterActor {
                 && !record.is_unanswered()
                 && !ctx.system().is_live(&job_path(*id))
             {
-                self.scheduler.submitted(*id, record.priority());
+                self.scheduler.enqueue(*id, record.priority());
             }
         }
         self.learn_addresses(ctx);

@@ -166,7 +166,7 @@ fn decide(
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
     })?;
     for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
-        before.name_ids(value);
+        before.replace_ids_with_names(value);
     }
     let submits = steps.iter().flat_map(|step| match step.act.redacted() {
         Act::Config(deltas) => deltas,

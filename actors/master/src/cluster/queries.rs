@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_engine::query::{
-    Asked, Homes, Live, NAMED_ROWS_MAX, Picture, fields, search_tags, table,
+    InstancesByNode, LiveData, NAMED_ROWS_MAX, ObservedState, QueryParams, fields, search_tags,
+    table,
 };
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
@@ -90,7 +91,8 @@ impl ClusterActor {
             Resource::Instance | Resource::Node | Resource::Cluster => false,
             Resource::Group | Resource::Network | Resource::Filter => false,
         };
-        let is_inline = !needs_more_data && asked(&message).n_values(&state) <= QUICK_VALUES_MAX;
+        let is_inline =
+            !needs_more_data && asked(&message).estimated_cost(&state) <= QUICK_VALUES_MAX;
         let jobs = match message.resource {
             Resource::Job => self.live.clone(),
             _ => BTreeMap::new(),
@@ -128,7 +130,7 @@ struct View {
     state: Snapshot,
     /// The earlier configuration that is shown instead.
     past: Option<ClusterState>,
-    picture: Arc<Picture>,
+    picture: Arc<ObservedState>,
     jobs: BTreeMap<JobId, JobStatus>,
     cluster: Option<ClusterInfo>,
     archived: Vec<JobRecord>,
@@ -152,7 +154,7 @@ impl View {
             self.cluster = self.cluster.map(|info| as_it_was(info, &past));
             self.past = Some(past);
             self.caveat = Some(note);
-            self.picture = Arc::new(Picture::past());
+            self.picture = Arc::new(ObservedState::historical());
         }
         match message.resource {
             Resource::Job => self.archived = archived_jobs(context, message).await?,
@@ -168,13 +170,13 @@ impl View {
     }
 
     fn table(&self, message: &QueryTable) -> Result<Table, Fault> {
-        let live = Live {
-            picture: &self.picture,
+        let live = LiveData {
+            observed: &self.picture,
             jobs: &self.jobs,
             archived: &self.archived,
             locks: &self.locks,
             cluster: self.cluster.as_ref(),
-            homes: &Homes::default(),
+            instances_by_node: &InstancesByNode::default(),
         };
         let state = self.past.as_ref().unwrap_or(&self.state);
         Ok(Table { caveat: self.caveat.clone(), ..table(state, live, asked(message))? })
@@ -315,11 +317,11 @@ impl ClusterActor {
     }
 }
 
-fn asked(message: &QueryTable) -> Asked<'_> {
+fn asked(message: &QueryTable) -> QueryParams<'_> {
     let QueryTable { resource, fields, names, filter, from, .. } = message;
     let filter = filter.as_ref();
     let from = from.as_ref();
-    Asked { resource: *resource, fields, names, filter, from }
+    QueryParams { resource: *resource, fields, names, filter, from }
 }
 
 /// As in Ganeti, a query that mentions this field includes archived jobs.
@@ -327,7 +329,7 @@ const ARCHIVED: &str = "archived";
 
 /// Whether a job list needs archived jobs.
 fn wants_history(message: &QueryTable, state: &ClusterState) -> bool {
-    let by_name = asked(message).rows_by_name();
+    let by_name = asked(message).names_from_filter();
     let names = by_name.as_deref().unwrap_or(&message.names);
     match names {
         [] => wants_archived(message),
@@ -351,7 +353,7 @@ async fn archived_jobs(
     context: &MasterContext,
     message: &QueryTable,
 ) -> Result<Vec<JobRecord>, Fault> {
-    let by_name = asked(message).rows_by_name();
+    let by_name = asked(message).names_from_filter();
     let names = by_name.as_deref().unwrap_or(&message.names);
     let n_earlier = match &message.from {
         Some(TablePlace::Number(number)) => *number as usize,
@@ -452,7 +454,7 @@ impl ClusterActor {
     fn unheard(&self, state: &ClusterState) -> Vec<String> {
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);
-        let unreported = nodes.filter(|node| self.picture.awaits(node.uuid));
+        let unreported = nodes.filter(|node| self.picture.awaits_first_report(node.uuid));
         unreported.map(|node| node.name.to_string()).collect()
     }
 
@@ -479,7 +481,7 @@ impl ClusterActor {
                 holders: crate::reconcilers::membership::shown(&self.context, &state),
                 master_ip: self.context.address.shown(),
                 unheard: self.unheard(&state),
-                detached: state.detached_by_name(),
+                detached: state.detached_disks(),
             }),
             _ => Err(Fault::new(FaultCode::WrongState, "there is no cluster")),
         }

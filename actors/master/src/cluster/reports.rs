@@ -22,7 +22,7 @@ const CONFIRM_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl ClusterActor {
     /// Borrows the observed state for a change that invalidates the tables cached by clients.
-    pub(super) fn repaint(&mut self) -> &mut gantry_engine::query::Picture {
+    pub(super) fn repaint(&mut self) -> &mut gantry_engine::query::ObservedState {
         self.n_reports += 1;
         Arc::make_mut(&mut self.picture)
     }
@@ -54,7 +54,7 @@ impl Handler<Report> for ClusterActor {
             reply.send(Ok(ReportAck::NotAMember));
             return;
         }
-        self.sightings.note(&self.context.state(), &message);
+        self.sightings.record(&self.context.state(), &message);
         let is_measurement = self.picture.node(message.node).is_some_and(|known| known.connected)
             && message
                 .events
@@ -63,7 +63,7 @@ impl Handler<Report> for ClusterActor {
         let observed =
             if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
         let node = message.node;
-        reply.send(Ok(observed.report(message)));
+        reply.send(Ok(observed.apply_report(message)));
         if let Some(known) = self.picture.node(node).filter(|known| known.connected) {
             self.context.absences.record_report(node.into(), known.boot);
         }
@@ -87,7 +87,7 @@ impl Handler<ReportLocal> for ClusterActor {
                 format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        for action in self.repaint().acted(node, acts) {
+        for action in self.repaint().set_local_overrides(node, acts) {
             let LocalAct { kind, name, epoch, forced, end, .. } = action;
             tracing::warn!(%node, ?kind, instance = %name, %epoch, forced, ?end,
                 "a guest was started or stopped without the master");
@@ -167,7 +167,7 @@ impl ClusterActor {
                                     .node(node.into())
                                     .is_some_and(|known| known.boot == boot);
                                 if is_same_boot {
-                                    cluster.repaint().disconnected(node.into());
+                                    cluster.repaint().mark_disconnected(node.into());
                                     cluster.context.absences.forget_report(node);
                                 }
                             });

@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gantry_engine::state::{Applied, ClusterState, Command, NotPermitted};
+use gantry_engine::state::{Applied, ClusterState, Command, LevelTooLow};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::messages::SubmitJobs;
@@ -147,7 +147,7 @@ impl ClusterActor {
         for id in ids {
             let queued = state.jobs.get(&id).filter(|job| job.status() == JobStatus::Queued);
             if let Some(record) = queued.filter(|job| job.start.is_none()) {
-                self.scheduler.submitted(id, record.priority());
+                self.scheduler.enqueue(id, record.priority());
             }
         }
     }
@@ -272,10 +272,10 @@ pub(super) fn check(job: &NewJob, level: u32) -> Result<(), Fault> {
         if !PRIORITIES_SUBMITTED.contains(&priority) {
             return Err(no_priority(priority));
         }
-        let what = request.op.op_id();
-        let needs = request.op.level();
-        if needs > level {
-            return Err(NotPermitted { what, needs, level }.into());
+        let operation = request.op.op_id();
+        let required = request.op.level();
+        if required > level {
+            return Err(LevelTooLow { operation, required, level }.into());
         }
         if let OpCode::NodeAdd(_) = request.op {
             return refuse(

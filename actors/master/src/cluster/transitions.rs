@@ -38,7 +38,7 @@ impl ClusterActor {
                         fault = fault.one_line(),
                         "could not record guest state changes"
                     );
-                    actor.sightings.put_back(&seen);
+                    actor.sightings.requeue(&seen);
                 }
             }
             actor.writes_transitions = false;

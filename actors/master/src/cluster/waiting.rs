@@ -184,7 +184,7 @@ impl ClusterActor {
             waits_for: self
                 .silent_node(record)
                 .or_else(|| self.waits.get(&record.id).cloned())
-                .or_else(|| self.scheduler.held_back(record.id)),
+                .or_else(|| self.scheduler.hold_reason(record.id)),
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gantry_engine::query::{cut_off_instances, down_instances};
+use gantry_engine::query::{disconnected_instances, down_instances};
 use gantry_engine::state::{Command, WatcherEffect};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
@@ -37,7 +37,7 @@ impl ClusterActor {
         let down = down_instances(&state, &self.picture);
         let effects = self.watcher.step(&state, &down, self.context.now());
         // A start connects the replicas too.
-        let disconnected = &cut_off_instances(&state, &self.picture) - &down;
+        let disconnected = &disconnected_instances(&state, &self.picture) - &down;
         let mut jobs = self.reconnecting.step(&state, &disconnected, self.context.now());
         for effect in effects {
             match effect {
@@ -45,7 +45,7 @@ impl ClusterActor {
                     tracing::warn!(%instance, "restarting an instance that should be running");
                     jobs.push(*job);
                 }
-                WatcherEffect::GivenUp { instance } => tracing::error!(
+                WatcherEffect::Abandoned { instance } => tracing::error!(
                     %instance,
                     "an instance keeps failing and must now be started manually; see its jobs for \
                      the reason"

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_engine::state::{HolderRequests, JobFact};
+use gantry_engine::state::{JobFact, MembershipRequests};
 use gantry_model::config::JobPlacement;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
@@ -156,7 +156,7 @@ pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeU
         return None;
     }
     let local_node = context.config.node;
-    let no_requests = HolderRequests::default();
+    let no_requests = MembershipRequests::default();
     let is_eligible = |node: &NodeUuid| {
         let is_responsive = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
         *node == local_node || (state.may_lead(*node, &no_requests) && is_responsive())

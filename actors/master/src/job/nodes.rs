@@ -259,8 +259,8 @@ async fn until_answered<F: Future<Output = CallEnd>>(mut send: impl FnMut() -> F
     let mut was_sent = false;
     loop {
         match send().await {
-            CallEnd::Late(_) => was_sent = true,
-            CallEnd::NotSent(fault) | CallEnd::Off(fault) if was_sent => {
+            CallEnd::TimedOut(_) => was_sent = true,
+            CallEnd::NotSent(fault) | CallEnd::NodeOff(fault) if was_sent => {
                 return CallEnd::Unknown(fault);
             }
             end => return end,
@@ -284,7 +284,7 @@ async fn send(
     let annotate = |fault| of_node(&context, node, fault);
     if let Err(fault) = reach(&context, node).await {
         if is_off(&context, node) {
-            return CallEnd::Off(annotate(fault));
+            return CallEnd::NodeOff(annotate(fault));
         }
         let mut fault = annotate(fault);
         let name = context.state().name_of_node(node);
@@ -303,8 +303,8 @@ async fn send(
     };
     // Being connected proves nothing: a connected node may never answer.
     let unknown_outcome = |fault| match (is_off(&context, node), clock.now() >= deadline) {
-        (true, _) => CallEnd::GivenUp(annotate(fault)),
-        (false, true) => CallEnd::Late(annotate(fault)),
+        (true, _) => CallEnd::Abandoned(annotate(fault)),
+        (false, true) => CallEnd::TimedOut(annotate(fault)),
         (false, false) => CallEnd::Unknown(annotate(fault)),
     };
     let callee = context.system.remote::<CallNode>(node.into(), path);
@@ -321,7 +321,7 @@ async fn send(
         answer = request => answer,
         () = forced_off(&context, node) => {
             let text = "it is being marked offline by force, and had not answered";
-            return CallEnd::GivenUp(annotate(Fault::new(FaultCode::OutcomeUnknown, text)));
+            return CallEnd::Abandoned(annotate(Fault::new(FaultCode::OutcomeUnknown, text)));
         }
     };
     match answer {
@@ -349,7 +349,7 @@ async fn is_back(context: &MasterContext, node: NodeUuid) -> bool {
 async fn forced_off(context: &MasterContext, node: NodeUuid) {
     loop {
         tokio::time::sleep(FORCED_LOOK).await;
-        if context.state().is_forced_off(node) {
+        if context.state().is_being_forced_offline(node) {
             return;
         }
     }
@@ -377,7 +377,7 @@ fn of_node(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
 
 /// Whether jobs stop waiting for a node that does not answer.
 pub(super) fn is_off(context: &MasterContext, node: NodeUuid) -> bool {
-    context.state().is_given_up(node)
+    context.state().is_abandoned(node)
 }
 
 /// Whether a node is disconnected and not expected to return soon.
@@ -454,7 +454,7 @@ mod tests {
     #[test]
     fn a_long_call_outlasts_its_timeout() {
         assert!(matches!(
-            end_after(&[CallEnd::Late, CallEnd::Late, CallEnd::Failed]),
+            end_after(&[CallEnd::TimedOut, CallEnd::TimedOut, CallEnd::Failed]),
             CallEnd::Failed(_)
         ));
     }
@@ -462,6 +462,6 @@ mod tests {
     #[test]
     fn a_call_that_was_sent_once_never_counts_as_not_sent() {
         assert!(matches!(end_after(&[CallEnd::NotSent]), CallEnd::NotSent(_)));
-        assert!(matches!(end_after(&[CallEnd::Late, CallEnd::NotSent]), CallEnd::Unknown(_)));
+        assert!(matches!(end_after(&[CallEnd::TimedOut, CallEnd::NotSent]), CallEnd::Unknown(_)));
     }
 }

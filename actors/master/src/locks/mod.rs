@@ -40,7 +40,7 @@ struct Request {
 
 fn submitter(state: &ClusterState, job: JobId) -> Submitter {
     let first = state.jobs.get(&job).and_then(|record| record.ops.first());
-    Submitter::of(first.map(|op| &op.input))
+    Submitter::from_first_op(first.map(|op| &op.input))
 }
 
 pub(crate) struct LockActor {
@@ -222,7 +222,7 @@ impl Handler<AcquireLocks> for LockActor {
         let AcquireLocks { job, attempt, priority, changes } = message;
         // The table forgets jobs without locks, so it would grant a late request from a stopped
         // actor, and nothing would ever release those locks.
-        if let Err(fault) = self.context.state().check_placement(job, attempt) {
+        if let Err(fault) = self.context.state().check_attempt(job, attempt) {
             tracing::debug!(%job, %attempt, "a late request for locks");
             return reply.send(Err(fault));
         }

@@ -18,7 +18,7 @@ use super::Duty;
 use crate::context::{COMMIT_DEADLINE, MasterContext};
 
 /// Interval between pings. A node counts as dead after it has missed
-/// [`gantry_engine::state::SILENT_LOOKS`] of them.
+/// [`gantry_engine::state::MISSED_POLLS_MAX`] of them.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// A node answers a ping without doing any work. With a higher value, two rounds could overlap.
@@ -60,7 +60,7 @@ impl Keeper {
     /// Returns the nodes that answer.
     async fn ask(&self) -> BTreeSet<NodeUuid> {
         let state = self.context.state();
-        let pings = state.others_in_use().map(|node| {
+        let pings = state.other_online_nodes().map(|node| {
             let uuid = node.uuid;
             let agent = self.context.system.remote::<GatherFacts>(uuid.into(), node_path(uuid));
             async move {
@@ -74,7 +74,7 @@ impl Keeper {
     async fn carry_out(&self, effect: &FencingEffect) {
         match effect {
             FencingEffect::Submit { node, jobs } => self.submit(node, jobs.clone()).await,
-            FencingEffect::TooMany { silent } => {
+            FencingEffect::TooManySilent { silent } => {
                 let silent = shown(silent);
                 tracing::error!(
                     silent,
@@ -82,7 +82,7 @@ impl Keeper {
                      failing over their instances"
                 );
             }
-            FencingEffect::Failed { node, job, again } => {
+            FencingEffect::Failed { node, job, retry_at: again } => {
                 tracing::error!(
                     %node,
                     %job,

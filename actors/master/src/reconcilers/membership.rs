@@ -2,7 +2,7 @@
 //!
 //! Candidates become learners and then voters, and are removed when they are demoted. One task per
 //! master term checks every second, polls the nodes whose status is unknown, and executes the step
-//! that [`ClusterState::next_holder_step`] returns. It persists nothing: the next leader only needs
+//! that [`ClusterState::next_membership_step`] returns. It persists nothing: the next leader only needs
 //! the Raft membership and the nodes' replies. It also announces the master to nodes that are not
 //! Raft members. Node flags are changed by jobs, not here.
 
@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use gantry_engine::state::{ClusterState, HolderStep, Membership};
+use gantry_engine::state::{ClusterState, Membership, MembershipStep};
 use gantry_model::config::Node;
 use gantry_model::config::trust::Distrust;
 use gantry_model::errors::{Fault, FaultCode};
@@ -60,13 +60,13 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
         voters: form.voters.iter().flatten().copied().collect(),
         learners: form.learners.clone(),
         is_joint: form.voters.len() > 1,
-        silent: BTreeSet::new(),
+        unreachable: BTreeSet::new(),
     }
 }
 
 /// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
 pub(crate) fn holds(context: &MasterContext, node: NodeUuid) -> Option<bool> {
-    let contains_node = |form: &MembershipForm| membership(form).has(&node);
+    let contains_node = |form: &MembershipForm| membership(form).contains(&node);
     let committed = contains_node(&context.store.committed_members());
     (contains_node(&context.store.members()) == committed).then_some(committed)
 }
@@ -198,24 +198,24 @@ impl Keeper {
         let is_connected =
             |node: NodeUuid| link.as_ref().is_some_and(|link| link.is_connected(node.into()));
         let member_ids = members.voters.union(&members.learners).copied();
-        members.silent =
+        members.unreachable =
             member_ids.filter(|node| *node != leader && !is_connected(*node)).collect();
-        let step = state.next_holder_step(leader, &requests, &members, &replies.collect());
+        let step = state.next_membership_step(leader, &requests, &members, &replies.collect());
         let Some(step) = step else { return false };
-        if let HolderStep::HandOver(_) = &step {
+        if let MembershipStep::TransferLeadership(_) = &step {
             let tried_recently = self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN);
-            if requests.next.is_none() && tried_recently {
+            if requests.next_leader.is_none() && tried_recently {
                 return false;
             }
             self.handed_over = Some(Instant::now());
         }
         match self.act(&step).await {
-            Ok(()) => !matches!(step, HolderStep::HandOver(_)),
+            Ok(()) => !matches!(step, MembershipStep::TransferLeadership(_)),
             Err(fault) => {
                 let fault = fault.one_line();
                 tracing::warn!(?step, fault, "could not change which nodes hold the log");
                 // One of the new voters may have died since its reply, so poll them all again.
-                if let HolderStep::Vote(voters) = &step {
+                if let MembershipStep::SetVoters(voters) = &step {
                     self.asked.retain(|node, _| !voters.contains(node));
                 }
                 false
@@ -269,10 +269,10 @@ impl Keeper {
     async fn ask(&mut self, state: &ClusterState, members: &Membership) {
         let leader = self.context.config.node;
         let requests = self.context.requests.all();
-        let wanted = state.wanted_holders(leader, &requests);
+        let wanted = state.desired_members(leader, &requests);
         self.asked.retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
         let Some(master) = state.nodes.get(&leader) else { return };
-        let distrust = state.distrust();
+        let distrust = state.revocation_list();
         // All nodes share one `Arc`, so the list is compared once and not for each node.
         if *self.distrust != distrust {
             self.distrust = Arc::new(distrust);
@@ -285,7 +285,7 @@ impl Keeper {
         };
         for node in state.nodes.values().filter(should_poll) {
             // A current Raft member must not be told to discard the log.
-            let hold = wanted.contains(&node.uuid) || members.has(&node.uuid);
+            let hold = wanted.contains(&node.uuid) || members.contains(&node.uuid);
             let has_current_data = self.asked.get(&node.uuid).is_some_and(|last| {
                 Arc::ptr_eq(&last.distrust, &distrust) && last.address == node.address
             });
@@ -384,27 +384,27 @@ impl Keeper {
         if is_connected && !request.has_failed { LOOK_EVERY } else { ASK_AGAIN }
     }
 
-    async fn act(&self, step: &HolderStep) -> Result<(), Fault> {
+    async fn act(&self, step: &MembershipStep) -> Result<(), Fault> {
         let store = &self.context.store;
         let attempted = "change which nodes hold the log";
         let failed =
             |error| Fault::from_error(FaultCode::TempInsufficientResources, attempted, &error);
         match step {
-            HolderStep::Add(node) => {
+            MembershipStep::AddLearner(node) => {
                 store.add_learner(*node, CHANGE).await.map_err(failed)?;
                 tracing::info!(%node, "a node now holds the log");
             }
-            HolderStep::Vote(voters) => {
+            MembershipStep::SetVoters(voters) => {
                 store.change_voters(voters.clone(), CHANGE).await.map_err(failed)?;
                 tracing::info!(n_voters = voters.len(), "the voters have changed");
             }
-            HolderStep::Remove(node) => {
+            MembershipStep::RemoveLearner(node) => {
                 store.remove_learner(*node, CHANGE).await.map_err(failed)?;
                 tracing::info!(%node, "a node no longer holds the log");
                 // The removed node still has the old key.
                 cluster_key::rotate(&self.context).await?;
             }
-            HolderStep::HandOver(node) => {
+            MembershipStep::TransferLeadership(node) => {
                 tracing::info!(%node, "handing the master role over to another node");
                 store.transfer_leadership(*node, HAND_OVER).await.map_err(failed)?;
             }

@@ -254,7 +254,7 @@ impl LogicalUnit for BackupExport {
             guest::check_parameters(guest::cluster(state)?, instance)?;
             guest::not_newer(report, instance, node, spec.epoch)?;
             let balloon =
-                guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
+                guest::can_run(state, facts, node, &spec, memory::min_memory(state, instance))?;
             let epoch = zeroing.as_ref().map_or(spec.epoch, Helper::next_epoch);
             restart = Some(GuestSpec { balloon, epoch, ..spec });
         }

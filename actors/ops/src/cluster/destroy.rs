@@ -49,7 +49,7 @@ impl LogicalUnit for ClusterDestroy {
                 state.instances.len()
             ));
         }
-        state.check_nothing_detached(None)?;
+        state.check_no_detached_disks(None)?;
         let master = state.master.and_then(|master| state.nodes.get(&master));
         Ok(Plan { master: master.map(|node| node.name.to_string()).unwrap_or_default() })
     }

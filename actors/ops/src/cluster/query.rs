@@ -37,7 +37,7 @@ impl Inquiry for Query {
             unheard: Vec::new(),
             detached: Vec::new(),
         };
-        let table = gantry_engine::query::configured(
+        let table = gantry_engine::query::query_config(
             state,
             Some(&info),
             Resource::Cluster,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::query::cut_off_instances;
+use gantry_engine::query::disconnected_instances;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
@@ -41,7 +41,7 @@ impl LogicalUnit for GroupVerifyDisks {
                 node_errors.insert(state.name_of_node(*node), reason.to_owned());
             }
         }
-        let cut_off = cut_off_instances(state, &evidence.picture);
+        let cut_off = disconnected_instances(state, &evidence.picture);
         for instance in state.instances_in(group) {
             if evidence.work.instances.contains(&instance.name) {
                 continue;

@@ -249,7 +249,7 @@ fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
     let outcome = |node| NodeRunHooks::outcome(vec![denial(node)]);
     journal[0].result = Some(StepResult::Done(outcome(1)));
     let next = crate::next(&op, &plan, &journal[..1]).expect("the other node is asked, too");
-    assert!(matches!(next, Next::Step(step) if step.asks_leave()));
+    assert!(matches!(next, NextStep::Step(step) if step.asks_leave()));
     journal[1].result = Some(StepResult::Done(outcome(2)));
     let fault = crate::next(&op, &plan, &journal).expect_err("refused");
     assert_eq!(fault, Fault::denied_by(vec![denial(1), denial(2)]));
@@ -263,7 +263,7 @@ fn an_unknown_outcome_is_a_denial_but_an_unreachable_node_is_not() {
     let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
     let failed = |code| Some(StepResult::Failed(Fault::new(code, "what happened")));
     journal[1].result = failed(FaultCode::NotDelivered);
-    assert!(matches!(crate::next(&op, &plan, &journal), Ok(Next::Step(_))));
+    assert!(matches!(crate::next(&op, &plan, &journal), Ok(NextStep::Step(_))));
     journal[1].result = failed(FaultCode::OutcomeUnknown);
     let fault = crate::next(&op, &plan, &journal).expect_err("refused");
     let failure = HookFailure {

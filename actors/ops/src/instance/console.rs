@@ -21,7 +21,7 @@ impl Inquiry for InstanceConsole {
         let node = guest::primary(state, instance)?;
         match need(facts, node, &guest::guest_question(instance))? {
             Some(report) if !report.state.is_over() => {
-                Ok(gantry_engine::query::console_of(state, instance))
+                Ok(gantry_engine::query::console_info(state, instance))
             }
             _ => Err(wrong_state(format!("instance {} is not running", instance.name))),
         }

@@ -405,7 +405,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
-    let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
+    let limit = |spare: MiB| MiB(gantry_engine::memory::reserved(state, node.uuid).0 + spare.0);
     // Other jobs can take the memory while the node lock is shared, or is released for a resync or
     // a script.
     let is_unlocked =

@@ -115,7 +115,8 @@ fn details(
 ) -> Result<Value, Fault> {
     let fields = COLUMNS.map(|(_, column)| column.to_owned());
     let names = [instance.name.to_string()];
-    let table = gantry_engine::query::configured(state, None, Resource::Instance, &fields, &names)?;
+    let table =
+        gantry_engine::query::query_config(state, None, Resource::Instance, &fields, &names)?;
     let cells = table.rows.into_iter().flatten().zip(table.fields);
     let values = cells.map(|(cell, field)| compat::value(cell, field.kind));
     let mut info: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();

@@ -138,7 +138,7 @@ impl LogicalUnit for InstanceMove {
             Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
         let mut balloon = None;
         if old.admin_state == AdminState::Up {
-            let minmem = memory::least(state, old);
+            let minmem = memory::min_memory(state, old);
             balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, minmem)?;
         }
         let mut new =

@@ -108,7 +108,7 @@ impl LogicalUnit for InstanceReboot {
             guest::not_elsewhere(state, facts, instance, None)?;
             guest::not_newer(report, instance, node, spec.epoch)?;
             spec.balloon =
-                guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
+                guest::can_run(state, facts, node, &spec, memory::min_memory(state, instance))?;
         }
         Ok(Plan {
             spec,

@@ -126,7 +126,7 @@ impl LogicalUnit for InstanceStartup {
             spec.epoch = instance.run_epoch;
         } else {
             spec.balloon =
-                guest::can_run(state, facts, node, &spec, memory::least(state, &effective))?;
+                guest::can_run(state, facts, node, &spec, memory::min_memory(state, &effective))?;
         }
         Ok(Plan {
             paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),

@@ -73,7 +73,7 @@ impl LogicalUnit for NodeAdd {
         let uuid = self.node_uuid;
         let name = self.node_name.clone();
         let node = Node {
-            master_candidate: options.master_capable && state.pool_has_room(),
+            master_candidate: options.master_capable && state.pool_needs_candidate(),
             master_capable: options.master_capable,
             vm_capable: options.vm_capable,
             secondary_ip: options.secondary_ip,

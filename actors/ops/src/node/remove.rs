@@ -67,7 +67,7 @@ impl LogicalUnit for NodeRemove {
         for disk in &lost {
             remaining.detached.remove(disk);
         }
-        remaining.check_nothing_detached(Some(node.uuid))?;
+        remaining.check_no_detached_disks(Some(node.uuid))?;
         let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
         let warning = promoted.warning(state, node.uuid, None);
         Ok(Plan { node: node.uuid, promoted, warning, lost })

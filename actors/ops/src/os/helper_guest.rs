@@ -100,7 +100,7 @@ impl Helper {
             need(facts, node, &query)?;
         }
         let instance_spec = guest::spec(state, instance, spec.epoch)?;
-        let min_memory = memory::least(state, instance);
+        let min_memory = memory::min_memory(state, instance);
         // Disk damage is not checked here: an installation may be what repairs the disks.
         spec.balloon = guest::fits_on_node(state, facts, node, &instance_spec, min_memory)?;
         spec.nics = Vec::new();

@@ -1,6 +1,6 @@
 //! Steps through an opcode like a job, with every step succeeding.
 
-use gantry_engine::jobs::{LockStage, Next};
+use gantry_engine::jobs::{LockStage, NextStep};
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
@@ -50,8 +50,8 @@ pub(crate) fn journal(op: &OpCode, plan: &PlanRecord) -> (Vec<StepRecord>, serde
     let mut journal = Vec::new();
     loop {
         match crate::next(op, plan, &journal).expect("the plan can be read") {
-            Next::Step(step) => journal.push(done(*step)),
-            Next::Finish(answer) => return (journal, answer),
+            NextStep::Step(step) => journal.push(done(*step)),
+            NextStep::Finish(answer) => return (journal, answer),
         }
     }
 }

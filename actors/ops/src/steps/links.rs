@@ -53,7 +53,7 @@ pub(crate) fn wire(
         }
         link.salt = SharedSecret(guest::derived(facts, "secret", disk.index).simple().to_string());
     }
-    state.relink(instance);
+    state.refresh_links(instance);
     Ok(())
 }
 

@@ -249,7 +249,8 @@ pub(crate) fn check(
     notes.extend(check_new_group(state, source, target, instance, ignored.policy)?);
     let mut spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
-        spec.balloon = guest::can_run(state, facts, target, &spec, memory::least(state, instance))?;
+        spec.balloon =
+            guest::can_run(state, facts, target, &spec, memory::min_memory(state, instance))?;
     } else {
         notes.push(NO_MEMORY.to_owned());
     }

@@ -37,8 +37,8 @@ pub fn config(
     let cluster = guest::cluster(state)?;
     let mut findings = Findings::default();
     let pool = state.pool_without(&BTreeSet::new());
-    if pool.now < pool.wanted {
-        let text = format!("not enough master candidates: {} of {}", pool.now, pool.wanted);
+    if pool.current < pool.desired {
+        let text = format!("not enough master candidates: {} of {}", pool.current, pool.desired);
         let next = state.promotions(cluster.candidate_pool_size, &BTreeSet::new());
         let next = next.first().map_or("NODE", |node| node.name.as_str());
         let fix = format!("run `gnt-node modify --master-candidate yes {next}`");

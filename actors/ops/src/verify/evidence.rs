@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use gantry_engine::query::Picture;
+use gantry_engine::query::ObservedState;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
 use gantry_model::config::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
@@ -242,7 +242,7 @@ impl Examined {
 
 /// The observed state and health check results that the checks evaluate.
 pub struct Evidence {
-    pub picture: Arc<Picture>,
+    pub picture: Arc<ObservedState>,
     pub examined: BTreeMap<NodeUuid, Arc<Examined>>,
     /// Nodes whose new health check did not finish in time.
     pub overdue: BTreeSet<NodeUuid>,
@@ -268,7 +268,7 @@ impl Evidence {
 
     pub fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
         let active_changes = Work::default().and(state);
-        let mut observed = Picture::default();
+        let mut observed = ObservedState::default();
         let current_checks = checkups(state, depth, &|_| true);
         let mut health_checks = BTreeMap::new();
         for (node, query, fact) in &facts.answers {
@@ -282,7 +282,7 @@ impl Evidence {
                     let guests = guests.clone();
                     let events = vec![ReportEvent::Full { info, guests, unreadable: Vec::new() }];
                     let boot = gantry_wire::BootId(Default::default());
-                    observed.report(Report { node: *node, boot, first: 0, events });
+                    observed.apply_report(Report { node: *node, boot, first: 0, events });
                 }
                 (Some(Fact::No { reason }), _) => {
                     answer.found =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_engine::query::{Condition, condition};
+use gantry_engine::query::{InstanceProblems, instance_problems};
 use gantry_model::config::disks::DiskTrouble;
 use gantry_model::config::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::messages::is_merge_tag;
@@ -21,7 +21,7 @@ pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let cluster_ips: BTreeSet<_> = state.cluster_addresses().map(|address| address.0).collect();
     for instance in scope.instances.iter().filter(|instance| is_stable(instance)) {
         let name = instance.name.as_str();
-        let condition = condition(state, &evidence.picture, instance);
+        let condition = instance_problems(state, &evidence.picture, instance);
         guest(scope, instance, &condition, findings);
         troubles(instance, &condition, findings);
         for node in instance.nodes().filter_map(|node| state.nodes.get(&node)) {
@@ -72,7 +72,7 @@ fn detached(scope: &Scope<'_>, findings: &mut Findings) {
 fn guest(
     scope: &Scope<'_>,
     instance: &Instance,
-    condition: &Condition<'_>,
+    condition: &InstanceProblems<'_>,
     findings: &mut Findings,
 ) {
     let name = instance.name.as_str();
@@ -86,7 +86,7 @@ fn guest(
             format!("run `gnt-instance startup {name}`"),
         );
     }
-    if condition.is_unwanted {
+    if condition.is_unexpectedly_up {
         let text = format!("a guest runs on {} that the cluster has not started", primary());
         let fix = format!("run `gnt-instance shutdown {name}`");
         findings.error(Code::InstanceWrongNode, name, text, fix);
@@ -102,9 +102,9 @@ fn guest(
     }
 }
 
-fn troubles(instance: &Instance, condition: &Condition<'_>, findings: &mut Findings) {
+fn troubles(instance: &Instance, condition: &InstanceProblems<'_>, findings: &mut Findings) {
     let name = instance.name.as_str();
-    for &(disk, trouble) in &condition.troubles {
+    for &(disk, trouble) in &condition.disk_problems {
         let (is_error, text) = match trouble {
             // The replicas of a stopped instance need not be connected.
             DiskTrouble::Disconnected if instance.admin_state != AdminState::Up => continue,

@@ -57,7 +57,7 @@ fn connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
             findings.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
         }
         None if evidence.found(node).is_some() && !evidence.overdue.contains(&node.uuid) => {}
-        None if evidence.reaches(node) || evidence.picture.awaits(node.uuid) => {
+        None if evidence.reaches(node) || evidence.picture.awaits_first_report(node.uuid) => {
             let fix = "`gnt-cluster verify --live` waits for it".to_owned();
             findings.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
@@ -336,8 +336,10 @@ pub(super) fn check_placement(
     let evidence = scope.evidence;
     let balance = || format!("`hbal -L -G {group} -X`");
     // Until a node has reported its memory, all other nodes would seem to fail N+1.
-    let is_known =
-        !scope.nodes.iter().any(|node| !node.offline && evidence.picture.awaits(node.uuid));
+    let is_known = !scope
+        .nodes
+        .iter()
+        .any(|node| !node.offline && evidence.picture.awaits_first_report(node.uuid));
     for node in scope.nodes.iter().filter(|node| evidence.reaches(node)) {
         let name = node.name.as_str();
         let risk = match risks {

@@ -84,7 +84,7 @@ pub(super) fn not_automatic(
         }
         (true, true) => {}
     }
-    if let Some(reason) = real.why_it_stays(instance) {
+    if let Some(reason) = real.failover_blocker(instance) {
         return obstacle(reason, "run `gnt-instance modify -B auto_balance=true`");
     }
     let is_its_failover = |op: &OpCode| match op {

@@ -115,7 +115,7 @@ async fn leave_alone(
         let instance = real.instance_by_name(&stopped.name);
         is_automatic
             && stopped.after.is_none()
-            && instance.is_some_and(|instance| real.why_it_stays(instance).is_none())
+            && instance.is_some_and(|instance| real.failover_blocker(instance).is_none())
     };
     while start.elapsed() < if forecast.stopped.iter().any(may_move) { ALONE } else { ELECTION } {
         sim.tick().await?;

@@ -173,7 +173,7 @@ fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillEr
         return Err(FillError::Wrong(Mismatch::End { end, expected: until.count }));
     }
     let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
-    if answer.records.iter().fold(begin, |head, encoded| head.after(encoded)) != *until {
+    if answer.records.iter().fold(begin, |head, encoded| head.with_record(encoded)) != *until {
         return Err(FillError::Wrong(Mismatch::Chain));
     }
     Ok(())
@@ -191,7 +191,7 @@ impl History {
             return Err(FillError::Wrong(Mismatch::NothingNew));
         }
         let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
-        let before = below.iter().fold(begin, |head, encoded| head.after(encoded));
+        let before = below.iter().fold(begin, |head, encoded| head.with_record(encoded));
         let (summary, bytes) = sealed_segment(before, missing)?;
         self.keep_filled(summary, &bytes).map_err(FillError::Disk)
     }

@@ -27,7 +27,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use damage::Damage;
 pub(crate) use fetch::Fetcher;
-use gantry_engine::state::{Emitted, HistoryHead};
+use gantry_engine::state::{EmittedRecord, HistoryHead};
 use gantry_model::units::Timestamp;
 pub use reading::{Archived, ArchivedJobs, Earlier};
 use segment::{Summary, file_name, head_bytes, push_record};
@@ -57,7 +57,7 @@ struct Inner {
     /// End of the records on disk. The next record starts here.
     durable: HistoryHead,
     /// Records not yet on disk. The first has the position `durable.count`.
-    pending: VecDeque<Emitted>,
+    pending: VecDeque<EmittedRecord>,
     pending_bytes: usize,
     /// Records below this position have expired and are not fetched.
     floor: u64,
@@ -86,7 +86,7 @@ struct Work {
 
 impl History {
     /// Queues the records that an entry emitted. Returns whether the caller should flush.
-    pub(crate) fn push(&self, emitted: Vec<Emitted>) -> bool {
+    pub(crate) fn push(&self, emitted: Vec<EmittedRecord>) -> bool {
         let mut inner = self.inner();
         for item in emitted {
             let next = inner.durable.count + inner.pending.len() as u64;

@@ -197,7 +197,7 @@ impl History {
         }
         let start = summary.before.clone();
         let head = (start.count..first)
-            .fold(start, |head: HistoryHead, position| head.after(records.encoded(position)));
+            .fold(start, |head: HistoryHead, position| head.with_record(records.encoded(position)));
         let copied =
             (first..before).map(|position| Bytes::copy_from_slice(records.encoded(position)));
         Ok(HistoryAnswer { first, chain: head.chain, records: copied.collect(), lowest })
@@ -227,7 +227,7 @@ impl History {
         for position in first..summary.after.count {
             match frames.next(position)? {
                 Found::Record(range) => {
-                    head = head.after(&bytes[range.clone()]);
+                    head = head.with_record(&bytes[range.clone()]);
                     ranges.push(range);
                 }
                 Found::Seal | Found::End => {

@@ -106,7 +106,7 @@ impl Summary {
 
     /// Accounts for one more record. The caller updates `len`.
     pub(super) fn add(&mut self, record: &HistoryRecord, encoded: &[u8]) {
-        self.after = self.after.after(encoded);
+        self.after = self.after.with_record(encoded);
         self.newest = self.newest.max(record.at);
         self.changes += u64::from(matches!(record.event, HistoryEvent::Change(_)));
         if let Some(job) = record.job() {

@@ -1,6 +1,6 @@
 //! Tests for crashes, corruption, expiry and gaps in the history.
 
-use gantry_engine::state::{Emitted, HistoryEvent, HistoryHead, HistoryRecord};
+use gantry_engine::state::{EmittedRecord, HistoryEvent, HistoryHead, HistoryRecord};
 use gantry_model::ids::{JobAttempt, JobId, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::units::Timestamp;
@@ -17,7 +17,7 @@ use crate::disk::{Disk, DiskError, FaultyDisk};
 struct Source {
     head: HistoryHead,
     at: Timestamp,
-    all: Vec<Emitted>,
+    all: Vec<EmittedRecord>,
 }
 
 impl Source {
@@ -45,17 +45,17 @@ impl Source {
             let at = self.at;
             let record = HistoryRecord { position, revision, at, event };
             let encoded = record.encode().expect("encodes");
-            self.head = self.head.after(&encoded);
-            self.all.push(Emitted { record, encoded });
+            self.head = self.head.with_record(&encoded);
+            self.all.push(EmittedRecord { record, encoded });
         }
     }
 
     fn head_at(&self, count: u64) -> HistoryHead {
         let encoded = self.all[..count as usize].iter().map(|item| &item.encoded);
-        encoded.fold(HistoryHead::default(), |head, encoded| head.after(encoded))
+        encoded.fold(HistoryHead::default(), |head, encoded| head.with_record(encoded))
     }
 
-    fn from(&self, position: u64) -> Vec<Emitted> {
+    fn from(&self, position: u64) -> Vec<EmittedRecord> {
         self.all[position as usize..].to_vec()
     }
 }
@@ -78,7 +78,8 @@ fn check_whole(history: &History, source: &Source) {
         let answer = history.chunk_before(until.count).expect("reads");
         assert!(!answer.records.is_empty(), "records before {} are missing", until.count);
         let head = HistoryHead { count: answer.first, chain: answer.chain.clone() };
-        let end = answer.records.iter().fold(head.clone(), |head, encoded| head.after(encoded));
+        let end =
+            answer.records.iter().fold(head.clone(), |head, encoded| head.with_record(encoded));
         assert_eq!(end, until);
         until = head;
     }

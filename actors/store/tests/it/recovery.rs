@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_engine::state::{NUMBERS_SKIPPED, STATE_LEVELS};
+use gantry_engine::state::{RECOVERY_ID_GAP, STATE_LEVELS};
 use gantry_model::ids::NodeUuid;
 use gantry_store::disk::{DiskError, FaultyDisk};
 use gantry_store::{Compaction, DiskKind, KeptLog, Leadership, copy_history};
@@ -44,7 +44,7 @@ async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
         let again = submit_one(&alone, new_term, 24).await.expect("answered");
         assert_eq!(again.0, 25);
         let next = submit_one(&alone, new_term, 100).await.expect("committed");
-        assert!(next.0 >= 26 + NUMBERS_SKIPPED);
+        assert!(next.0 >= 26 + RECOVERY_ID_GAP);
 
         // Two of the three old voters would be a majority of the old membership.
         for old in [node(2), node(3)] {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_engine::query::{Asked, Homes, Live, Picture, table};
+use gantry_engine::query::{InstancesByNode, LiveData, ObservedState, QueryParams, table};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::{Network, NicParams};
@@ -42,18 +42,19 @@ fn state() -> ClusterState {
 
 pub(crate) fn query_engine_table(request: &QueryTable) -> Result<Table, Fault> {
     let QueryTable { resource, fields, names, filter, .. } = request;
-    let query = Asked { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
-    let observed = Picture::default();
+    let query =
+        QueryParams { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
+    let observed = ObservedState::default();
     let jobs = BTreeMap::new();
     let locks = locks();
-    let instances_by_node = Homes::default();
-    let live = Live {
-        picture: &observed,
+    let instances_by_node = InstancesByNode::default();
+    let live = LiveData {
+        observed: &observed,
         jobs: &jobs,
         archived: &[],
         locks: &locks,
         cluster: None,
-        homes: &instances_by_node,
+        instances_by_node: &instances_by_node,
     };
     table(&state(), live, query)
 }

@@ -1,6 +1,6 @@
 //! The fake cluster's configuration and query tables: two nodes and three instances.
 
-use gantry_engine::query::{Asked, CompareAs, FilterCheck, FilterField};
+use gantry_engine::query::{CompareAs, CompiledFilter, FilterField, QueryParams};
 use gantry_model::config::{
     Cluster, ClusterSettings, DiskTemplate, InstancePolicy, Node, NodeGroup,
 };
@@ -44,8 +44,9 @@ pub(crate) fn select(
 ) -> Result<Table, Fault> {
     let QueryTable { resource, fields: selected, names, filter, .. } = request;
     let filter_ref = filter.as_ref();
-    let by_name = Asked { resource: *resource, fields: &[], names, filter: filter_ref, from: None };
-    let by_name = by_name.rows_by_name();
+    let by_name =
+        QueryParams { resource: *resource, fields: &[], names, filter: filter_ref, from: None };
+    let by_name = by_name.names_from_filter();
     let rows = find_rows(fields, by_name.as_deref().unwrap_or(names), kind_name)?;
     let all_names: Vec<String> = fields.iter().map(|field| field.0.to_owned()).collect();
     let selected = if selected.is_empty() { &all_names } else { selected };
@@ -75,7 +76,7 @@ pub(crate) fn select(
         Some(FilterField { column, kind: column.2, compare: CompareAs::Plain })
     };
     let check =
-        filter.as_ref().map(|filter| FilterCheck::new(filter, &filter_field)).transpose()?;
+        filter.as_ref().map(|filter| CompiledFilter::new(filter, &filter_field)).transpose()?;
     let mut table = Table {
         fields: selected.iter().map(field_def).collect(),
         rows: Vec::new(),
@@ -89,7 +90,7 @@ pub(crate) fn select(
     };
     for row in &rows {
         if check.as_ref().is_none_or(|check| {
-            check.wants(&|column| cell(Some(*column), row)).expect("values that suit")
+            check.matches(&|column| cell(Some(*column), row)).expect("values that suit")
         }) {
             table.rows.push(selected.iter().map(|name| cell(field_by_name(name), row)).collect());
         }

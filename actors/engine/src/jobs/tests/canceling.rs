@@ -28,8 +28,8 @@ fn assert_refused(applied: Applied) {
 // covers: Q34 L61
 #[test]
 fn a_job_that_waits_for_locks_stops_waiting() {
-    let mut driver = Driver::of([create(0)]);
-    driver.occupy();
+    let mut driver = Driver::with_steps([create(0)]);
+    driver.lock_node();
     driver.run();
     assert!(driver.table.is_waiting(driver.job));
     assert_eq!(driver.cancel(), Applied::Done);
@@ -38,7 +38,7 @@ fn a_job_that_waits_for_locks_stops_waiting() {
     assert_eq!(statuses(&driver), [JobStatus::Canceled]);
     assert!(!driver.table.is_waiting(driver.job), "the lock request is still queued");
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
-    driver.vacate();
+    driver.unlock_node();
     driver.check_ended();
     assert!(driver.world.sent.is_empty());
 }
@@ -56,11 +56,11 @@ fn a_canceled_job_shows_as_canceling() {
 #[test]
 fn a_job_that_is_canceled_between_its_locks_and_its_first_effect_does_nothing() {
     for effect_name in ["DeclareFacts", "Gather", "Check"] {
-        let mut driver = Driver::of([create(0)]);
+        let mut driver = Driver::with_steps([create(0)]);
         let effect = driver.run_until(|effect| format!("{effect:?}").starts_with(effect_name));
         assert_eq!(driver.cancel(), Applied::Done, "before {effect_name}");
         driver.feed(match effect {
-            JobEffect::Want { .. } => JobEvent::Wanted(Ok(Vec::new())),
+            JobEffect::DeclareFacts { .. } => JobEvent::FactsDeclared(Ok(Vec::new())),
             JobEffect::Gather(_) => JobEvent::Gathered(Default::default()),
             _ => JobEvent::Checked(Ok(crate::state::tests::sample::plan())),
         });
@@ -73,7 +73,7 @@ fn a_job_that_is_canceled_between_its_locks_and_its_first_effect_does_nothing() 
 
 #[test]
 fn a_cancel_does_not_wait_for_facts() {
-    let mut driver = Driver::of([create(0)]);
+    let mut driver = Driver::with_steps([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Gather(_)));
     assert_eq!(driver.cancel(), Applied::Done);
     driver.run();
@@ -83,7 +83,7 @@ fn a_cancel_does_not_wait_for_facts() {
 
 #[test]
 fn a_cancel_committed_before_the_first_entry_wins() {
-    let mut driver = Driver::of([create(0)]);
+    let mut driver = Driver::with_steps([create(0)]);
     let facts = driver.run_until_commit(|_| true);
     assert_eq!(driver.cancel(), Applied::Done);
     let applied = driver.log.apply(driver.log.job_command(driver.job, facts));
@@ -98,7 +98,7 @@ fn a_cancel_committed_before_the_first_entry_wins() {
 // covers: Q34
 #[test]
 fn an_opcode_that_has_begun_is_not_canceled() {
-    let mut driver = Driver::of([create(0), create(1)]);
+    let mut driver = Driver::with_steps([create(0), create(1)]);
     driver.run_until_call();
     assert_eq!(driver.cancel(), Applied::Done);
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
@@ -121,14 +121,14 @@ fn a_running_job_finishes_its_opcode_and_skips_the_rest() {
 }
 
 /// Runs a job that marks an instance and then has these steps, up to its first call.
-fn that_stops_a_guest(steps: &[Step]) -> Driver {
+fn run_until_guest_stop(steps: &[Step]) -> Driver {
     let add_instance = Step { undo: None, ..add(1) };
-    let mut driver = Driver::of([&[add_instance, mark_unless_canceled(1)], steps].concat());
+    let mut driver = Driver::with_steps([&[add_instance, mark_unless_canceled(1)], steps].concat());
     driver.run_until_call();
     driver
 }
 
-fn ends_with(driver: &mut Driver, code: FaultCode) {
+fn fail_call_and_finish(driver: &mut Driver, code: FaultCode) {
     let fault = Fault::new(code, "the guest still runs");
     driver.feed(JobEvent::CallEnded(CallEnd::Failed(fault)));
     driver.run();
@@ -139,11 +139,11 @@ fn ends_with(driver: &mut Driver, code: FaultCode) {
 #[test]
 fn a_cancel_aborts_a_guest_shutdown_and_reports_what_is_left() {
     for may_fail in [false, true] {
-        let mut driver = that_stops_a_guest(&[stop(1).may_fail_if(may_fail), create(0)]);
+        let mut driver = run_until_guest_stop(&[stop(1).may_fail_if(may_fail), create(0)]);
         assert!(driver.record().awaits_guest());
         assert_eq!(driver.cancel(), Applied::Done);
-        driver.run_until(|effect| matches!(effect, JobEffect::GiveUpGuest { .. }));
-        ends_with(&mut driver, FaultCode::Canceled);
+        driver.run_until(|effect| matches!(effect, JobEffect::AbortGuestShutdown { .. }));
+        fail_call_and_finish(&mut driver, FaultCode::Canceled);
         assert_eq!(statuses(&driver), [JobStatus::Canceled]);
         assert!(driver.world.disks.is_empty(), "the job continued");
         let left = driver.record().left_by_cancel();
@@ -156,8 +156,8 @@ fn a_cancel_rolls_back_a_step_that_a_failure_keeps() {
     let cases =
         [(FaultCode::Canceled, AdminState::Down), (FaultCode::EnvironmentError, AdminState::Up)];
     for (code, expected) in cases {
-        let mut driver = that_stops_a_guest(&[stop(1)]);
-        ends_with(&mut driver, code);
+        let mut driver = run_until_guest_stop(&[stop(1)]);
+        fail_call_and_finish(&mut driver, code);
         let instance = driver.log.state.instances.values().next().expect("it stays");
         assert_eq!(instance.admin_state, expected, "{code:?}");
     }
@@ -165,11 +165,11 @@ fn a_cancel_rolls_back_a_step_that_a_failure_keeps() {
 
 #[test]
 fn a_new_leader_also_aborts_the_guest_shutdown() {
-    let mut driver = that_stops_a_guest(&[stop(1)]);
+    let mut driver = run_until_guest_stop(&[stop(1)]);
     driver.log.apply(driver.log.cancel_command(driver.job));
     driver.crash();
     driver.run_until(|effect| matches!(effect, JobEffect::Call { .. }));
-    driver.run_until(|effect| matches!(effect, JobEffect::GiveUpGuest { .. }));
+    driver.run_until(|effect| matches!(effect, JobEffect::AbortGuestShutdown { .. }));
 }
 
 #[test]
@@ -210,15 +210,15 @@ fn a_cancel_racing_with_the_start_stops_the_job_before_its_next_opcode() {
 #[test]
 fn a_job_that_waits_for_the_locks_of_its_second_opcode_is_canceled_there() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
-    driver.run_until(|effect| matches!(effect, JobEffect::Declare { op_idx: 1, stage: 0 }));
-    driver.occupy();
+    driver.run_until(|effect| matches!(effect, JobEffect::DeclareLocks { op_idx: 1, stage: 0 }));
+    driver.lock_node();
     let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
-    driver.feed(JobEvent::Declared(Ok(super::super::LockStage { changes, last: true })));
+    driver.feed(JobEvent::LocksDeclared(Ok(super::super::LockStage { changes, last: true })));
     driver.run();
     assert!(driver.table.is_waiting(driver.job));
     assert_eq!(driver.cancel(), Applied::Done);
     driver.run();
-    driver.vacate();
+    driver.unlock_node();
     driver.check_ended();
     assert_eq!(statuses(&driver), [JobStatus::Success, JobStatus::Canceled]);
 }
@@ -226,7 +226,7 @@ fn a_job_that_waits_for_the_locks_of_its_second_opcode_is_canceled_there() {
 #[test]
 fn a_cancel_outlives_the_leader() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
-    driver.run_until(|effect| matches!(effect, JobEffect::Declare { op_idx: 1, stage: 0 }));
+    driver.run_until(|effect| matches!(effect, JobEffect::DeclareLocks { op_idx: 1, stage: 0 }));
     // The cancel is committed, but the job has not been told.
     driver.log.apply(driver.log.cancel_command(driver.job));
     driver.crash();
@@ -238,7 +238,7 @@ fn a_cancel_outlives_the_leader() {
 
 #[test]
 fn a_job_that_has_ended_cannot_be_canceled() {
-    let mut driver = Driver::of([create(0)]);
+    let mut driver = Driver::with_steps([create(0)]);
     driver.run();
     assert_refused(driver.cancel());
 }
@@ -246,8 +246,8 @@ fn a_job_that_has_ended_cannot_be_canceled() {
 // covers: Q31 L63
 #[test]
 fn lowering_the_priority_lets_other_jobs_overtake() {
-    let mut driver = Driver::of([create(0)]);
-    driver.occupy();
+    let mut driver = Driver::with_steps([create(0)]);
+    driver.lock_node();
     driver.run();
     let other = JobId(500);
     let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
@@ -257,7 +257,7 @@ fn lowering_the_priority_lets_other_jobs_overtake() {
     driver.log.apply(driver.log.priority_command(driver.job, 10));
     driver.feed(JobEvent::Priority(10));
     driver.run();
-    driver.vacate();
+    driver.unlock_node();
     assert!(driver.table.is_waiting(driver.job), "the job was not overtaken");
     assert!(!driver.table.is_waiting(other));
 }
@@ -278,7 +278,7 @@ fn opcodes_that_have_begun_keep_their_priority() {
 
 #[test]
 fn a_priority_change_survives_a_takeover() {
-    let mut driver = Driver::of([create(0)]);
+    let mut driver = Driver::with_steps([create(0)]);
     driver.log.apply(driver.log.priority_command(driver.job, -5));
     driver.crash();
     let acquire = driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
@@ -287,7 +287,7 @@ fn a_priority_change_survives_a_takeover() {
 
 #[test]
 fn the_priority_of_a_job_without_pending_opcodes_cannot_be_changed() {
-    let mut driver = Driver::of([create(0)]);
+    let mut driver = Driver::with_steps([create(0)]);
     driver.run_until_call();
     assert_refused(driver.log.apply(driver.log.priority_command(driver.job, -5)));
     assert_eq!(driver.record().ops[0].priority, None);

@@ -12,9 +12,9 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
 
-use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, Next};
+use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, NextStep};
 use super::script::OpScript;
-use super::world::World;
+use super::world::FakeNodes;
 use crate::locking::{LockEffect, LockEvent, LockTable};
 use crate::state::tests::sample::{Log, node_id, plan};
 use crate::state::{Applied, Command, JobFact};
@@ -35,7 +35,7 @@ pub(super) enum Crash {
 
 pub(super) struct Driver {
     pub(super) log: Log,
-    pub(super) world: World,
+    pub(super) world: FakeNodes,
     pub(super) table: LockTable,
     pub(super) job: JobId,
     pub(super) machine: Option<JobMachine>,
@@ -49,19 +49,19 @@ pub(super) struct Driver {
     pub(super) n_effects: usize,
     pub(super) n_abandoned: usize,
     pub(super) n_ended: usize,
-    pub(super) pauses_ms: Vec<u64>,
+    pub(super) delays_ms: Vec<u64>,
     pub(super) statuses: Vec<JobStatus>,
     script: Vec<OpScript>,
     queue: VecDeque<JobEffect>,
     attempt: JobAttempt,
-    reign: ReignId,
+    term: ReignId,
 }
 
 /// The results of a job, without the times and counters that a crash may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) ops: Vec<(JobStatus, Option<serde_json::Value>, Option<String>)>,
-    pub(super) said: Vec<String>,
+    pub(super) log_lines: Vec<String>,
     pub(super) instances: Vec<(InstanceUuid, AdminState, RunEpoch, Serial)>,
     pub(super) disks: BTreeSet<u32>,
 }
@@ -76,7 +76,7 @@ impl Driver {
         let job = log.submit(NewJob { ops: ops.collect() });
         let mut driver = Self {
             log,
-            world: World::default(),
+            world: FakeNodes::default(),
             table: LockTable::default(),
             job,
             machine: None,
@@ -87,24 +87,26 @@ impl Driver {
             n_effects: 0,
             n_abandoned: 0,
             n_ended: 0,
-            pauses_ms: Vec::new(),
+            delays_ms: Vec::new(),
             statuses: Vec::new(),
             script,
             queue: VecDeque::new(),
             attempt: JobAttempt(0),
-            reign: ReignId(0),
+            term: ReignId(0),
         };
         driver.place();
         driver
     }
 
-    pub(super) fn of(steps: impl IntoIterator<Item = gantry_model::jobs::steps::Step>) -> Self {
+    pub(super) fn with_steps(
+        steps: impl IntoIterator<Item = gantry_model::jobs::steps::Step>,
+    ) -> Self {
         Self::new(vec![OpScript::new(steps)])
     }
 
     /// Runs the job until no effects are left.
     pub(super) fn run(&mut self) {
-        while self.carry_out_next() {}
+        while self.execute_next() {}
     }
 
     /// Runs the job until the next effect matches, and returns that effect without executing it.
@@ -113,7 +115,7 @@ impl Driver {
             if self.queue.front().is_some_and(&is_match) {
                 return self.queue.pop_front().expect("it was there");
             }
-            assert!(self.carry_out_next(), "it never happens: {:?}", self.machine);
+            assert!(self.execute_next(), "it never happens: {:?}", self.machine);
         }
     }
 
@@ -170,7 +172,7 @@ impl Driver {
     }
 
     /// Makes another job lock the node first.
-    pub(super) fn occupy(&mut self) {
+    pub(super) fn lock_node(&mut self) {
         let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
         let event = LockEvent::Acquire { job: OTHER, attempt: JobAttempt(1), priority: 0, changes };
         let effects = self.table.step(event);
@@ -178,9 +180,9 @@ impl Driver {
     }
 
     /// Makes the other job release the node.
-    pub(super) fn vacate(&mut self) {
+    pub(super) fn unlock_node(&mut self) {
         let effects = self.table.step(LockEvent::Release { job: OTHER });
-        if let Some(event) = self.answer_of_table(effects) {
+        if let Some(event) = self.lock_event(effects) {
             self.feed(event);
         }
     }
@@ -189,7 +191,7 @@ impl Driver {
         self.log.state.jobs.get(&self.job).expect("submitted")
     }
 
-    pub(super) fn said(&self) -> Vec<String> {
+    pub(super) fn log_lines(&self) -> Vec<String> {
         let lines = self.record().ops.iter().flat_map(|op| &op.log);
         lines.map(|line| line.text.clone()).collect()
     }
@@ -218,7 +220,7 @@ impl Driver {
                     (op.status, op.result.clone(), fault)
                 })
                 .collect(),
-            said: self.said(),
+            log_lines: self.log_lines(),
             instances: instances
                 .map(|instance| {
                     (instance.uuid, instance.admin_state, instance.run_epoch, instance.serial)
@@ -238,14 +240,14 @@ impl Driver {
         assert_eq!(distinct.len(), self.world.executed.len(), "a step had its effect twice");
         let serials: BTreeSet<u64> =
             self.record().ops.iter().flat_map(|op| &op.log).map(|line| line.serial).collect();
-        assert_eq!(serials.len(), self.said().len(), "a serial is there twice");
+        assert_eq!(serials.len(), self.log_lines().len(), "a serial is there twice");
     }
 
     /// Creates the machine from the log and restores its locks, as the job actor does.
     fn place(&mut self) {
         self.queue.clear();
         self.machine = None;
-        self.reign = self.log.reign();
+        self.term = self.log.term();
         self.table = LockTable::default();
         for (job, held) in self.log.state.locks.clone() {
             let attempt = self.log.state.jobs.get(&job).expect("known").attempt;
@@ -263,7 +265,7 @@ impl Driver {
         self.feed(JobEvent::Start);
     }
 
-    fn carry_out_next(&mut self) -> bool {
+    fn execute_next(&mut self) -> bool {
         if self.cancels.remove(&self.n_effects) && !self.record().status().is_final() {
             self.cancel();
         }
@@ -275,7 +277,7 @@ impl Driver {
             self.crash();
             return true;
         }
-        let answer = self.carry_out(effect);
+        let answer = self.execute(effect);
         if crash == Some(Crash::After) {
             self.crash();
         } else if let Some(event) = answer {
@@ -284,40 +286,42 @@ impl Driver {
         true
     }
 
-    fn carry_out(&mut self, effect: JobEffect) -> Option<JobEvent> {
+    fn execute(&mut self, effect: JobEffect) -> Option<JobEvent> {
         match effect {
-            JobEffect::Declare { stage, .. } => Some(JobEvent::Declared(Ok(stage_of(stage)))),
+            JobEffect::DeclareLocks { stage, .. } => {
+                Some(JobEvent::LocksDeclared(Ok(lock_stage(stage))))
+            }
             JobEffect::Acquire { changes, priority } => self.acquire(changes, priority),
             JobEffect::Reprioritize(priority) => {
                 let event = LockEvent::ChangePriority { job: self.job, priority };
                 let effects = self.table.step(event);
-                self.answer_of_table(effects)
+                self.lock_event(effects)
             }
-            JobEffect::Want { .. } => Some(JobEvent::Wanted(Ok(Vec::new()))),
+            JobEffect::DeclareFacts { .. } => Some(JobEvent::FactsDeclared(Ok(Vec::new()))),
             JobEffect::Gather(_) => Some(JobEvent::Gathered(Facts::default())),
             JobEffect::Check { op_idx, .. } => {
-                let check_error = self.script[op_idx as usize].refusal.clone();
+                let check_error = self.script[op_idx as usize].check_error.clone();
                 Some(JobEvent::Checked(check_error.map_or_else(|| Ok(plan()), Err)))
             }
             JobEffect::Decide { op_idx } => Some(JobEvent::Next(Ok(self.next(op_idx)))),
             JobEffect::Replay { op_idx } => Some(JobEvent::Replayed(self.replay(op_idx))),
             JobEffect::Commit(facts) => Some(JobEvent::Committed(self.commit(facts))),
             JobEffect::Call { step, call, .. } => {
-                self.check_intention(step);
-                Some(JobEvent::CallEnded(self.world.call(self.reign, step, &call)))
+                self.check_intent(step);
+                Some(JobEvent::CallEnded(self.world.call(self.term, step, &call)))
             }
-            JobEffect::Install { step, .. } => {
-                Some(JobEvent::Installed(self.world.install(self.reign, step)))
+            JobEffect::InstallTerm { step, .. } => {
+                Some(JobEvent::TermInstalled(self.world.install_term(self.term, step)))
             }
             JobEffect::Wait(pause) => {
-                self.pauses_ms.push(pause.0);
+                self.delays_ms.push(pause.0);
                 Some(JobEvent::Elapsed)
             }
-            JobEffect::AwaitHolder { .. } | JobEffect::AwaitMasterIp => {
+            JobEffect::AwaitRaftMember { .. } | JobEffect::AwaitMasterIp => {
                 Some(JobEvent::CallEnded(CallEnd::Done(CallOutcome::default())))
             }
-            JobEffect::Waits(_) | JobEffect::GiveUpGuest { .. } => None,
-            JobEffect::GiveUp(changes) => {
+            JobEffect::SetWaitReason(_) | JobEffect::AbortGuestShutdown { .. } => None,
+            JobEffect::ReleaseEarly(changes) => {
                 let job = self.job;
                 let attempt = self.attempt;
                 let event = LockEvent::Acquire { job, attempt, priority: 0, changes };
@@ -328,7 +332,7 @@ impl Driver {
             JobEffect::Release => {
                 let effects = self.table.step(LockEvent::Release { job: self.job });
                 // A pending request is withdrawn, and its answer is no longer needed.
-                if let Some(JobEvent::Locks(answer)) = self.answer_of_table(effects) {
+                if let Some(JobEvent::Locks(answer)) = self.lock_event(effects) {
                     let code = answer.map_err(|fault| fault.code);
                     assert_eq!(code, Err(FaultCode::Canceled));
                 }
@@ -341,7 +345,7 @@ impl Driver {
             }
             JobEffect::Abandon(_) => {
                 self.n_abandoned += 1;
-                self.log.apply(Command::Place { reign: self.log.reign(), job: self.job });
+                self.log.apply(Command::Place { reign: self.log.term(), job: self.job });
                 self.place();
                 None
             }
@@ -352,7 +356,7 @@ impl Driver {
         let Command::Job(mut entry) = self.log.job_command(self.job, facts) else {
             unreachable!("job_command returns Command::Job");
         };
-        entry.reign = self.reign;
+        entry.reign = self.term;
         entry.attempt = self.attempt;
         if self.entry_bytes_max > 0 {
             let bytes = gantry_wire::encode(&entry).expect("encodes").len();
@@ -366,12 +370,12 @@ impl Driver {
         }
     }
 
-    fn next(&self, op_idx: u32) -> Next {
+    fn next(&self, op_idx: u32) -> NextStep {
         let script = &self.script[op_idx as usize];
         let n_done = self.machine.as_ref().expect("a placed job").steps().len();
         match script.steps.get(n_done) {
-            Some(step) => Next::Step(Box::new(step.clone())),
-            None => Next::Finish(script.answer.clone()),
+            Some(step) => NextStep::Step(Box::new(step.clone())),
+            None => NextStep::Finish(script.result.clone()),
         }
     }
 
@@ -389,10 +393,10 @@ impl Driver {
         let job = self.job;
         let attempt = self.attempt;
         let effects = self.table.step(LockEvent::Acquire { job, attempt, priority, changes });
-        self.answer_of_table(effects)
+        self.lock_event(effects)
     }
 
-    fn answer_of_table(&self, effects: Vec<LockEffect>) -> Option<JobEvent> {
+    fn lock_event(&self, effects: Vec<LockEffect>) -> Option<JobEvent> {
         effects.into_iter().find_map(|effect| match effect {
             LockEffect::Granted { job, held, .. } if job == self.job => {
                 Some(JobEvent::Locks(Ok(held)))
@@ -405,7 +409,7 @@ impl Driver {
     }
 
     /// Checks that the log has the intent of a call, and the locks under which it runs.
-    fn check_intention(&self, step: StepId) {
+    fn check_intent(&self, step: StepId) {
         let op = &self.record().ops[step.op_idx as usize];
         let record = op.steps.get(step.seq as usize).expect("a call whose step is not in the log");
         assert_eq!(op.unwinding.is_some(), step.direction == Direction::Undo, "{step}");
@@ -419,7 +423,7 @@ impl Driver {
 }
 
 /// Returns one of two lock stages, as most logical units have.
-fn stage_of(stage: u32) -> LockStage {
+fn lock_stage(stage: u32) -> LockStage {
     let (name, mode) = match stage {
         0 => (LockName::bgl(), LockMode::Shared),
         _ => (LockName::node(node_id(2)), LockMode::Exclusive),

@@ -30,11 +30,11 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Timestamp;
-use guards::{Guard, release_of};
-use late::Late;
+use guards::{Guard, premature_release};
+use late::LateMessage;
 use stateright::{Checker, Model, Property};
 
-use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, Next};
+use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, NextStep};
 use super::script::create;
 use crate::locking::{LockEffect, LockEvent, LockTable};
 use crate::state::tests::sample::{Log, node_id, plan};
@@ -52,12 +52,12 @@ fn lock(number: u8) -> LockName {
 
 /// The names of the invariants.
 const NO_TWO_OWNERS: &str = "no lock has two owners";
-const IN_TURN: &str = "no effect is out of turn";
+const EFFECTS_IN_ORDER: &str = "no effect is out of turn";
 const ALL_END: &str = "whoever cannot go on has ended";
-const ALWAYS: [&str; 3] = [NO_TWO_OWNERS, IN_TURN, ALL_END];
+const INVARIANTS: [&str; 3] = [NO_TWO_OWNERS, EFFECTS_IN_ORDER, ALL_END];
 
 /// The locks of each job, stage by stage. Two jobs upgrade the same lock.
-fn stage_of(job: usize, stage: u32) -> LockStage {
+fn lock_stage(job: usize, stage: u32) -> LockStage {
     let shared = LockChange::Hold(LockMode::Shared);
     let exclusive = LockChange::Hold(LockMode::Exclusive);
     let changes = match (job, stage) {
@@ -70,7 +70,7 @@ fn stage_of(job: usize, stage: u32) -> LockStage {
 }
 
 /// The steps of each job. The first job's second step fails after releasing a lock.
-fn steps_of(job: usize) -> Vec<Step> {
+fn job_steps(job: usize) -> Vec<Step> {
     let keeps = match job {
         0 => vec![(lock(2), LockMode::Exclusive)],
         1 => vec![(lock(1), LockMode::Shared), (lock(3), LockMode::Exclusive)],
@@ -83,7 +83,7 @@ fn steps_of(job: usize) -> Vec<Step> {
 
 /// The locks that a step needs when it takes effect. An undo needs none, as it only touches what
 /// the job itself has created.
-fn needed(step: StepId, job: usize) -> Vec<(LockName, LockMode)> {
+fn required_locks(step: StepId, job: usize) -> Vec<(LockName, LockMode)> {
     match (step.direction, step.seq, job) {
         (Direction::Undo, ..) => vec![],
         (_, 0, 0) => vec![(lock(1), LockMode::Exclusive), (lock(2), LockMode::Exclusive)],
@@ -99,50 +99,50 @@ fn needed(step: StepId, job: usize) -> Vec<(LockName, LockMode)> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Actor {
     machine: Option<JobMachine>,
-    to_send: VecDeque<JobEffect>,
-    to_hear: VecDeque<JobEvent>,
+    outbox: VecDeque<JobEffect>,
+    inbox: VecDeque<JobEvent>,
     /// Whether the log has a cancel that the actor has not received yet.
-    touched: bool,
+    has_pending_cancel: bool,
 }
 
 #[derive(Clone, Debug)]
-struct World {
+struct ModelState {
     /// The safeguard that is disabled, if any.
-    without: Option<Guard>,
+    disabled_guard: Option<Guard>,
     log: ClusterState,
     table: LockTable,
     actors: Vec<Actor>,
     /// Messages from the old leader that are still in flight.
-    late: Vec<Late>,
+    late: Vec<LateMessage>,
     /// The old leader's master term.
-    first_reign: ReignId,
+    first_term: ReignId,
     /// Whether the nodes know the new master term.
     fenced: bool,
     taken_over: bool,
     canceled: bool,
     /// How often each step had its effect.
     effects: BTreeMap<StepId, u8>,
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
-impl World {
+impl ModelState {
     /// The parts of the state that affect its future. Revisions and terms are left out, as they
     /// only increase.
-    fn essence(&self) -> impl Hash + PartialEq + '_ {
+    fn state_key(&self) -> impl Hash + PartialEq + '_ {
         let jobs: Vec<_> = self.log.jobs.values().map(|job| job.as_ref()).collect();
         let locks: Vec<_> = self.log.locks.iter().map(|(job, held)| (job, held.as_ref())).collect();
         let flags = (self.fenced, self.taken_over, self.canceled);
-        (jobs, locks, &self.table, &self.actors, &self.late, flags, &self.effects, &self.wrong)
+        (jobs, locks, &self.table, &self.actors, &self.late, flags, &self.effects, &self.violation)
     }
 }
 
-impl Hash for World {
+impl Hash for ModelState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.essence().hash(hasher);
+        self.state_key().hash(hasher);
     }
 }
 
-impl PartialEq for World {
+impl PartialEq for ModelState {
     fn eq(&self, other: &Self) -> bool {
         // The opaque values of `essence` cannot be compared, so compare the same parts one by one.
         self.log.jobs == other.log.jobs
@@ -153,7 +153,7 @@ impl PartialEq for World {
             && (self.fenced, self.taken_over, self.canceled)
                 == (other.fenced, other.taken_over, other.canceled)
             && self.effects == other.effects
-            && self.wrong == other.wrong
+            && self.violation == other.violation
     }
 }
 
@@ -162,11 +162,11 @@ enum Action {
     /// Delivers the job's next outgoing message.
     Send(usize),
     /// Delivers the next answer to the job.
-    Hear(usize),
+    Receive(usize),
     /// Commits a cancel of the job.
     Cancel(usize),
     /// Tells the job actor about the cancel.
-    Touch(usize),
+    NotifyCancel(usize),
     /// A message of the old leader arrives.
     Late(usize),
     /// The leader dies and another takes over. The given job's next message stays in flight; with
@@ -182,15 +182,15 @@ fn index(job: JobId) -> usize {
     usize::try_from(job.0).expect("small") - 1
 }
 
-impl World {
-    fn new(without: Option<Guard>) -> Self {
+impl ModelState {
+    fn new(disabled_guard: Option<Guard>) -> Self {
         let mut log = Log::new();
         for _ in 0..N_JOBS {
             log.submit(NewJob { ops: vec![OpRequest::from(TestDelay::default())] });
         }
         let mut world = Self {
-            without,
-            first_reign: log.state.reign,
+            disabled_guard,
+            first_term: log.state.reign,
             log: log.state,
             table: LockTable::default(),
             actors: vec![Actor::default(); N_JOBS],
@@ -199,7 +199,7 @@ impl World {
             taken_over: false,
             canceled: false,
             effects: BTreeMap::new(),
-            wrong: None,
+            violation: None,
         };
         for job in 0..N_JOBS {
             world.place(job);
@@ -211,8 +211,8 @@ impl World {
         self.log.apply(self.log.revision.next(), &Entry { at: NOW, command })
     }
 
-    fn note(&mut self, violation: String) {
-        self.wrong.get_or_insert(violation);
+    fn record_violation(&mut self, violation: String) {
+        self.violation.get_or_insert(violation);
     }
 
     /// Creates a job's actor from the log.
@@ -223,7 +223,7 @@ impl World {
         let restore =
             LockEvent::Restore { job: id(job), attempt: record.attempt, held: held.clone() };
         let effects = self.table.step(restore);
-        self.hear_of_locks(effects, None);
+        self.queue_lock_answers(effects, None);
         if !record.status().is_final() {
             self.actors[job].machine = Some(JobMachine::new(&record, held));
             self.feed(job, JobEvent::Start);
@@ -238,34 +238,36 @@ impl World {
             let effects = machine.step(event, NOW);
             let n_steps = machine.steps().len();
             for effect in effects {
-                if self.without == Some(Guard::ReleasesFirstInTheLog) {
-                    self.actors[job].to_send.extend(release_of(&effect));
+                if self.disabled_guard == Some(Guard::ReleaseAfterCommit) {
+                    self.actors[job].outbox.extend(premature_release(&effect));
                 }
                 match effect {
-                    JobEffect::Declare { stage, .. } => {
-                        events.push_back(JobEvent::Declared(Ok(stage_of(job, stage))));
+                    JobEffect::DeclareLocks { stage, .. } => {
+                        events.push_back(JobEvent::LocksDeclared(Ok(lock_stage(job, stage))));
                     }
-                    JobEffect::Want { .. } => events.push_back(JobEvent::Wanted(Ok(Vec::new()))),
+                    JobEffect::DeclareFacts { .. } => {
+                        events.push_back(JobEvent::FactsDeclared(Ok(Vec::new())))
+                    }
                     JobEffect::Gather(_) => events.push_back(JobEvent::Gathered(Facts::default())),
                     JobEffect::Check { .. } => events.push_back(JobEvent::Checked(Ok(plan()))),
                     JobEffect::Decide { .. } => {
-                        let next = match steps_of(job).into_iter().nth(n_steps) {
-                            Some(step) => Next::Step(Box::new(step)),
-                            None => Next::Finish(serde_json::Value::Null),
+                        let next = match job_steps(job).into_iter().nth(n_steps) {
+                            Some(step) => NextStep::Step(Box::new(step)),
+                            None => NextStep::Finish(serde_json::Value::Null),
                         };
                         events.push_back(JobEvent::Next(Ok(next)));
                     }
                     JobEffect::Replay { .. } => events.push_back(JobEvent::Replayed(Ok(()))),
                     JobEffect::Wait(_) => events.push_back(JobEvent::Elapsed),
-                    JobEffect::Waits(_) => {}
-                    other => self.actors[job].to_send.push_back(other),
+                    JobEffect::SetWaitReason(_) => {}
+                    other => self.actors[job].outbox.push_back(other),
                 }
             }
         }
     }
 
     /// Queues the lock actor's answers, except for the job `silent`, which has only released locks.
-    fn hear_of_locks(&mut self, effects: Vec<LockEffect>, silent: Option<usize>) {
+    fn queue_lock_answers(&mut self, effects: Vec<LockEffect>, silent: Option<usize>) {
         for effect in effects {
             let (job, event) = match effect {
                 LockEffect::Granted { job, held, .. } => (index(job), JobEvent::Locks(Ok(held))),
@@ -275,7 +277,7 @@ impl World {
                 LockEffect::Waiting { .. } => continue,
             };
             if silent != Some(job) {
-                self.actors[job].to_hear.push_back(event);
+                self.actors[job].inbox.push_back(event);
             }
         }
     }
@@ -285,22 +287,22 @@ impl World {
     }
 
     fn send(&mut self, job: usize) {
-        let Some(effect) = self.actors[job].to_send.pop_front() else { return };
+        let Some(effect) = self.actors[job].outbox.pop_front() else { return };
         let attempt = self.attempt(job);
         match effect {
             JobEffect::Acquire { changes, priority } => {
                 let request = LockEvent::Acquire { job: id(job), attempt, priority, changes };
                 let effects = self.table.step(request);
-                self.hear_of_locks(effects, None);
+                self.queue_lock_answers(effects, None);
             }
-            JobEffect::GiveUp(changes) => {
+            JobEffect::ReleaseEarly(changes) => {
                 let request = LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
                 let effects = self.table.step(request);
-                self.hear_of_locks(effects, Some(job));
+                self.queue_lock_answers(effects, Some(job));
             }
             JobEffect::Release => {
                 let effects = self.table.step(LockEvent::Release { job: id(job) });
-                self.hear_of_locks(effects, Some(job));
+                self.queue_lock_answers(effects, Some(job));
             }
             JobEffect::Commit(facts) => {
                 let committed = self.commit(job, self.log.reign, attempt, facts);
@@ -309,13 +311,13 @@ impl World {
             JobEffect::Call { step, .. } => {
                 // The nodes learn the new master term from its first call.
                 self.fenced |= self.taken_over;
-                let end = self.act(step);
+                let end = self.execute_call(step);
                 self.feed(job, JobEvent::CallEnded(end));
             }
-            JobEffect::Install { step, .. } => {
+            JobEffect::InstallTerm { step, .. } => {
                 self.fenced = true;
-                let known = self.effects.contains_key(&step).then(|| result_of(step));
-                self.feed(job, JobEvent::Installed(Ok(known)));
+                let known = self.effects.contains_key(&step).then(|| step_result(step));
+                self.feed(job, JobEvent::TermInstalled(Ok(known)));
             }
             JobEffect::Ended => self.actors[job].machine = None,
             JobEffect::Abandon(_) => {
@@ -323,7 +325,7 @@ impl World {
                 self.apply(Command::Place { reign, job: id(job) });
                 self.place(job);
             }
-            other => self.note(format!("job {job} wants {other:?}")),
+            other => self.record_violation(format!("job {job} wants {other:?}")),
         }
     }
 
@@ -342,12 +344,12 @@ impl World {
     }
 
     /// Delivers a call to its node, which does not repeat a step that it has already executed.
-    fn act(&mut self, step: StepId) -> CallEnd {
+    fn execute_call(&mut self, step: StepId) -> CallEnd {
         if !self.effects.contains_key(&step) {
             self.check_effect(step);
             self.effects.insert(step, 1);
         }
-        match result_of(step) {
+        match step_result(step) {
             StepResult::Done(outcome) => CallEnd::Done(outcome),
             StepResult::Failed(fault) => CallEnd::Failed(fault),
         }
@@ -363,21 +365,21 @@ impl World {
         let is_right_direction = is_rolling_back == (step.direction == Direction::Undo);
         let has_ended = record.status().is_final();
         let held = self.log.locks.get(&step.job).map(|held| held.to_vec()).unwrap_or_default();
-        let missing = needed(step, job).into_iter().find(|(name, mode)| {
+        let missing = required_locks(step, job).into_iter().find(|(name, mode)| {
             !held.iter().any(|(held, held_mode)| held == name && held_mode >= mode)
         });
         if has_ended || !begun || !is_right_direction || missing.is_some() {
-            self.note(format!("step {step} acts out of turn, or without {missing:?}"));
+            self.record_violation(format!("step {step} acts out of turn, or without {missing:?}"));
         }
         let reversed = StepId { direction: Direction::Undo, ..step };
         if step.direction == Direction::Act && self.effects.contains_key(&reversed) {
-            self.note(format!("step {step} acts after it was rolled back"));
+            self.record_violation(format!("step {step} acts after it was rolled back"));
         }
     }
 
     fn take_over(&mut self, sender: Option<usize>) {
         self.taken_over = true;
-        self.late = self.on_the_way(sender);
+        self.late = self.in_flight_messages(sender);
         self.apply(Command::TakeOver { node: node_id(1) });
         self.table = LockTable::default();
         // Restore all locks first and then place the jobs, as the lock and cluster actors do.
@@ -386,7 +388,9 @@ impl World {
             let attempt = self.attempt(index(job));
             let effects = self.table.step(LockEvent::Restore { job, attempt, held });
             if !effects.is_empty() {
-                self.note(format!("the locks of job {job} cannot be restored: {effects:?}"));
+                self.record_violation(format!(
+                    "the locks of job {job} cannot be restored: {effects:?}"
+                ));
             }
         }
         for job in 0..N_JOBS {
@@ -419,7 +423,7 @@ impl World {
 }
 
 /// The second step of the first job fails.
-fn result_of(step: StepId) -> StepResult {
+fn step_result(step: StepId) -> StepResult {
     if (index(step.job), step.seq, step.direction) == (0, 1, Direction::Act) {
         StepResult::Failed(Fault::new(FaultCode::EnvironmentError, "no"))
     } else {
@@ -430,38 +434,38 @@ fn result_of(step: StepId) -> StepResult {
 /// The model. Checking everything at once would take an hour, so it explores either a cancel with
 /// late calls, or one late message of any kind.
 #[derive(Default)]
-struct Walk {
-    one_is_late: bool,
-    without: Option<Guard>,
+struct JobModel {
+    has_late_message: bool,
+    disabled_guard: Option<Guard>,
 }
 
-impl Model for Walk {
-    type State = World;
+impl Model for JobModel {
+    type State = ModelState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<World> {
-        vec![World::new(self.without)]
+    fn init_states(&self) -> Vec<ModelState> {
+        vec![ModelState::new(self.disabled_guard)]
     }
 
-    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+    fn actions(&self, world: &ModelState, actions: &mut Vec<Action>) {
         for job in 0..N_JOBS {
             let actor = &world.actors[job];
-            if !actor.to_send.is_empty() {
+            if !actor.outbox.is_empty() {
                 actions.push(Action::Send(job));
             }
-            if !actor.to_hear.is_empty() {
-                actions.push(Action::Hear(job));
+            if !actor.inbox.is_empty() {
+                actions.push(Action::Receive(job));
             }
-            if actor.touched {
-                actions.push(Action::Touch(job));
+            if actor.has_pending_cancel {
+                actions.push(Action::NotifyCancel(job));
             }
-            if !self.one_is_late && !world.canceled && !world.has_ended(job) {
+            if !self.has_late_message && !world.canceled && !world.has_ended(job) {
                 actions.push(Action::Cancel(job));
             }
         }
         actions.extend((0..world.late.len()).map(Action::Late));
         if !world.taken_over && (0..N_JOBS).any(|job| !world.has_ended(job)) {
-            if self.one_is_late {
+            if self.has_late_message {
                 actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job))))
             } else {
                 actions.push(Action::TakeOver(None))
@@ -469,27 +473,27 @@ impl Model for Walk {
         }
     }
 
-    fn next_state(&self, world: &World, action: Action) -> Option<World> {
+    fn next_state(&self, world: &ModelState, action: Action) -> Option<ModelState> {
         let mut world = world.clone();
         match action {
             Action::Send(job) => world.send(job),
-            Action::Hear(job) => {
-                let event = world.actors[job].to_hear.pop_front()?;
+            Action::Receive(job) => {
+                let event = world.actors[job].inbox.pop_front()?;
                 world.feed(job, event);
             }
             Action::Cancel(job) => {
                 world.canceled = true;
                 let reign = world.log.reign;
                 let applied = world.apply(Command::Cancel { reign, job: id(job) });
-                world.actors[job].touched = applied == Applied::Done;
+                world.actors[job].has_pending_cancel = applied == Applied::Done;
             }
-            Action::Touch(job) => {
-                world.actors[job].touched = false;
+            Action::NotifyCancel(job) => {
+                world.actors[job].has_pending_cancel = false;
                 world.feed(job, JobEvent::Cancel);
             }
             Action::Late(position) => {
                 let late = world.late.remove(position);
-                world.arrive(late);
+                world.deliver_late(late);
             }
             Action::TakeOver(sender) => world.take_over(sender),
         }
@@ -498,34 +502,40 @@ impl Model for Walk {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always(NO_TWO_OWNERS, |_, world: &World| !world.has_two_owners()),
-            Property::always(IN_TURN, |_, world: &World| world.wrong.is_none()),
-            Property::always(ALL_END, |model: &Walk, world: &World| {
+            Property::always(NO_TWO_OWNERS, |_, world: &ModelState| !world.has_two_owners()),
+            Property::always(EFFECTS_IN_ORDER, |_, world: &ModelState| world.wrong.is_none()),
+            Property::always(ALL_END, |model: &JobModel, world: &ModelState| {
                 let mut actions = Vec::new();
                 model.actions(world, &mut actions);
                 let done = (0..N_JOBS).all(|job| world.has_ended(job));
                 !actions.is_empty()
                     || (done && world.table.is_empty() && world.log.locks.is_empty())
             }),
-            Property::sometimes("all succeed that can", |_, world: &World| {
+            Property::sometimes("all succeed that can", |_, world: &ModelState| {
                 let status = |job| world.log.jobs.get(&id(job)).map(|record| record.status());
                 status(0) == Some(JobStatus::Error)
                     && [1, 2].into_iter().all(|job| status(job) == Some(JobStatus::Success))
             }),
-            Property::sometimes("a call of the old leader arrives late", |_, world: &World| {
-                world.taken_over && !world.fenced && !world.effects.is_empty()
-            }),
-            Property::sometimes("two upgrade one lock and one is refused", |_, world: &World| {
-                world.log.jobs.values().any(|job| {
-                    let fault = job.ops[0].fault.as_ref();
-                    fault.is_some_and(|fault| fault.message.contains("upgrade"))
-                })
-            }),
+            Property::sometimes(
+                "a call of the old leader arrives late",
+                |_, world: &ModelState| {
+                    world.taken_over && !world.fenced && !world.effects.is_empty()
+                },
+            ),
+            Property::sometimes(
+                "two upgrade one lock and one is refused",
+                |_, world: &ModelState| {
+                    world.log.jobs.values().any(|job| {
+                        let fault = job.ops[0].fault.as_ref();
+                        fault.is_some_and(|fault| fault.message.contains("upgrade"))
+                    })
+                },
+            ),
         ];
-        properties.extend(if self.one_is_late {
+        properties.extend(if self.has_late_message {
             late::properties()
         } else {
-            vec![Property::sometimes("one is canceled", |_, world: &World| {
+            vec![Property::sometimes("one is canceled", |_, world: &ModelState| {
                 world.log.jobs.values().any(|job| job.status() == JobStatus::Canceled)
             })]
         });
@@ -533,7 +543,7 @@ impl Model for Walk {
     }
 }
 
-fn walk(model: Walk) {
+fn check_model(model: JobModel) {
     let checker = model.checker().threads(2).spawn_bfs().join();
     checker.assert_properties();
     let n_states = checker.unique_state_count();
@@ -544,11 +554,11 @@ fn walk(model: Walk) {
 // covers: L15 L24 L76 Q34
 #[test]
 fn three_jobs_on_three_locks_with_a_cancel_and_a_takeover() {
-    walk(Walk::default());
+    check_model(JobModel::default());
 }
 
 // covers: L15 L24 L76 Q34
 #[test]
 fn three_jobs_on_three_locks_with_a_takeover_and_any_late_message() {
-    walk(Walk { one_is_late: true, ..Walk::default() });
+    check_model(JobModel { has_late_message: true, ..JobModel::default() });
 }

@@ -14,13 +14,13 @@ use crate::locking::{LockEffect, LockEvent};
 use crate::state::JobFact;
 use crate::state::tests::sample::node_id;
 
-const RIVAL: JobId = JobId(500);
+const OTHER_JOB: JobId = JobId(500);
 
-fn node() -> LockName {
+fn node_lock() -> LockName {
     LockName::node(node_id(2))
 }
 
-fn big() -> Vec<(LockName, LockMode)> {
+fn bgl_only() -> Vec<(LockName, LockMode)> {
     vec![(LockName::bgl(), LockMode::Shared)]
 }
 
@@ -29,56 +29,59 @@ fn keeping(step: Step, keeps: Vec<(LockName, LockMode)>) -> Step {
 }
 
 /// Steps that create one disk under the node lock and another after releasing it.
-fn early() -> Vec<Step> {
-    vec![create(0), keeping(create(1), big()), write(1)]
+fn early_release_steps() -> Vec<Step> {
+    vec![create(0), keeping(create(1), bgl_only()), write(1)]
 }
 
 /// Makes another job request the node lock, and returns whether it is granted immediately.
-fn rival_gets(driver: &mut Driver, mode: LockMode) -> bool {
-    let changes = vec![(node(), LockChange::Hold(mode))];
+fn other_job_acquires(driver: &mut Driver, mode: LockMode) -> bool {
+    let changes = vec![(node_lock(), LockChange::Hold(mode))];
     let attempt = JobAttempt(1);
     let effects =
-        driver.table.step(LockEvent::Acquire { job: RIVAL, attempt, priority: 0, changes });
+        driver.table.step(LockEvent::Acquire { job: OTHER_JOB, attempt, priority: 0, changes });
     matches!(effects[..], [LockEffect::Granted { .. }])
 }
 
-fn rival_waits(driver: &Driver) -> bool {
-    driver.table.is_waiting(RIVAL)
+fn other_job_waits(driver: &Driver) -> bool {
+    driver.table.is_waiting(OTHER_JOB)
 }
 
 // covers: L41 L76
 #[test]
 fn another_job_gets_a_lock_once_its_release_is_committed() {
-    let mut driver = Driver::of(early());
+    let mut driver = Driver::with_steps(early_release_steps());
     driver.run_until_call();
-    assert!(!rival_gets(&mut driver, LockMode::Exclusive));
+    assert!(!other_job_acquires(&mut driver, LockMode::Exclusive));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     let began = |fact: &JobFact| matches!(fact, JobFact::StepBegan { seq: 1, .. });
     let facts = driver.run_until_commit(began);
-    assert!(facts.contains(&JobFact::Locks(big())), "with the beginning of the step: {facts:?}");
-    assert!(rival_waits(&driver), "released before the commit");
+    assert!(
+        facts.contains(&JobFact::Locks(bgl_only())),
+        "with the beginning of the step: {facts:?}"
+    );
+    assert!(other_job_waits(&driver), "released before the commit");
     let applied = driver.log.apply(driver.log.job_command(driver.job, facts));
     assert_eq!(applied, crate::state::Applied::Done);
-    assert!(rival_waits(&driver));
+    assert!(other_job_waits(&driver));
     driver.feed(JobEvent::Committed(Ok(())));
     driver.run_until_call();
-    assert!(!rival_waits(&driver), "not released before the step runs");
+    assert!(!other_job_waits(&driver), "not released before the step runs");
     assert_eq!(driver.record().status(), JobStatus::Running);
 }
 
 // covers: L15 L76
 #[test]
 fn a_step_can_downgrade_a_lock_to_shared() {
-    let shared = vec![(LockName::bgl(), LockMode::Shared), (node(), LockMode::Shared)];
-    let mut driver = Driver::of([create(0), keeping(create(1), shared.clone()), write(1)]);
+    let shared = vec![(LockName::bgl(), LockMode::Shared), (node_lock(), LockMode::Shared)];
+    let mut driver = Driver::with_steps([create(0), keeping(create(1), shared.clone()), write(1)]);
     driver.run_until_call();
-    assert!(!rival_gets(&mut driver, LockMode::Shared));
+    assert!(!other_job_acquires(&mut driver, LockMode::Shared));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run_until_call();
-    assert!(!rival_waits(&driver));
+    assert!(!other_job_waits(&driver));
     assert_eq!(driver.log.state.locks.get(&driver.job).map(|held| held.to_vec()), Some(shared));
     // The remaining step does not change the locks again.
-    let _effects = driver.table.step(LockEvent::Release { job: RIVAL });
+    let _effects = driver.table.step(LockEvent::Release { job: OTHER_JOB });
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     driver.check_ended();
@@ -87,14 +90,14 @@ fn a_step_can_downgrade_a_lock_to_shared() {
 #[test]
 fn a_crash_at_any_point_changes_neither_the_locks_nor_the_result() {
     let n_effects = {
-        let mut driver = Driver::of(early());
+        let mut driver = Driver::with_steps(early_release_steps());
         driver.run();
         driver.check_ended();
         driver.n_effects
     };
     for index in 0..n_effects {
         for crash in [Crash::Before, Crash::After] {
-            let mut driver = Driver::of(early());
+            let mut driver = Driver::with_steps(early_release_steps());
             driver.crashes.insert(index, crash);
             // The driver compares the table with the log at every call.
             driver.run();
@@ -107,17 +110,17 @@ fn a_crash_at_any_point_changes_neither_the_locks_nor_the_result() {
 
 #[test]
 fn a_step_is_rolled_back_without_a_lock_that_was_released() {
-    let mut driver = Driver::of(early());
-    driver.world.fails("1.0.2");
+    let mut driver = Driver::with_steps(early_release_steps());
+    driver.world.fail_step("1.0.2");
     driver.run_until_call();
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run_until_call();
-    assert!(rival_gets(&mut driver, LockMode::Exclusive));
+    assert!(other_job_acquires(&mut driver, LockMode::Exclusive));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.effects(Direction::Undo), ["1.0.1u", "1.0.0u"]);
-    let _effects = driver.table.step(LockEvent::Release { job: RIVAL });
+    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    let _effects = driver.table.step(LockEvent::Release { job: OTHER_JOB });
     driver.check_ended();
 }
 
@@ -127,7 +130,7 @@ fn a_step_cannot_keep_what_is_not_held() {
         vec![(LockName::node(node_id(3)), LockMode::Shared)],
         vec![(LockName::bgl(), LockMode::Exclusive)],
     ] {
-        let mut driver = Driver::of([create(0), keeping(create(1), keeps)]);
+        let mut driver = Driver::with_steps([create(0), keeping(create(1), keeps)]);
         driver.run();
         driver.check_ended();
         let fault = driver.record().ops[0].fault.clone().expect("it failed");
@@ -140,12 +143,12 @@ fn a_step_cannot_keep_what_is_not_held() {
 #[test]
 fn a_rejected_step_releases_no_locks() {
     // Instance 1 has serial 1 after it was added.
-    let mut driver = Driver::of([create(0), add(1), keeping(mark(1, 9), big())]);
+    let mut driver = Driver::with_steps([create(0), add(1), keeping(mark(1, 9), bgl_only())]);
     driver.run_until(|effect| {
         matches!(effect, super::super::JobEffect::Call { step, .. }
         if step.direction == Direction::Undo)
     });
-    assert!(!rival_gets(&mut driver, LockMode::Exclusive), "the lock is still held");
+    assert!(!other_job_acquires(&mut driver, LockMode::Exclusive), "the lock is still held");
     let held = driver.log.state.locks.get(&driver.job).map(|held| held.len());
     assert_eq!(held, Some(2));
 }
@@ -157,29 +160,29 @@ fn a_settled_step_is_not_rolled_back() {
         let settled = Step { settles: true, ..add(1) };
         vec![create(0), settled, create(1), write(1)]
     };
-    let mut driver = Driver::of(steps());
-    driver.world.fails("1.0.3");
+    let mut driver = Driver::with_steps(steps());
+    driver.world.fail_step("1.0.3");
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.effects(Direction::Undo), ["1.0.2u"]);
+    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.2u"]);
     assert_eq!(driver.world.disks, [0].into());
     assert_eq!(driver.log.state.instances.len(), 1);
-    let mut before = Driver::of(steps());
-    before.world.fails("1.0.0");
+    let mut before = Driver::with_steps(steps());
+    before.world.fail_step("1.0.0");
     before.run();
     before.check_ended();
-    assert_eq!(before.world.effects(Direction::Undo), ["1.0.0u"]);
+    assert_eq!(before.world.executed_steps(Direction::Undo), ["1.0.0u"]);
 }
 
 #[test]
 fn a_call_settles_only_when_it_is_done() {
     let settled = Step { settles: true, ..create(1) };
     let mut driver = Driver::new(vec![OpScript::new([create(0), settled])]);
-    driver.world.fails("1.0.1");
+    driver.world.fail_step("1.0.1");
     driver.run();
     driver.check_ended();
-    assert_eq!(driver.world.effects(Direction::Undo), ["1.0.1u", "1.0.0u"]);
+    assert_eq!(driver.world.executed_steps(Direction::Undo), ["1.0.1u", "1.0.0u"]);
 }
 
 #[test]
@@ -195,5 +198,5 @@ fn a_call_that_may_have_settled_is_not_rolled_back() {
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Error);
-    assert_eq!(driver.world.effects(Direction::Undo), [""; 0]);
+    assert_eq!(driver.world.executed_steps(Direction::Undo), [""; 0]);
 }

@@ -9,8 +9,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::driver::{Crash, Driver};
-use super::script::{OpScript, add, create, mark, mark_act, wait, write};
-use super::world::Way;
+use super::script::{OpScript, add, create, mark, mark_action, wait, write};
+use super::world::NetworkFault;
 
 const CASES: u32 = 1_500;
 const OPS_MAX: usize = 3;
@@ -23,21 +23,21 @@ enum Kind {
     Write,
     Add,
     /// Adds an instance with an undo that the log will reject.
-    AddForGood,
+    AddWithBadUndo,
     /// Rejected unless the previous step added an instance.
     Mark,
     Wait,
 }
 
 #[derive(Clone, Debug)]
-struct Plot {
+struct Scenario {
     ops: Vec<(bool, Vec<(Kind, bool)>)>,
-    fails: BTreeSet<(usize, usize, bool)>,
-    goes: BTreeMap<(usize, usize, bool), Vec<Way>>,
+    failing_steps: BTreeSet<(usize, usize, bool)>,
+    network_faults: BTreeMap<(usize, usize, bool), Vec<NetworkFault>>,
     crashes: BTreeMap<usize, Crash>,
     cancels: BTreeSet<usize>,
     diverges: bool,
-    deaf: u32,
+    n_install_failures: u32,
 }
 
 fn any_kind() -> impl Strategy<Value = Kind> {
@@ -45,7 +45,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         5 => Just(Kind::Create),
         2 => Just(Kind::Write),
         2 => Just(Kind::Add),
-        1 => Just(Kind::AddForGood),
+        1 => Just(Kind::AddWithBadUndo),
         1 => Just(Kind::Mark),
         1 => Just(Kind::Wait),
     ]
@@ -55,8 +55,12 @@ fn any_step_name() -> impl Strategy<Value = (usize, usize, bool)> {
     (0..OPS_MAX, 0..STEPS_MAX, any::<bool>())
 }
 
-fn any_plot() -> impl Strategy<Value = Plot> {
-    let fault = prop_oneof![Just(Way::NotSent), Just(Way::LostBefore), Just(Way::LostAfter)];
+fn any_scenario() -> impl Strategy<Value = Scenario> {
+    let fault = prop_oneof![
+        Just(NetworkFault::NotSent),
+        Just(NetworkFault::RequestLost),
+        Just(NetworkFault::ReplyLost)
+    ];
     let crash = prop_oneof![Just(Crash::Before), Just(Crash::After)];
     let step = (any_kind(), prop::bool::weighted(0.1));
     let op = (prop::bool::weighted(0.05), vec(step, 0..=STEPS_MAX));
@@ -69,26 +73,36 @@ fn any_plot() -> impl Strategy<Value = Plot> {
         prop::bool::weighted(0.1),
         0..3_u32,
     )
-        .prop_map(|(ops, fails, goes, crashes, cancels, diverges, deaf)| Plot {
-            ops,
-            fails,
-            goes,
-            crashes,
-            cancels,
-            diverges,
-            deaf,
-        })
+        .prop_map(
+            |(
+                ops,
+                failing_steps,
+                network_faults,
+                crashes,
+                cancels,
+                diverges,
+                n_install_failures,
+            )| Scenario {
+                ops,
+                failing_steps,
+                network_faults,
+                crashes,
+                cancels,
+                diverges,
+                n_install_failures,
+            },
+        )
 }
 
 /// Each opcode has disks and an instance of its own.
-fn step_of(op_idx: usize, seq: usize, kind: Kind, may_fail: bool) -> Step {
+fn make_step(op_idx: usize, seq: usize, kind: Kind, may_fail: bool) -> Step {
     let index = u32::try_from(op_idx * 10 + seq).expect("small");
     let number = u8::try_from(index + 1).expect("small");
     let step = match kind {
         Kind::Create => create(index),
         Kind::Write => write(index),
         Kind::Add => add(number),
-        Kind::AddForGood => Step { undo: Some(mark_act(200, None)), ..add(number) },
+        Kind::AddWithBadUndo => Step { undo: Some(mark_action(200, None)), ..add(number) },
         Kind::Mark => mark(number - 1, 1),
         Kind::Wait => wait(),
     };
@@ -97,41 +111,41 @@ fn step_of(op_idx: usize, seq: usize, kind: Kind, may_fail: bool) -> Step {
     Step { may_fail, keeps, ..step }
 }
 
-fn script(scenario: &Plot) -> Vec<OpScript> {
+fn script(scenario: &Scenario) -> Vec<OpScript> {
     let ops = scenario.ops.iter().enumerate().map(|(op_idx, (refused, kinds))| {
         if *refused {
-            return OpScript::refused("no");
+            return OpScript::failing_check("no");
         }
         let steps = kinds.iter().enumerate();
-        OpScript::new(steps.map(|(seq, (kind, may_fail))| step_of(op_idx, seq, *kind, *may_fail)))
+        OpScript::new(steps.map(|(seq, (kind, may_fail))| make_step(op_idx, seq, *kind, *may_fail)))
     });
     ops.collect()
 }
 
-fn name(step: (usize, usize, bool)) -> String {
+fn step_name(step: (usize, usize, bool)) -> String {
     let (op_idx, seq, undo) = step;
     format!("1.{op_idx}.{seq}{}", if undo { "u" } else { "" })
 }
 
-fn play(scenario: &Plot) -> Driver {
+fn run_scenario(scenario: &Scenario) -> Driver {
     let mut driver = Driver::new(script(scenario));
-    for step in &scenario.fails {
-        driver.world.fails(&name(*step));
+    for step in &scenario.failing_steps {
+        driver.world.fail_step(&step_name(*step));
     }
-    for (step, faults) in &scenario.goes {
-        driver.world.goes(&name(*step), faults);
+    for (step, faults) in &scenario.network_faults {
+        driver.world.inject_faults(&step_name(*step), faults);
     }
     driver.crashes = scenario.crashes.clone();
     driver.cancels = scenario.cancels.clone();
     driver.diverges = scenario.diverges;
-    driver.world.deaf = scenario.deaf;
+    driver.world.n_install_failures = scenario.n_install_failures;
     driver.run();
     driver
 }
 
 /// Checks that a successful opcode has rolled nothing back, and that any other has undone, in
 /// reverse order, every executed call that has an undo.
-fn check_balance(driver: &Driver, script: &[OpScript]) {
+fn check_rollbacks(driver: &Driver, script: &[OpScript]) {
     for (op_idx, (op, script)) in driver.record().ops.iter().zip(script).enumerate() {
         let executed_seqs = |direction| {
             let executed =
@@ -154,13 +168,13 @@ fn check_balance(driver: &Driver, script: &[OpScript]) {
 }
 
 /// Checks that exactly the instances and disks of the successful opcodes exist.
-fn check_world(driver: &Driver, scenario: &Plot) {
+fn check_world(driver: &Driver, scenario: &Scenario) {
     let mut disks = BTreeSet::new();
     let mut n_instances = 0..=0;
     for (op_idx, (op, (_, kinds))) in driver.record().ops.iter().zip(&scenario.ops).enumerate() {
         let count =
             |is_match: fn(&Kind) -> bool| kinds.iter().filter(|(kind, _)| is_match(kind)).count();
-        let n_permanent = count(|kind| matches!(kind, Kind::AddForGood));
+        let n_permanent = count(|kind| matches!(kind, Kind::AddWithBadUndo));
         if op.status == JobStatus::Success {
             let n_added = n_permanent + count(|kind| matches!(kind, Kind::Add));
             n_instances = n_instances.start() + n_added..=n_instances.end() + n_added;
@@ -176,8 +190,8 @@ fn check_world(driver: &Driver, scenario: &Plot) {
     for index in &missing {
         let op_idx = (index / 10) as usize;
         let seq = (index % 10) as usize;
-        let faults = scenario.goes.get(&(op_idx, seq, false)).map(Vec::as_slice);
-        let never_sent = faults.is_some_and(|faults| faults[0] == Way::NotSent);
+        let faults = scenario.network_faults.get(&(op_idx, seq, false)).map(Vec::as_slice);
+        let never_sent = faults.is_some_and(|faults| faults[0] == NetworkFault::NotSent);
         assert!(scenario.ops[op_idx].1[seq].1 && never_sent, "disk {index} is lost");
     }
     assert!(driver.world.disks.is_subset(&disks), "left behind: {:?}", driver.world.disks);
@@ -194,12 +208,12 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn every_job_ends_once_without_locks_and_is_done_or_rolled_back(scenario in any_plot()) {
-        let driver = play(&scenario);
+    fn every_job_ends_once_without_locks_and_is_done_or_rolled_back(scenario in any_scenario()) {
+        let driver = run_scenario(&scenario);
         driver.check_ended();
         prop_assert_eq!(driver.n_abandoned, 0);
         prop_assert!(driver.n_ended <= 1);
-        check_balance(&driver, &script(&scenario));
+        check_rollbacks(&driver, &script(&scenario));
         check_world(&driver, &scenario);
     }
 
@@ -208,17 +222,17 @@ proptest! {
         ops in vec((Just(false), vec((any_kind(), Just(false)), 0..=STEPS_MAX)), 1..=OPS_MAX),
         crashes in btree_map(0..150_usize, Just(Crash::After), 1..8),
     ) {
-        let mut scenario = Plot {
+        let mut scenario = Scenario {
             ops,
-            fails: BTreeSet::new(),
-            goes: BTreeMap::new(),
+            failing_steps: BTreeSet::new(),
+            network_faults: BTreeMap::new(),
             crashes: BTreeMap::new(),
             cancels: BTreeSet::new(),
             diverges: false,
-            deaf: 0,
+            n_install_failures: 0,
         };
-        let expected = play(&scenario).outcome();
+        let expected = run_scenario(&scenario).outcome();
         scenario.crashes = crashes;
-        prop_assert_eq!(play(&scenario).outcome(), expected);
+        prop_assert_eq!(run_scenario(&scenario).outcome(), expected);
     }
 }

@@ -21,12 +21,12 @@ fn job_with(common: OpCommon) -> NewJob {
     NewJob { ops: vec![OpRequest { op: TestDelay::default().into(), common }] }
 }
 
-fn depending(job: u64, states: &[JobStatus]) -> NewJob {
+fn depending_on(job: u64, states: &[JobStatus]) -> NewJob {
     let depends = vec![Dependency::on(JobId(job), states.to_vec())];
     job_with(OpCommon { depends, ..OpCommon::default() })
 }
 
-fn urgent(priority: i8) -> NewJob {
+fn with_priority(priority: i8) -> NewJob {
     job_with(OpCommon { priority, ..OpCommon::default() })
 }
 
@@ -45,7 +45,7 @@ impl Queue {
     fn submit(&mut self, job: NewJob) -> u64 {
         let id = self.log.submit(job);
         let record = self.log.state.jobs.get(&id).expect("submitted");
-        self.scheduler.submitted(id, record.priority());
+        self.scheduler.enqueue(id, record.priority());
         id.0
     }
 
@@ -57,8 +57,8 @@ impl Queue {
         let job = JobId(job);
         let fault = (status != JobStatus::Success).then(|| Fault::new(FaultCode::WrongState, "no"));
         let end = JobFact::OpEnded { op_idx: 0, status, result: None, fault };
-        self.log.job(job, vec![began(0), end]);
-        self.scheduler.ended(job);
+        self.log.apply_facts(job, vec![began(0), end]);
+        self.scheduler.remove(job);
     }
 
     /// Rebuilds the scheduler from the state, as a new leader does.
@@ -67,7 +67,7 @@ impl Queue {
         self.scheduler = Scheduler::default();
         for id in &self.log.state.unfinished {
             let record = self.log.state.jobs.get(id).expect("unfinished");
-            self.scheduler.submitted(*id, record.priority());
+            self.scheduler.enqueue(*id, record.priority());
         }
     }
 
@@ -81,7 +81,7 @@ impl Queue {
 fn jobs_run_by_priority_then_by_age() {
     let mut queue = Queue::new();
     for priority in [0, 10, -10, 0, -20] {
-        queue.submit(urgent(priority));
+        queue.submit(with_priority(priority));
     }
     assert_eq!(queue.next(MANY), [5, 3, 1, 4, 2]);
 }
@@ -122,9 +122,9 @@ fn the_limit_can_be_raised_while_it_is_reached() {
 fn a_job_is_queued_once() {
     let mut queue = Queue::new();
     let job = queue.submit(new_job(1));
-    queue.scheduler.submitted(JobId(job), 5);
+    queue.scheduler.enqueue(JobId(job), 5);
     assert_eq!(queue.next(MANY), [job]);
-    queue.scheduler.submitted(JobId(job), 0);
+    queue.scheduler.enqueue(JobId(job), 0);
     assert_eq!(queue.next(MANY), [0; 0], "it runs already");
 }
 
@@ -134,9 +134,9 @@ fn a_job_that_was_canceled_while_queued_does_not_begin() {
     let first = queue.submit(new_job(1));
     let second = queue.submit(new_job(1));
     queue.next(0);
-    queue.scheduler.ended(JobId(first));
+    queue.scheduler.remove(JobId(first));
     let third = queue.submit(new_job(1));
-    queue.scheduler.ended(JobId(third));
+    queue.scheduler.remove(JobId(third));
     assert_eq!(queue.next(MANY), [second]);
 }
 
@@ -145,9 +145,9 @@ fn a_job_that_was_canceled_while_queued_does_not_begin() {
 fn a_dependency_is_waited_for_without_blocking_others() {
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
-    let second = queue.submit(depending(first, &[]));
+    let second = queue.submit(depending_on(first, &[]));
     let third = queue.submit(new_job(1));
-    assert_eq!(queue.readiness(second), Readiness::Waits(JobId(first)));
+    assert_eq!(queue.readiness(second), Readiness::WaitsFor(JobId(first)));
     assert_eq!(queue.next(MANY), [first, third]);
     queue.end(first, JobStatus::Error);
     assert_eq!(queue.next(MANY), [second], "no state listed means any");
@@ -167,7 +167,7 @@ fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
     ] {
         let mut queue = Queue::new();
         let first = queue.submit(new_job(1));
-        let second = queue.submit(depending(first, &listed));
+        let second = queue.submit(depending_on(first, &listed));
         queue.end(first, end);
         let readiness = queue.readiness(second);
         match code {
@@ -199,7 +199,7 @@ fn a_relative_dependency_is_resolved_on_submission() {
         other => panic!("not submitted: {other:?}"),
     };
     let waits: Vec<Readiness> = ids.iter().map(|id| queue.readiness(id.0)).collect();
-    let on = |job| Readiness::Waits(JobId(job));
+    let on = |job| Readiness::WaitsFor(JobId(job));
     assert_eq!(waits, [on(first), on(first), on(ids[0].0)]);
     let state = &queue.log.state;
     let stored = |id: &JobId| state.jobs[id].ops[0].input.common.depends[0].back;
@@ -215,10 +215,10 @@ fn a_relative_dependency_is_resolved_on_submission() {
 #[test]
 fn a_job_cannot_depend_on_itself_or_on_an_unknown_job() {
     let mut queue = Queue::new();
-    let itself = queue.submit(depending(1, &[]));
+    let itself = queue.submit(depending_on(1, &[]));
     let Readiness::Fails(fault) = queue.readiness(itself) else { panic!("ready") };
     assert_eq!(fault.message, "job 1 depends on itself");
-    let unknown = queue.submit(depending(77, &[]));
+    let unknown = queue.submit(depending_on(77, &[]));
     let Readiness::Fails(fault) = queue.readiness(unknown) else { panic!("ready") };
     assert_eq!(fault.code, FaultCode::UnknownEntity);
     assert_eq!(fault.message, "job 2 depends on job 77, which does not exist");
@@ -228,9 +228,9 @@ fn a_job_cannot_depend_on_itself_or_on_an_unknown_job() {
 #[test]
 fn a_job_whose_dependency_was_canceled_is_canceled() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)])]);
-    driver.run_until(|effect| matches!(effect, super::super::JobEffect::Declare { .. }));
+    driver.run_until(|effect| matches!(effect, super::super::JobEffect::DeclareLocks { .. }));
     let fault = Fault::new(FaultCode::Canceled, "job 2 depends on job 1");
-    driver.feed(JobEvent::Declared(Err(fault)));
+    driver.feed(JobEvent::LocksDeclared(Err(fault)));
     driver.run();
     driver.check_ended();
     assert_eq!(driver.record().status(), JobStatus::Canceled);
@@ -240,20 +240,20 @@ fn a_job_whose_dependency_was_canceled_is_canceled() {
 fn a_dependency_no_longer_matters_to_a_job_that_has_begun() {
     let mut queue = Queue::new();
     let first = queue.submit(new_job(1));
-    let second = queue.submit(depending(first, &[]));
-    queue.log.job(JobId(second), vec![began(0)]);
+    let second = queue.submit(depending_on(first, &[]));
+    queue.log.apply_facts(JobId(second), vec![began(0)]);
     assert_eq!(queue.readiness(second), Readiness::Ready);
 }
 
 #[test]
 fn a_new_leader_resumes_started_jobs_first_and_ignores_the_limit() {
     let mut queue = Queue::new();
-    let begun: Vec<u64> = (0..3).map(|_| queue.submit(urgent(10))).collect();
+    let begun: Vec<u64> = (0..3).map(|_| queue.submit(with_priority(10))).collect();
     for job in &begun {
-        queue.log.job(JobId(*job), vec![began(0)]);
+        queue.log.apply_facts(JobId(*job), vec![began(0)]);
     }
     // If these took all slots, they might wait for the locks of jobs that never get one.
-    let high_priority: Vec<u64> = (0..3).map(|_| queue.submit(urgent(-20))).collect();
+    let high_priority: Vec<u64> = (0..3).map(|_| queue.submit(with_priority(-20))).collect();
     queue.take_over();
     assert_eq!(queue.next(2), begun);
     queue.end(begun[0], JobStatus::Success);
@@ -264,12 +264,12 @@ fn a_new_leader_resumes_started_jobs_first_and_ignores_the_limit() {
 #[test]
 fn a_queued_job_whose_priority_is_raised_begins_first() {
     let mut queue = Queue::new();
-    let first = queue.submit(urgent(0));
-    let second = queue.submit(urgent(0));
-    let third = queue.submit(urgent(0));
+    let first = queue.submit(with_priority(0));
+    let second = queue.submit(with_priority(0));
+    let third = queue.submit(with_priority(0));
     assert_eq!(queue.next(1), [first]);
     // The scheduler has already examined the third job, but not the fourth.
-    let fourth = queue.submit(urgent(5));
+    let fourth = queue.submit(with_priority(5));
     queue.scheduler.reprioritize(JobId(third), -5);
     queue.scheduler.reprioritize(JobId(fourth), -10);
     queue.scheduler.reprioritize(JobId(first), -20);
@@ -277,7 +277,7 @@ fn a_queued_job_whose_priority_is_raised_begins_first() {
 }
 
 impl Queue {
-    fn filter(&mut self, priority: u8, predicates: &str, action: &str) {
+    fn set_filter(&mut self, priority: u8, predicates: &str, action: &str) {
         let filter = JobFilter {
             uuid: FilterUuid(uuid::Uuid::from_u128(priority.into())),
             priority: priority.into(),
@@ -286,7 +286,7 @@ impl Queue {
             action: action.parse().expect("an action"),
             reason: Vec::new(),
         };
-        self.log.config(vec![ConfigDelta::FilterSet(Box::new(filter))]);
+        self.log.apply_config(vec![ConfigDelta::FilterSet(Box::new(filter))]);
         self.scheduler.filters_changed(&self.log.state);
     }
 }
@@ -296,11 +296,11 @@ impl Queue {
 fn a_pause_holds_back_the_jobs_above_its_watermark_until_an_earlier_rule_accepts_them() {
     let mut queue = Queue::new();
     let old = queue.submit(new_job(1));
-    queue.filter(5, r#"[["jobid", [">", "id", "watermark"]]]"#, "PAUSE");
+    queue.set_filter(5, r#"[["jobid", [">", "id", "watermark"]]]"#, "PAUSE");
     let new = queue.submit(new_job(1));
     assert_eq!(queue.next(MANY), [old]);
-    assert!(queue.scheduler.held_back(JobId(new)).is_some());
-    queue.filter(1, r#"[["opcode", ["=", "OP_ID", "OP_TEST_DELAY"]]]"#, "ACCEPT");
+    assert!(queue.scheduler.hold_reason(JobId(new)).is_some());
+    queue.set_filter(1, r#"[["opcode", ["=", "OP_ID", "OP_TEST_DELAY"]]]"#, "ACCEPT");
     assert_eq!(queue.next(MANY), [new]);
 }
 
@@ -311,7 +311,7 @@ fn a_rejected_job_ends_even_if_no_slot_is_free() {
     let running = queue.submit(new_job(1));
     let queued = queue.submit(new_job(1));
     assert_eq!(queue.next(1), [running]);
-    queue.filter(0, "[]", "REJECT");
+    queue.set_filter(0, "[]", "REJECT");
     assert_eq!(queue.next(1), [queued]);
     let state = &queue.log.state;
     let end = readiness(state, &state.jobs[&JobId(queued)]);
@@ -324,7 +324,7 @@ fn a_rate_limit_lets_the_next_job_start_when_one_ends() {
     let reason = Reason { source: "test".into(), text: "rate-limit:2:moves".into(), at_ns: 0 };
     let limited = job_with(OpCommon { reason: vec![reason], ..OpCommon::default() });
     let mut filtered = Queue::new();
-    filtered.filter(0, "[]", "RATE_LIMIT 2");
+    filtered.set_filter(0, "[]", "RATE_LIMIT 2");
     for (mut queue, job) in [(filtered, new_job(1)), (Queue::new(), limited)] {
         let jobs = [(); 3].map(|()| queue.submit(job.clone()));
         assert_eq!(queue.next(MANY), jobs[..2]);

@@ -17,19 +17,19 @@ use crate::state::tests::sample::{disk, instance, instance_id, instance_name, no
 pub(super) struct OpScript {
     pub(super) common: OpCommon,
     /// The error that the prerequisite check returns, or `None` if the check passes.
-    pub(super) refusal: Option<Fault>,
+    pub(super) check_error: Option<Fault>,
     pub(super) steps: Vec<Step>,
-    pub(super) answer: serde_json::Value,
+    pub(super) result: serde_json::Value,
 }
 
 impl OpScript {
     pub(super) fn new(steps: impl IntoIterator<Item = Step>) -> Self {
-        Self { steps: steps.into_iter().collect(), answer: "answer".into(), ..Self::default() }
+        Self { steps: steps.into_iter().collect(), result: "answer".into(), ..Self::default() }
     }
 
-    pub(super) fn refused(text: &str) -> Self {
-        let refusal = Some(Fault::new(FaultCode::WrongState, text));
-        Self { refusal, ..Self::default() }
+    pub(super) fn failing_check(text: &str) -> Self {
+        let check_error = Some(Fault::new(FaultCode::WrongState, text));
+        Self { check_error, ..Self::default() }
     }
 
     /// One step of every kind: calls and configuration changes, each with and without an undo
@@ -72,14 +72,14 @@ pub(super) fn add(number: u8) -> Step {
 
 /// Marks an instance as up if its serial number is `expected`. The step has no undo action.
 pub(super) fn mark(number: u8, expected: u64) -> Step {
-    step(format!("mark instance {number}"), mark_act(number, Some(expected)), None)
+    step(format!("mark instance {number}"), mark_action(number, Some(expected)), None)
 }
 
-pub(super) fn mark_act(number: u8, expected: Option<u64>) -> Act {
-    set(number, expected, AdminState::Up)
+pub(super) fn mark_action(number: u8, expected: Option<u64>) -> Act {
+    set_admin_state(number, expected, AdminState::Up)
 }
 
-fn set(number: u8, expected: Option<u64>, state: AdminState) -> Act {
+fn set_admin_state(number: u8, expected: Option<u64>, state: AdminState) -> Act {
     Act::Config(vec![ConfigDelta::InstanceChange {
         instance: instance_id(number),
         expected: expected.map(Serial),
@@ -90,8 +90,8 @@ fn set(number: u8, expected: Option<u64>, state: AdminState) -> Act {
 /// Marks an instance as up. The step is rolled back only if the job is canceled.
 pub(super) fn mark_unless_canceled(number: u8) -> Step {
     let name = format!("mark instance {number}");
-    let undo = set(number, None, AdminState::Down);
-    Step::new(name, mark_act(number, None)).undone_if_canceled(undo)
+    let undo = set_admin_state(number, None, AdminState::Down);
+    Step::new(name, mark_action(number, None)).undone_if_canceled(undo)
 }
 
 /// Stops a guest with a shutdown timeout of one minute.
@@ -107,7 +107,7 @@ pub(super) fn stop(number: u8) -> Step {
 }
 
 /// Waits until a node is a Raft member. If that fails, the job continues with a warning.
-pub(super) fn give_log() -> Step {
+pub(super) fn await_raft_member() -> Step {
     step(
         "give the log to node 2".into(),
         Act::AwaitHolder { node: node_id(2), in_service: true },

@@ -11,58 +11,58 @@ use super::super::CallEnd;
 
 /// A network fault injected into one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum NetworkFault {
     /// The request is never sent.
     NotSent,
     /// The request is lost before it reaches the node. The sender cannot tell.
-    LostBefore,
+    RequestLost,
     /// The node executes the request, but the reply is lost.
-    LostAfter,
+    ReplyLost,
 }
 
 /// The state of all simulated nodes. A call takes effect even if it reports a failure.
 #[derive(Clone, Debug, Default)]
-pub(super) struct World {
+pub(super) struct FakeNodes {
     pub(super) disks: BTreeSet<u32>,
     /// The steps that were executed, in order.
     pub(super) executed: Vec<StepId>,
     /// Every call that was sent, in order.
     pub(super) sent: Vec<StepId>,
     /// How many more attempts to install a new master term fail.
-    pub(super) deaf: u32,
+    pub(super) n_install_failures: u32,
     results: BTreeMap<StepId, StepResult>,
-    ways: BTreeMap<String, VecDeque<Way>>,
+    network_faults: BTreeMap<String, VecDeque<NetworkFault>>,
     failing: BTreeSet<String>,
     /// Results that replace the normal result, by step name.
-    results_of: BTreeMap<String, StepResult>,
+    result_overrides: BTreeMap<String, StepResult>,
     /// Steps that the node always rejects as coming from an old master term.
-    contested: BTreeSet<String>,
-    reign: ReignId,
+    fenced_steps: BTreeSet<String>,
+    term: ReignId,
 }
 
-impl World {
+impl FakeNodes {
     /// Makes the named step (for example `1.0.2u`) always fail.
-    pub(super) fn fails(&mut self, step: &str) {
+    pub(super) fn fail_step(&mut self, step: &str) {
         self.failing.insert(step.to_owned());
     }
 
     /// Makes the named step end with `result`.
-    pub(super) fn ends(&mut self, step: &str, result: StepResult) {
-        self.results_of.insert(step.to_owned(), result);
+    pub(super) fn set_result(&mut self, step: &str, result: StepResult) {
+        self.result_overrides.insert(step.to_owned(), result);
     }
 
     /// Makes the node always reject the named step, as if it followed another master.
-    pub(super) fn contests(&mut self, step: &str) {
-        self.contested.insert(step.to_owned());
+    pub(super) fn fence_step(&mut self, step: &str) {
+        self.fenced_steps.insert(step.to_owned());
     }
 
     /// Injects `faults` into the next calls of the named step, one fault per call.
-    pub(super) fn goes(&mut self, step: &str, faults: &[Way]) {
-        self.ways.entry(step.to_owned()).or_default().extend(faults);
+    pub(super) fn inject_faults(&mut self, step: &str, faults: &[NetworkFault]) {
+        self.network_faults.entry(step.to_owned()).or_default().extend(faults);
     }
 
     /// Returns the names of the steps executed in `direction`, in order.
-    pub(super) fn effects(&self, direction: Direction) -> Vec<String> {
+    pub(super) fn executed_steps(&self, direction: Direction) -> Vec<String> {
         let executed = self.executed.iter().filter(|step| step.direction == direction);
         executed.map(ToString::to_string).collect()
     }
@@ -70,14 +70,14 @@ impl World {
     pub(super) fn call(&mut self, term: ReignId, step: StepId, call: &NodeCall) -> CallEnd {
         self.sent.push(step);
         let name = step.to_string();
-        let injected = self.ways.get_mut(&name).and_then(VecDeque::pop_front);
+        let injected = self.network_faults.get_mut(&name).and_then(VecDeque::pop_front);
         let fault = |text: &str| Fault::new(FaultCode::OutcomeUnknown, text);
         match injected {
-            Some(Way::NotSent) => return CallEnd::NotSent(fault("not connected")),
-            Some(Way::LostBefore) => return CallEnd::Unknown(fault("connection lost")),
-            Some(Way::LostAfter) | None => {}
+            Some(NetworkFault::NotSent) => return CallEnd::NotSent(fault("not connected")),
+            Some(NetworkFault::RequestLost) => return CallEnd::Unknown(fault("connection lost")),
+            Some(NetworkFault::ReplyLost) | None => {}
         }
-        if term < self.reign || self.contested.contains(&name) {
+        if term < self.term || self.fenced_steps.contains(&name) {
             return CallEnd::Failed(Fault::new(FaultCode::StaleToken, "an old reign"));
         }
         if !self.results.contains_key(&step) {
@@ -102,7 +102,7 @@ impl World {
             }
             _ => {}
         }
-        if let Some(result) = self.results_of.get(name) {
+        if let Some(result) = self.result_overrides.get(name) {
             return result.clone();
         }
         if self.failing.contains(name) {
@@ -113,19 +113,19 @@ impl World {
 
     /// Installs a master term, which fences off older terms, and returns the result of `step` if
     /// the node has executed it.
-    pub(super) fn install(
+    pub(super) fn install_term(
         &mut self,
         term: ReignId,
         step: StepId,
     ) -> Result<Option<StepResult>, Fault> {
-        if self.deaf > 0 {
-            self.deaf -= 1;
+        if self.n_install_failures > 0 {
+            self.n_install_failures -= 1;
             return Err(Fault::new(FaultCode::NotDelivered, "not connected"));
         }
-        if term < self.reign {
+        if term < self.term {
             return Err(Fault::new(FaultCode::StaleToken, "an old reign"));
         }
-        self.reign = term;
+        self.term = term;
         Ok(self.results.get(&step).cloned())
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 // covers: L23 L74
 #[test]
 fn rows_name_lock_mode_owners_and_pending() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "instance/web=x node/a=s");
     fixture.acquire(3, "node/a=x");
@@ -25,7 +25,7 @@ fn rows_name_lock_mode_owners_and_pending() {
 // covers: L23 L74
 #[test]
 fn rows_come_in_the_order_of_acquisition() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     let locks = "cluster/BGL=s instance/[lockset]=s nodegroup/g=s node/a=s node/b=s node-res/a=s \
                network/n=s cluster/config=s";
     fixture.acquire(1, locks);
@@ -36,7 +36,7 @@ fn rows_come_in_the_order_of_acquisition() {
 // covers: L23
 #[test]
 fn an_unused_lock_has_no_row() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=x");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(1, "node/b=-");
@@ -49,7 +49,7 @@ fn an_unused_lock_has_no_row() {
 // covers: L23
 #[test]
 fn n_held_counts_each_holder_of_each_lock() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s instance/web=x");
     fixture.acquire(2, "node/a=s");
     fixture.acquire(3, "node/a=x");
@@ -67,7 +67,7 @@ fn n_held_counts_each_holder_of_each_lock() {
 // covers: L23 L15
 #[test]
 fn an_upgrade_is_listed_as_owner_and_as_pending() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=s");
     fixture.acquire(1, "node/a=x");

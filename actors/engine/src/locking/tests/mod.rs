@@ -19,13 +19,13 @@ mod size;
 
 /// A lock table with a text interface.
 #[derive(Default)]
-struct Desk {
+struct Fixture {
     table: LockTable,
 }
 
-impl Desk {
+impl Fixture {
     fn step(&mut self, event: LockEvent) -> Vec<String> {
-        self.table.step(event).iter().map(line).collect()
+        self.table.step(event).iter().map(format_effect).collect()
     }
 
     /// Acquires locks as attempt 1 with priority 0.
@@ -71,7 +71,7 @@ impl Desk {
     }
 
     fn held(&self, job: u64) -> String {
-        held_text(self.table.held(JobId(job)))
+        format_held(self.table.held(JobId(job)))
     }
 
     /// The table as `gnt-debug locks` shows it: name, mode, owners, pending.
@@ -115,7 +115,7 @@ fn changes(text: &str) -> Vec<(LockName, LockChange)> {
     text.split_whitespace().map(change).collect()
 }
 
-fn held_text<'a>(held: impl Iterator<Item = (&'a LockName, LockMode)>) -> String {
+fn format_held<'a>(held: impl Iterator<Item = (&'a LockName, LockMode)>) -> String {
     let text = held.map(|(name, mode)| match mode {
         LockMode::Shared => format!("{name}=s"),
         LockMode::Exclusive => format!("{name}=x"),
@@ -123,10 +123,10 @@ fn held_text<'a>(held: impl Iterator<Item = (&'a LockName, LockMode)>) -> String
     text.collect::<Vec<_>>().join(" ")
 }
 
-fn line(effect: &LockEffect) -> String {
+fn format_effect(effect: &LockEffect) -> String {
     let text = match effect {
         LockEffect::Granted { job, held, .. } => {
-            format!("{job} has {}", held_text(held.iter().map(|(name, mode)| (name, *mode))))
+            format!("{job} has {}", format_held(held.iter().map(|(name, mode)| (name, *mode))))
         }
         LockEffect::Refused { job, attempt, reason } => {
             format!("{job}.{attempt} refused: {reason}")

@@ -9,21 +9,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::{Checker, Model, Property};
 
-use super::reference::in_the_way;
+use super::reference::locks_conflict;
 use super::*;
-use crate::locking::LockRefusal;
+use crate::locking::LockError;
 
 /// One step of a job.
 #[derive(Clone, Copy, Debug)]
-enum Act {
+enum ScriptStep {
     /// Requests lock changes.
-    Ask(&'static str),
+    Request(&'static str),
     /// Performs a side effect under the held locks.
     Effect,
     /// Releases or downgrades locks, first in the journal and then in the table.
     Narrow(&'static str),
 }
-use Act::{Ask, Effect, Narrow};
+use ScriptStep::{Effect, Narrow, Request};
 
 /// How often a refused job starts over. The bound makes every path finite.
 const RESTARTS: u8 = 1;
@@ -59,28 +59,28 @@ struct State {
     /// Whether a job was waiting when the takeover happened.
     took_over_waiting: bool,
     /// Describes an effect that the table must never produce.
-    surprise: Option<String>,
+    unexpected_effect: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Action {
-    Go(usize),
+    Run(usize),
     Cancel(usize),
     TakeOver,
     /// A message from the attempt before the takeover arrives late.
     Stale(usize),
 }
 
-struct World {
-    scripts: [(i8, &'static [Act]); 3],
+struct LockModel {
+    scripts: [(i8, &'static [ScriptStep]); 3],
 }
 
-impl World {
-    fn script(&self, index: usize) -> &'static [Act] {
+impl LockModel {
+    fn script(&self, index: usize) -> &'static [ScriptStep] {
         self.scripts[index].1
     }
 
-    fn ask(&self, state: &mut State, index: usize, changes: Vec<(LockName, LockChange)>) {
+    fn request(&self, state: &mut State, index: usize, changes: Vec<(LockName, LockChange)>) {
         let attempt = state.jobs[index].attempt;
         let priority = self.scripts[index].0;
         let event = LockEvent::Acquire { job: id(index), attempt, priority, changes };
@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Runs the next step in the script of job `index`.
-    fn go(&self, state: &mut State, index: usize) {
+    fn run_step(&self, state: &mut State, index: usize) {
         let job = &mut state.jobs[index];
         let next_step = self.script(index).get(job.next).copied();
         if job.phase == Phase::Refused || next_step.is_none() {
@@ -101,11 +101,11 @@ impl World {
             return step(state, LockEvent::Release { job: id(index) });
         }
         match next_step {
-            Some(Ask(text)) => self.ask(state, index, changes(text)),
+            Some(Request(text)) => self.request(state, index, changes(text)),
             Some(Narrow(text)) => {
                 let changes = changes(text);
-                job.journal = (job.next, changed(&job.held, &changes));
-                self.ask(state, index, changes);
+                job.journal = (job.next, apply_changes(&job.held, &changes));
+                self.request(state, index, changes);
             }
             Some(Effect) => {
                 job.next += 1;
@@ -116,14 +116,14 @@ impl World {
     }
 
     fn cancel(&self, state: &mut State, index: usize) {
-        self.ask(state, index, Vec::new());
+        self.request(state, index, Vec::new());
         let job = &mut state.jobs[index];
         job.next = self.script(index).len();
         job.cancelled = true;
     }
 }
 
-fn changed(held: &Locks, changes: &[(LockName, LockChange)]) -> Locks {
+fn apply_changes(held: &Locks, changes: &[(LockName, LockChange)]) -> Locks {
     let mut after: BTreeMap<LockName, LockMode> = held.iter().cloned().collect();
     for (name, change) in changes {
         match change {
@@ -150,18 +150,20 @@ fn step(state: &mut State, event: LockEvent) {
                         owner.held = held;
                         owner.next += 1;
                     }
-                    None => state.surprise = Some(format!("{attempt} of {job} is granted")),
+                    None => {
+                        state.unexpected_effect = Some(format!("{attempt} of {job} is granted"))
+                    }
                 }
             }
             LockEffect::Waiting { job, .. } => {
                 state.jobs[job.0 as usize - 1].phase = Phase::Waiting;
             }
-            LockEffect::Refused { job, reason: LockRefusal::UpgradeContended { .. }, .. } => {
+            LockEffect::Refused { job, reason: LockError::UpgradeContended { .. }, .. } => {
                 state.jobs[job.0 as usize - 1].phase = Phase::Refused;
             }
-            LockEffect::Refused { reason: LockRefusal::Withdrawn, .. } => {}
+            LockEffect::Refused { reason: LockError::Withdrawn, .. } => {}
             LockEffect::Refused { job, reason, .. } => {
-                state.surprise = Some(format!("{job} is refused: {reason}"));
+                state.unexpected_effect = Some(format!("{job} is refused: {reason}"));
             }
         }
     }
@@ -187,7 +189,7 @@ fn take_over(state: &mut State) {
 }
 
 /// Sends a request from an old attempt. The table must refuse it and stay unchanged.
-fn stale(state: &mut State, index: usize) {
+fn send_stale_request(state: &mut State, index: usize) {
     let event = LockEvent::Acquire {
         job: id(index),
         attempt: JobAttempt(1),
@@ -196,16 +198,14 @@ fn stale(state: &mut State, index: usize) {
     };
     let before = state.table.clone();
     let effects = state.table.step(event);
-    let refused = matches!(
-        effects[..],
-        [LockEffect::Refused { reason: LockRefusal::StaleAttempt { .. }, .. }]
-    );
+    let refused =
+        matches!(effects[..], [LockEffect::Refused { reason: LockError::StaleAttempt { .. }, .. }]);
     if !refused || state.table != before {
-        state.surprise = Some(format!("a late message: {effects:?}"));
+        state.unexpected_effect = Some(format!("a late message: {effects:?}"));
     }
 }
 
-impl Model for World {
+impl Model for LockModel {
     type State = State;
     type Action = Action;
 
@@ -221,13 +221,19 @@ impl Model for World {
         };
         let jobs = vec![job; self.scripts.len()];
         let table = LockTable::default();
-        vec![State { table, jobs, took_over: false, took_over_waiting: false, surprise: None }]
+        vec![State {
+            table,
+            jobs,
+            took_over: false,
+            took_over_waiting: false,
+            unexpected_effect: None,
+        }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (index, job) in state.jobs.iter().enumerate() {
             match job.phase {
-                Phase::Ready | Phase::Refused => actions.push(Action::Go(index)),
+                Phase::Ready | Phase::Refused => actions.push(Action::Run(index)),
                 Phase::Waiting => actions.push(Action::Cancel(index)),
                 Phase::Done => {}
             }
@@ -244,20 +250,24 @@ impl Model for World {
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
         let mut state = state.clone();
         match action {
-            Action::Go(index) => self.go(&mut state, index),
+            Action::Run(index) => self.run_step(&mut state, index),
             Action::Cancel(index) => self.cancel(&mut state, index),
             Action::TakeOver => take_over(&mut state),
-            Action::Stale(index) => stale(&mut state, index),
+            Action::Stale(index) => send_stale_request(&mut state, index),
         }
         Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("mutual exclusion", |_, state: &State| owned_once(state)),
-            Property::always("grants match the table", |_, state: &State| told_right(state)),
-            Property::always("no deadlock", |_, state: &State| no_circle(state)),
-            Property::always("no unexpected effect", |_, state: &State| state.surprise.is_none()),
+            Property::always("mutual exclusion", |_, state: &State| has_mutual_exclusion(state)),
+            Property::always("grants match the table", |_, state: &State| {
+                grants_match_table(state)
+            }),
+            Property::always("no deadlock", |_, state: &State| is_deadlock_free(state)),
+            Property::always("no unexpected effect", |_, state: &State| {
+                state.unexpected_effect.is_none()
+            }),
             Property::always("nothing is left", |_, state: &State| {
                 state.jobs.iter().any(|job| job.phase != Phase::Done)
                     || state.table == LockTable::default()
@@ -282,7 +292,7 @@ impl Model for World {
 }
 
 /// Whether the wait-for graph is acyclic, so that every path ends at a job that can run.
-fn no_circle(state: &State) -> bool {
+fn is_deadlock_free(state: &State) -> bool {
     let ids = (0..state.jobs.len()).map(id);
     let mut left: BTreeSet<JobId> = ids.filter(|job| state.table.is_waiting(*job)).collect();
     let phases = (0..).zip(&state.jobs);
@@ -299,17 +309,17 @@ fn no_circle(state: &State) -> bool {
     left.is_empty()
 }
 
-fn owned_once(state: &State) -> bool {
+fn has_mutual_exclusion(state: &State) -> bool {
     let held: Vec<Locks> = (0..state.jobs.len()).map(|index| table_held(state, index)).collect();
     held.iter().enumerate().all(|(index, locks)| {
         locks.iter().all(|ours| {
             let mut others = held[index + 1..].iter().flatten();
-            !others.any(|theirs| in_the_way((&ours.0, ours.1), (&theirs.0, theirs.1)))
+            !others.any(|theirs| locks_conflict((&ours.0, ours.1), (&theirs.0, theirs.1)))
         })
     })
 }
 
-fn told_right(state: &State) -> bool {
+fn grants_match_table(state: &State) -> bool {
     state.jobs.iter().enumerate().all(|(index, job)| job.held == table_held(state, index))
 }
 
@@ -317,8 +327,8 @@ fn table_held(state: &State, index: usize) -> Locks {
     state.table.held(id(index)).map(|(name, mode)| (name.clone(), mode)).collect()
 }
 
-fn check(scripts: [(i8, &'static [Act]); 3]) {
-    let checker = World { scripts }.checker().spawn_bfs().join();
+fn check(scripts: [(i8, &'static [ScriptStep]); 3]) {
+    let checker = LockModel { scripts }.checker().spawn_bfs().join();
     checker.assert_properties();
     let states = checker.unique_state_count();
     assert!(states > 1_000, "only {states} states: the scripts hardly contend");
@@ -331,17 +341,25 @@ fn members_of_two_levels() {
         (
             0,
             &[
-                Ask("instance/i=x"),
+                Request("instance/i=x"),
                 Effect,
-                Ask("node/a=s node/b=s"),
+                Request("node/a=s node/b=s"),
                 Effect,
-                Ask("node/b=x"),
+                Request("node/b=x"),
                 Effect,
                 Narrow("node/a=-"),
             ],
         ),
-        (0, &[Ask("node/a=s"), Ask("node/b=s"), Effect, Ask("node/b=x"), Effect]),
-        (-1, &[Ask("instance/i=s node/a=x"), Effect, Narrow("instance/i=-"), Ask("node/b=x")]),
+        (0, &[Request("node/a=s"), Request("node/b=s"), Effect, Request("node/b=x"), Effect]),
+        (
+            -1,
+            &[
+                Request("instance/i=s node/a=x"),
+                Effect,
+                Narrow("instance/i=-"),
+                Request("node/b=x"),
+            ],
+        ),
     ]);
 }
 
@@ -352,16 +370,16 @@ fn a_set_and_its_members() {
         (
             0,
             &[
-                Ask("node/[lockset]=s"),
+                Request("node/[lockset]=s"),
                 Effect,
-                Ask("node/[lockset]=x"),
+                Request("node/[lockset]=x"),
                 Effect,
                 Narrow("node/a=x node/[lockset]=-"),
                 Effect,
             ],
         ),
-        (0, &[Ask("node/a=s"), Effect, Ask("node/a=x"), Effect, Ask("node/b=x")]),
-        (-1, &[Ask("node/b=s"), Effect, Ask("node/b=x")]),
+        (0, &[Request("node/a=s"), Effect, Request("node/a=x"), Effect, Request("node/b=x")]),
+        (-1, &[Request("node/b=s"), Effect, Request("node/b=x")]),
     ]);
 }
 
@@ -369,9 +387,9 @@ fn a_set_and_its_members() {
 #[test]
 fn three_jobs_upgrade_and_downgrade_one_lock() {
     check([
-        (0, &[Ask("node/a=s"), Ask("node/a=x"), Effect, Narrow("node/a=s")]),
-        (0, &[Ask("node/a=s"), Ask("node/a=x"), Effect, Ask("node/b=x")]),
-        (1, &[Ask("instance/i=x node/a=s"), Effect, Ask("node/a=x")]),
+        (0, &[Request("node/a=s"), Request("node/a=x"), Effect, Narrow("node/a=s")]),
+        (0, &[Request("node/a=s"), Request("node/a=x"), Effect, Request("node/b=x")]),
+        (1, &[Request("instance/i=x node/a=s"), Effect, Request("node/a=x")]),
     ]);
 }
 
@@ -380,15 +398,15 @@ fn three_jobs_upgrade_and_downgrade_one_lock() {
 // covers: L22 L75
 #[test]
 fn a_downgrade_missing_from_the_journal_is_detected() {
-    let scripts: [(i8, &'static [Act]); 3] = [
-        (0, &[Ask("node/a=x"), Effect, Ask("node/a=s")]),
-        (0, &[Ask("node/a=s"), Effect]),
+    let scripts: [(i8, &'static [ScriptStep]); 3] = [
+        (0, &[Request("node/a=x"), Effect, Request("node/a=s")]),
+        (0, &[Request("node/a=s"), Effect]),
         (0, &[]),
     ];
-    let checker = World { scripts }.checker().spawn_bfs().join();
+    let checker = LockModel { scripts }.checker().spawn_bfs().join();
     checker.assert_any_discovery("no unexpected effect");
     let path = checker.discovery("no unexpected effect").expect("just asserted");
-    let unexpected = path.last_state().surprise.clone().expect("an unexpected effect");
+    let unexpected = path.last_state().unexpected_effect.clone().expect("an unexpected effect");
     assert!(unexpected.contains("cannot be restored"), "{unexpected}");
     assert!(checker.discovery("mutual exclusion").is_none());
 }

@@ -3,12 +3,12 @@
 use gantry_model::errors::FaultCode;
 
 use super::*;
-use crate::locking::LockRefusal;
+use crate::locking::LockError;
 
 // covers: L17
 #[test]
 fn a_second_request_while_one_is_pending_is_an_error_and_the_first_stays() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     fixture.acquire(2, "node/a=x");
     let reason = "the job requested locks while its previous request is still pending";
@@ -20,7 +20,7 @@ fn a_second_request_while_one_is_pending_is_an_error_and_the_first_stays() {
 // covers: L16 L17
 #[test]
 fn a_request_of_releases_only_withdraws_the_pending_one_and_keeps_the_rest() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/c=x");
     fixture.acquire(2, "node/a=x node/b=x");
     fixture.acquire(2, "node/c=x node/d=x");
@@ -36,7 +36,7 @@ fn a_request_of_releases_only_withdraws_the_pending_one_and_keeps_the_rest() {
 // covers: L17 L61
 #[test]
 fn an_empty_request_only_withdraws() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     fixture.acquire(2, "node/a=x");
     let withdrawn = "2.1 refused: the request for locks was withdrawn";
@@ -48,7 +48,7 @@ fn an_empty_request_only_withdraws() {
 // covers: L11 L16 L65 L75
 #[test]
 fn release_drops_held_locks_and_the_pending_request() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(2, "node/b=x");
@@ -65,7 +65,7 @@ fn release_drops_held_locks_and_the_pending_request() {
 // covers: L11
 #[test]
 fn releasing_an_unknown_job_does_nothing() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     assert!(fixture.release(7).is_empty());
     assert_eq!(fixture.table, LockTable::default());
 }
@@ -73,7 +73,7 @@ fn releasing_an_unknown_job_does_nothing() {
 // covers: L11
 #[test]
 fn an_older_attempt_is_refused() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire_as(1, 2, 0, "node/a=x");
     let before = fixture.table.clone();
     let reason = "an outdated attempt requested locks; the job now runs as attempt 2";
@@ -81,14 +81,14 @@ fn an_older_attempt_is_refused() {
     assert_eq!(fixture.acquire_free(1, 0, "node/b"), [format!("1.1 refused: {reason}")]);
     assert_eq!(fixture.restore(1, 1, "node/b=x"), [format!("1.1 refused: {reason}")]);
     assert_eq!(fixture.table, before);
-    let stale = LockRefusal::StaleAttempt { known: JobAttempt(2) };
+    let stale = LockError::StaleAttempt { known: JobAttempt(2) };
     assert_eq!(stale.to_fault().code, FaultCode::StaleToken);
 }
 
 // covers: L11 L75
 #[test]
 fn a_newer_attempt_replaces_what_the_older_one_held_and_asked_for() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(2, "node/b=x");
@@ -107,7 +107,7 @@ fn a_newer_attempt_replaces_what_the_older_one_held_and_asked_for() {
 // covers: L22 L75
 #[test]
 fn a_takeover_restores_held_locks_before_new_requests() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     assert!(fixture.restore(1, 3, "node/a=x node/b=s").is_empty());
     assert!(fixture.restore(2, 1, "node/b=s").is_empty());
     assert_eq!(fixture.acquire(3, "node/b=x"), ["3 waits for 1,2"]);
@@ -119,7 +119,7 @@ fn a_takeover_restores_held_locks_before_new_requests() {
 // covers: L22
 #[test]
 fn restoring_replaces_all_that_the_job_had() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=x");
     fixture.acquire(2, "node/c=x");
     fixture.acquire(3, "node/b=x");
@@ -135,7 +135,7 @@ fn restoring_replaces_all_that_the_job_had() {
 // covers: L22
 #[test]
 fn restoring_the_same_attempt_is_idempotent() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.restore(1, 1, "node/a=x");
     fixture.acquire(2, "node/a=x");
     assert!(fixture.restore(1, 1, "node/a=x").is_empty());
@@ -146,7 +146,7 @@ fn restoring_the_same_attempt_is_idempotent() {
 // covers: L22
 #[test]
 fn restoring_no_locks_removes_the_job() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     assert!(fixture.restore(1, 2, "").is_empty());
     assert!(fixture.table.is_empty());
@@ -155,7 +155,7 @@ fn restoring_no_locks_removes_the_job() {
 // covers: L22
 #[test]
 fn conflicting_locks_cannot_be_restored() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.restore(1, 1, "node/a=x");
     let before = fixture.table.clone();
     let effects = fixture.restore(2, 1, "instance/i=x node/[lockset]=s");
@@ -167,8 +167,8 @@ fn conflicting_locks_cannot_be_restored() {
 // covers: L17
 #[test]
 fn only_withdrawn_and_superseded_answer_an_earlier_request() {
-    assert!(LockRefusal::Withdrawn.answers_earlier_request());
-    assert!(LockRefusal::Superseded { by: JobAttempt(2) }.answers_earlier_request());
-    assert!(!LockRefusal::RequestPending.answers_earlier_request());
-    assert!(!LockRefusal::StaleAttempt { known: JobAttempt(2) }.answers_earlier_request());
+    assert!(LockError::Withdrawn.answers_earlier_request());
+    assert!(LockError::Superseded { by: JobAttempt(2) }.answers_earlier_request());
+    assert!(!LockError::RequestPending.answers_earlier_request());
+    assert!(!LockError::StaleAttempt { known: JobAttempt(2) }.answers_earlier_request());
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::reference::{Held, Reference, Said, in_the_way, said};
+use super::reference::{EffectSummary, HeldLocks, Reference, locks_conflict, summarize};
 use super::*;
 
 const JOBS: u64 = 6;
@@ -14,14 +14,14 @@ const CASES: u32 = 400;
 
 /// The locks and jobs from which events are generated.
 #[derive(Clone, Copy)]
-struct Field {
+struct Universe {
     locks: &'static [&'static str],
     n_jobs: u64,
     n_changes_max: usize,
 }
 
 /// Two levels with set and members, and the configuration lock: enough for every kind of conflict.
-const WIDE: Field = Field {
+const WIDE: Universe = Universe {
     locks: &[
         "cluster/config",
         "instance/[lockset]",
@@ -37,10 +37,10 @@ const WIDE: Field = Field {
 };
 
 /// So few locks that jobs contend all the time and their upgrades collide.
-const NARROW: Field =
-    Field { locks: &["node/[lockset]", "node/a", "node/b"], n_jobs: 3, n_changes_max: 1 };
+const NARROW: Universe =
+    Universe { locks: &["node/[lockset]", "node/a", "node/b"], n_jobs: 3, n_changes_max: 1 };
 
-fn any_lock(universe: Field) -> impl Strategy<Value = LockName> {
+fn any_lock(universe: Universe) -> impl Strategy<Value = LockName> {
     (0..universe.locks.len()).prop_map(move |index| lock(universe.locks[index]))
 }
 
@@ -62,7 +62,7 @@ fn any_events() -> impl Strategy<Value = Vec<LockEvent>> {
     prop_oneof![vec(any_event(WIDE), 1..EVENTS), vec(any_event(NARROW), 1..EVENTS)]
 }
 
-fn any_event(universe: Field) -> impl Strategy<Value = LockEvent> {
+fn any_event(universe: Universe) -> impl Strategy<Value = LockEvent> {
     let job = move || (1..=universe.n_jobs).prop_map(JobId);
     let any_lock = move || any_lock(universe);
     let any_changes = vec((any_lock(), any_change()), 1..=universe.n_changes_max);
@@ -97,21 +97,21 @@ fn settings() -> ProptestConfig {
 
 /// The real table, the reference model, and the requests that have no answer yet.
 #[derive(Default)]
-struct Pair {
+struct TablePair {
     table: LockTable,
     reference: Reference,
     unanswered: BTreeMap<(JobId, JobAttempt), usize>,
 }
 
-impl Pair {
-    fn held(&self, job: JobId) -> Held {
+impl TablePair {
+    fn held(&self, job: JobId) -> HeldLocks {
         self.table.held(job).map(|(name, mode)| (name.clone(), mode)).collect()
     }
 
     /// Applies the event to both tables, which must produce the same effects and state.
     fn step(&mut self, event: &LockEvent) -> Vec<LockEffect> {
         let effects = self.table.step(event.clone());
-        let mut actual: Vec<Said> = effects.iter().map(said).collect();
+        let mut actual: Vec<EffectSummary> = effects.iter().map(summarize).collect();
         let mut expected = self.reference.step(event.clone());
         actual.sort();
         expected.sort();
@@ -144,7 +144,7 @@ impl Pair {
                 let clash = our_locks.iter().find(|ours| {
                     their_locks
                         .iter()
-                        .any(|theirs| in_the_way((ours.0, *ours.1), (theirs.0, *theirs.1)))
+                        .any(|theirs| locks_conflict((ours.0, *ours.1), (theirs.0, *theirs.1)))
                 });
                 assert_eq!(clash, None, "two jobs hold locks in conflict");
             }
@@ -152,7 +152,7 @@ impl Pair {
     }
 
     /// Checks that the wait-for graph is acyclic.
-    fn check_no_circle(&self) {
+    fn check_no_deadlock(&self) {
         let mut left = self.reference.waiting();
         while !left.is_empty() {
             let blockers = |job: JobId| &self.reference.holders(job) | &self.reference.ahead(job);
@@ -167,7 +167,8 @@ impl Pair {
         let position = |name: &LockName| (*name == lock("cluster/config"), name.clone());
         for job in self.reference.waiting() {
             let highest = self.held(job).keys().map(position).max();
-            let lowest = self.reference.wants(job).iter().map(|(name, _)| position(name)).min();
+            let lowest =
+                self.reference.locks_to_acquire(job).iter().map(|(name, _)| position(name)).min();
             assert!(highest.is_none() || lowest >= highest, "{job} waits out of order");
         }
     }
@@ -188,7 +189,10 @@ impl Pair {
         });
         assert_eq!(owners, held.collect());
         let wanted = jobs().flat_map(|job| {
-            self.reference.wants(job).into_iter().map(move |(name, mode)| (name, job, mode))
+            self.reference
+                .locks_to_acquire(job)
+                .into_iter()
+                .map(move |(name, mode)| (name, job, mode))
         });
         assert_eq!(pending, wanted.collect());
     }
@@ -228,7 +232,12 @@ impl Pair {
 
 /// Checks that a job overtakes a waiter only if it has a better priority, or if it blocks,
 /// directly or transitively, a job whose priority is at least as good as the waiter's.
-fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
+fn check_overtaking(
+    before: &Reference,
+    pair: &TablePair,
+    event: &LockEvent,
+    effects: &[LockEffect],
+) {
     let after = &pair.reference;
     for effect in effects {
         let LockEffect::Granted { job, held, .. } = effect else { continue };
@@ -245,9 +254,9 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
         let acquired = held.iter().filter(|(name, mode)| held_before.get(name) < Some(mode));
         for (name, mode) in acquired {
             for overtaken in after.waiting().intersection(&before.waiting()) {
-                let wants = after.wants(*overtaken);
+                let wants = after.locks_to_acquire(*overtaken);
                 let conflicts =
-                    wants.iter().any(|want| in_the_way((&want.0, want.1), (name, *mode)));
+                    wants.iter().any(|want| locks_conflict((&want.0, want.1), (name, *mode)));
                 if !conflicts || before.holders(*overtaken).contains(job) {
                     continue;
                 }
@@ -268,7 +277,12 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
 }
 
 /// Checks that requests are atomic: a job's locks change only through a grant or its own event.
-fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
+fn check_atomicity(
+    before: &Reference,
+    pair: &TablePair,
+    event: &LockEvent,
+    effects: &[LockEffect],
+) {
     for job in (1..=JOBS).map(JobId) {
         let held_before = before.held(job);
         let held_after = pair.held(job);
@@ -284,7 +298,7 @@ fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[Lo
             LockEvent::ChangePriority { .. } => None,
         };
         match granted {
-            Some(held) => assert_eq!(held.into_iter().collect::<Held>(), held_after),
+            Some(held) => assert_eq!(held.into_iter().collect::<HeldLocks>(), held_after),
             // The job dropped its own locks through a release, a restore or a newer attempt.
             None if sender.is_some_and(|(sender_job, attempt)| {
                 let newer = attempt.is_none_or(|attempt| attempt > before.attempt(job));
@@ -301,25 +315,25 @@ proptest! {
     // covers: L10 L12 L13 L16 L17 L18 L21 L23 L24 L70 L71 L73
     #[test]
     fn any_sequence_of_events_keeps_the_rules(events in any_events()) {
-        let mut pair = Pair::default();
+        let mut pair = TablePair::default();
         for event in &events {
             let before = pair.reference.clone();
             let effects = pair.step(event);
             pair.check_exclusion();
             pair.check_blockers();
-            pair.check_no_circle();
+            pair.check_no_deadlock();
             pair.check_rows();
             pair.check_order();
             pair.check_answers(event, &effects);
             check_overtaking(&before, &pair, event, &effects);
-            check_whole(&before, &pair, event, &effects);
+            check_atomicity(&before, &pair, event, &effects);
         }
     }
 
     // covers: L16 L24 L73
     #[test]
     fn every_waiter_is_granted_once_running_jobs_end(events in any_events()) {
-        let mut pair = Pair::default();
+        let mut pair = TablePair::default();
         for event in &events {
             pair.step(event);
         }
@@ -341,11 +355,11 @@ proptest! {
     fn a_new_leader_accepts_restored_locks_and_repeated_requests(
         events in any_events(),
     ) {
-        let mut old = Pair::default();
+        let mut old = TablePair::default();
         for event in &events {
             old.step(event);
         }
-        let mut new = Pair::default();
+        let mut new = TablePair::default();
         for job in old.reference.jobs() {
             let attempt = old.reference.attempt(job);
             let held = old.held(job);
@@ -354,7 +368,7 @@ proptest! {
             prop_assert_eq!(new.held(job), old.held(job));
         }
         for job in old.reference.waiting() {
-            let changes = old.reference.wants(job).into_iter();
+            let changes = old.reference.locks_to_acquire(job).into_iter();
             let changes = changes.map(|(name, mode)| (name, LockChange::Hold(mode))).collect();
             let priority = old.reference.rank(job).expect("it waits").0;
             let attempt = old.reference.attempt(job);
@@ -366,6 +380,6 @@ proptest! {
             prop_assert!(old.reference.holders(job).is_empty() || new.table.is_waiting(job));
         }
         new.check_exclusion();
-        new.check_no_circle();
+        new.check_no_deadlock();
     }
 }

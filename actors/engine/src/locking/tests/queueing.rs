@@ -5,7 +5,7 @@ use super::*;
 // covers: L18 L73
 #[test]
 fn the_queue_is_ordered_by_priority_and_then_by_age() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     assert_eq!(fixture.acquire_as(5, 1, 0, "node/a=x"), ["5 waits for 1"]);
     assert_eq!(fixture.acquire_as(4, 1, 10, "node/a=x"), ["4 waits for 1,5"]);
@@ -20,7 +20,7 @@ fn the_queue_is_ordered_by_priority_and_then_by_age() {
 // covers: L62
 #[test]
 fn waiting_names_all_holders_and_the_nearest_ahead() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=s");
     fixture.acquire(3, "node/a=x");
@@ -33,7 +33,7 @@ fn waiting_names_all_holders_and_the_nearest_ahead() {
 // covers: L73
 #[test]
 fn a_stream_of_younger_shared_requests_does_not_starve_an_exclusive_one() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     assert_eq!(fixture.acquire(2, "node/a=x"), ["2 waits for 1"]);
     for job in 3..1_000 {
@@ -46,7 +46,7 @@ fn a_stream_of_younger_shared_requests_does_not_starve_an_exclusive_one() {
 // covers: L73
 #[test]
 fn member_requests_do_not_starve_a_set_request() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     assert_eq!(fixture.acquire(2, "node/[lockset]=x"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(3, "node/b=s"), ["3 waits for 2"]);
@@ -58,7 +58,7 @@ fn member_requests_do_not_starve_a_set_request() {
 // covers: L73
 #[test]
 fn a_higher_priority_request_overtakes_waiters() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(3, "node/a=x");
     assert_eq!(fixture.acquire_as(4, 1, -1, "node/a=s"), ["4 has node/a=s"]);
@@ -69,7 +69,7 @@ fn a_higher_priority_request_overtakes_waiters() {
 // covers: L70
 #[test]
 fn a_request_without_conflicts_does_not_wait() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     fixture.acquire(2, "node/a=x node/b=x");
     assert_eq!(fixture.acquire(3, "node/b=x"), ["3 waits for 2"]);
@@ -83,7 +83,7 @@ fn a_request_without_conflicts_does_not_wait() {
 // covers: L24 L73
 #[test]
 fn a_holder_overtakes_jobs_that_wait_for_it() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(5, "node/a=x");
     assert_eq!(fixture.acquire(2, "node/a=x node/b=x"), ["2 waits for 5"]);
     assert_eq!(fixture.acquire(5, "node/b=x"), ["5 has node/a=x node/b=x"]);
@@ -93,7 +93,7 @@ fn a_holder_overtakes_jobs_that_wait_for_it() {
 // covers: L24 L73
 #[test]
 fn a_holder_does_not_overtake_jobs_that_wait_for_others() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(3, "instance/i=x");
@@ -108,7 +108,7 @@ fn a_holder_does_not_overtake_jobs_that_wait_for_others() {
 // covers: L24
 #[test]
 fn two_queues_do_not_deadlock() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(3, "instance/a=x");
     fixture.acquire(4, "instance/b=x");
     assert_eq!(fixture.acquire(1, "instance/a=x node/d=x"), ["1 waits for 3"]);
@@ -123,7 +123,7 @@ fn two_queues_do_not_deadlock() {
 // covers: L73
 #[test]
 fn priority_is_inherited_transitively() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(10, "node-res/a=x");
     fixture.acquire(7, "instance/i=x");
     fixture.acquire(8, "node/n=x");
@@ -139,7 +139,7 @@ fn priority_is_inherited_transitively() {
 // covers: L73
 #[test]
 fn inherited_priority_ends_with_its_source_request() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/n=x");
     fixture.acquire(9, "instance/i=x");
     fixture.acquire(9, "node/n=x");
@@ -154,7 +154,7 @@ fn inherited_priority_ends_with_its_source_request() {
 // covers: L60 L63
 #[test]
 fn a_raised_priority_counts_at_once() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(3, "node/a=s");
@@ -164,7 +164,7 @@ fn a_raised_priority_counts_at_once() {
 // covers: L63
 #[test]
 fn a_lowered_priority_lets_others_pass() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(3, "node/a=s");
@@ -175,7 +175,7 @@ fn a_lowered_priority_lets_others_pass() {
 // covers: L63
 #[test]
 fn changing_the_priority_of_a_running_job_does_nothing() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     let before = fixture.table.clone();
     assert!(fixture.change_priority(1, -5).is_empty());
@@ -186,7 +186,7 @@ fn changing_the_priority_of_a_running_job_does_nothing() {
 // covers: L61 L73
 #[test]
 fn jobs_behind_a_withdrawn_request_move_up() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=x");
     fixture.acquire(3, "node/a=s");
@@ -197,7 +197,7 @@ fn jobs_behind_a_withdrawn_request_move_up() {
 // covers: L18
 #[test]
 fn one_release_grants_every_unblocked_request() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=x");
     fixture.acquire(2, "node/a=s");
     fixture.acquire(3, "node/b=x");

@@ -4,36 +4,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::locking::LockRefusal;
+use crate::locking::LockError;
 
-pub(super) type Held = BTreeMap<LockName, LockMode>;
+pub(super) type HeldLocks = BTreeMap<LockName, LockMode>;
 type Rank = (i8, JobId);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Job {
     attempt: JobAttempt,
-    held: Held,
+    held: HeldLocks,
     pending: Option<(i8, Vec<(LockName, LockChange)>)>,
 }
 
 /// The implementation-independent part of an effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Said {
+pub(super) enum EffectSummary {
     Granted(JobId, JobAttempt, Vec<(LockName, LockMode)>),
     Refused(JobId, JobAttempt, String),
     Waiting(JobId),
 }
 
-pub(super) fn said(effect: &LockEffect) -> Said {
+pub(super) fn summarize(effect: &LockEffect) -> EffectSummary {
     match effect {
-        LockEffect::Granted { job, attempt, held } => Said::Granted(*job, *attempt, held.clone()),
+        LockEffect::Granted { job, attempt, held } => {
+            EffectSummary::Granted(*job, *attempt, held.clone())
+        }
         LockEffect::Refused { job, attempt, reason } => {
             // If several locks or jobs are at fault, the error may name any of them.
             let reason = format!("{reason:?}");
             let kind = reason.split([' ', '{']).next().unwrap_or_default();
-            Said::Refused(*job, *attempt, kind.to_owned())
+            EffectSummary::Refused(*job, *attempt, kind.to_owned())
         }
-        LockEffect::Waiting { job, .. } => Said::Waiting(*job),
+        LockEffect::Waiting { job, .. } => EffectSummary::Waiting(*job),
     }
 }
 
@@ -42,7 +44,7 @@ pub(super) struct Reference {
     jobs: BTreeMap<JobId, Job>,
 }
 
-pub(super) fn in_the_way(left: (&LockName, LockMode), right: (&LockName, LockMode)) -> bool {
+pub(super) fn locks_conflict(left: (&LockName, LockMode), right: (&LockName, LockMode)) -> bool {
     let config = lock("cluster/config");
     let set_and_member = left.0.level == right.0.level
         && (left.0.member == LockMember::Set) != (right.0.member == LockMember::Set)
@@ -56,7 +58,7 @@ fn position(name: &LockName) -> (bool, &LockName) {
     (*name == lock("cluster/config"), name)
 }
 
-fn covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
+fn is_covered(name: &LockName, mode: LockMode, held: &HeldLocks) -> bool {
     let set = LockName::set(name.level);
     let by_set = *name != lock("cluster/config")
         && held.get(&set).is_some_and(|held_mode| *held_mode >= mode);
@@ -64,10 +66,10 @@ fn covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
 }
 
 impl Job {
-    fn wants(&self) -> Vec<(LockName, LockMode)> {
+    fn locks_to_acquire(&self) -> Vec<(LockName, LockMode)> {
         let changes = self.pending.iter().flat_map(|(_, changes)| changes);
         let holds = changes.filter_map(|(name, change)| match change {
-            LockChange::Hold(mode) if !covered(name, *mode, &self.held) => {
+            LockChange::Hold(mode) if !is_covered(name, *mode, &self.held) => {
                 Some((name.clone(), *mode))
             }
             LockChange::Hold(_) | LockChange::Release => None,
@@ -75,7 +77,7 @@ impl Job {
         holds.collect()
     }
 
-    fn rule_broken(&self, changes: &[(LockName, LockChange)]) -> Option<&'static str> {
+    fn violated_rule(&self, changes: &[(LockName, LockChange)]) -> Option<&'static str> {
         let names: BTreeSet<&LockName> = changes.iter().map(|(name, _)| name).collect();
         if names.len() != changes.len() {
             return Some("NamedTwice");
@@ -83,7 +85,7 @@ impl Job {
         let mut sorted = changes.to_vec();
         sorted.sort_by(|(left, _), (right, _)| left.cmp(right));
         let probe = Self { pending: Some((0, sorted)), ..self.clone() };
-        probe.wants().iter().find_map(|(name, mode)| {
+        probe.locks_to_acquire().iter().find_map(|(name, mode)| {
             let higher = |held: &&LockName| position(held) > position(name);
             let member = name.member != LockMember::Set && *name != lock("cluster/config");
             let set_held = member && self.held.contains_key(&LockName::set(name.level));
@@ -99,7 +101,7 @@ impl Job {
 }
 
 impl Reference {
-    pub(super) fn held(&self, job: JobId) -> Held {
+    pub(super) fn held(&self, job: JobId) -> HeldLocks {
         self.jobs.get(&job).map(|job| job.held.clone()).unwrap_or_default()
     }
 
@@ -116,8 +118,8 @@ impl Reference {
         waiting.map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn wants(&self, job: JobId) -> Vec<(LockName, LockMode)> {
-        self.jobs.get(&job).map(Job::wants).unwrap_or_default()
+    pub(super) fn locks_to_acquire(&self, job: JobId) -> Vec<(LockName, LockMode)> {
+        self.jobs.get(&job).map(Job::locks_to_acquire).unwrap_or_default()
     }
 
     pub(super) fn rank(&self, job: JobId) -> Option<Rank> {
@@ -126,11 +128,11 @@ impl Reference {
 
     /// Returns the jobs that hold a lock that conflicts with the job's request.
     pub(super) fn holders(&self, job: JobId) -> BTreeSet<JobId> {
-        let wants = self.wants(job);
-        let holds = |held: &Held| {
-            wants
-                .iter()
-                .any(|want| held.iter().any(|has| in_the_way((&want.0, want.1), (has.0, *has.1))))
+        let wants = self.locks_to_acquire(job);
+        let holds = |held: &HeldLocks| {
+            wants.iter().any(|want| {
+                held.iter().any(|has| locks_conflict((&want.0, want.1), (has.0, *has.1)))
+            })
         };
         let others = self.jobs.iter().filter(|(id, other)| **id != job && holds(&other.held));
         others.map(|(id, _)| *id).collect()
@@ -154,7 +156,7 @@ impl Reference {
     }
 
     /// Returns the best rank among the job and all jobs that wait for it.
-    pub(super) fn urgency(&self, job: JobId) -> Option<Rank> {
+    pub(super) fn effective_rank(&self, job: JobId) -> Option<Rank> {
         let waiters = self.waiting().into_iter().filter(|other| self.waits_for(*other, job));
         waiters
             .chain([job])
@@ -165,36 +167,38 @@ impl Reference {
 
     /// Returns the conflicting waiters that are ahead of the job in the queue.
     pub(super) fn ahead(&self, job: JobId) -> BTreeSet<JobId> {
-        let wants = self.wants(job);
-        let rank = self.urgency(job);
+        let wants = self.locks_to_acquire(job);
+        let rank = self.effective_rank(job);
         let blocks = |other: &JobId| {
-            let others = self.wants(*other);
-            self.urgency(*other) < rank
+            let others = self.locks_to_acquire(*other);
+            self.effective_rank(*other) < rank
                 && wants.iter().any(|want| {
-                    others.iter().any(|theirs| in_the_way((&want.0, want.1), (&theirs.0, theirs.1)))
+                    others
+                        .iter()
+                        .any(|theirs| locks_conflict((&want.0, want.1), (&theirs.0, theirs.1)))
                 })
         };
         self.waiting().into_iter().filter(|other| *other != job).filter(blocks).collect()
     }
 
-    pub(super) fn step(&mut self, event: LockEvent) -> Vec<Said> {
+    pub(super) fn step(&mut self, event: LockEvent) -> Vec<EffectSummary> {
         let mut out = Vec::new();
         match event {
             LockEvent::Acquire { job, attempt, priority, changes } => {
                 if let Err(kind) = self.acquire(job, attempt, priority, changes, &mut out) {
-                    out.push(Said::Refused(job, attempt, kind.into()));
+                    out.push(EffectSummary::Refused(job, attempt, kind.into()));
                 }
             }
             LockEvent::AcquireFree { job, attempt, at_least, names, mode } => {
                 if let Err(kind) = self.acquire_free(job, attempt, at_least, names, mode, &mut out)
                 {
-                    out.push(Said::Refused(job, attempt, kind.into()));
+                    out.push(EffectSummary::Refused(job, attempt, kind.into()));
                 }
             }
             LockEvent::Release { job } => self.remove(job, "Withdrawn", &mut out),
             LockEvent::Restore { job, attempt, held } => {
                 if let Err(kind) = self.restore(job, attempt, held, &mut out) {
-                    out.push(Said::Refused(job, attempt, kind.into()));
+                    out.push(EffectSummary::Refused(job, attempt, kind.into()));
                 }
             }
             LockEvent::ChangePriority { job, priority } => {
@@ -205,16 +209,16 @@ impl Reference {
                 }
             }
         }
-        self.settle(&mut out);
+        self.grant_unblocked(&mut out);
         self.jobs.retain(|_, job| !job.held.is_empty() || job.pending.is_some());
         out
     }
 
-    fn settle(&mut self, out: &mut Vec<Said>) {
+    fn grant_unblocked(&mut self, out: &mut Vec<EffectSummary>) {
         loop {
             let free = |id: &JobId| self.holders(*id).is_empty() && self.ahead(*id).is_empty();
             let free = self.waiting().into_iter().filter(free);
-            let Some(id) = free.min_by_key(|id| (self.urgency(*id), *id)) else { return };
+            let Some(id) = free.min_by_key(|id| (self.effective_rank(*id), *id)) else { return };
             let job = self.jobs.get_mut(&id).expect("it waits");
             let (_, changes) = job.pending.take().expect("it waits");
             for (name, change) in changes {
@@ -224,8 +228,8 @@ impl Reference {
                 };
             }
             let held = job.held.clone().into_iter().collect();
-            out.retain(|effect| *effect != Said::Waiting(id));
-            out.push(Said::Granted(id, job.attempt, held));
+            out.retain(|effect| *effect != EffectSummary::Waiting(id));
+            out.push(EffectSummary::Granted(id, job.attempt, held));
         }
     }
 
@@ -233,7 +237,7 @@ impl Reference {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        out: &mut Vec<Said>,
+        out: &mut Vec<EffectSummary>,
     ) -> Result<(), &'static str> {
         if self.jobs.contains_key(&job) && self.attempt(job) > attempt {
             return Err("StaleAttempt");
@@ -244,9 +248,9 @@ impl Reference {
         Ok(())
     }
 
-    fn remove(&mut self, job: JobId, kind: &str, out: &mut Vec<Said>) {
+    fn remove(&mut self, job: JobId, kind: &str, out: &mut Vec<EffectSummary>) {
         if let Some(Job { attempt, pending: Some(_), .. }) = self.jobs.remove(&job) {
-            out.push(Said::Refused(job, attempt, kind.into()));
+            out.push(EffectSummary::Refused(job, attempt, kind.into()));
         }
     }
 
@@ -256,7 +260,7 @@ impl Reference {
         attempt: JobAttempt,
         priority: i8,
         changes: Vec<(LockName, LockChange)>,
-        out: &mut Vec<Said>,
+        out: &mut Vec<EffectSummary>,
     ) -> Result<(), &'static str> {
         self.admit(id, attempt, out)?;
         let mut job = self.jobs.get(&id).cloned().unwrap_or_default();
@@ -265,11 +269,11 @@ impl Reference {
         if job.pending.is_some() && !releases {
             return Err("RequestPending");
         }
-        if let Some(rule) = job.rule_broken(&changes) {
+        if let Some(rule) = job.violated_rule(&changes) {
             return Err(rule);
         }
         if job.pending.is_some() {
-            out.push(Said::Refused(id, attempt, "Withdrawn".into()));
+            out.push(EffectSummary::Refused(id, attempt, "Withdrawn".into()));
         }
         let before = self.jobs.insert(id, Job { pending: Some((priority, changes)), ..job });
         if self.waits_for(id, id) {
@@ -279,7 +283,7 @@ impl Reference {
             };
             return Err("UpgradeContended");
         }
-        out.push(Said::Waiting(id));
+        out.push(EffectSummary::Waiting(id));
         Ok(())
     }
 
@@ -290,7 +294,7 @@ impl Reference {
         at_least: usize,
         names: Vec<LockName>,
         mode: LockMode,
-        out: &mut Vec<Said>,
+        out: &mut Vec<EffectSummary>,
     ) -> Result<(), &'static str> {
         self.admit(id, attempt, out)?;
         let mut job = self.jobs.get(&id).cloned().unwrap_or_default();
@@ -300,25 +304,25 @@ impl Reference {
         if job.pending.is_some() {
             return Err("RequestPending");
         }
-        if let Some(rule) = job.rule_broken(&changes) {
+        if let Some(rule) = job.violated_rule(&changes) {
             return Err(rule);
         }
         job.pending = Some((0, changes));
-        let mut free = job.wants();
+        let mut free = job.locks_to_acquire();
         job.pending = None;
         free.retain(|want| {
             self.jobs.iter().filter(|(other, _)| **other != id).all(|(_, other)| {
-                let wants = other.wants();
+                let wants = other.locks_to_acquire();
                 let theirs = wants.iter().map(|(name, mode)| (name, *mode));
                 let held = other.held.iter().map(|(name, mode)| (name, *mode));
-                !theirs.chain(held).any(|has| in_the_way((&want.0, want.1), has))
+                !theirs.chain(held).any(|has| locks_conflict((&want.0, want.1), has))
             })
         });
         if free.len() < at_least {
             return Err("TooFewFree");
         }
         job.held.extend(free);
-        out.push(Said::Granted(id, attempt, job.held.clone().into_iter().collect()));
+        out.push(EffectSummary::Granted(id, attempt, job.held.clone().into_iter().collect()));
         self.jobs.insert(id, job);
         Ok(())
     }
@@ -328,19 +332,21 @@ impl Reference {
         id: JobId,
         attempt: JobAttempt,
         held: Vec<(LockName, LockMode)>,
-        out: &mut Vec<Said>,
+        out: &mut Vec<EffectSummary>,
     ) -> Result<(), &'static str> {
         if self.attempt(id) > attempt {
             return Err("StaleAttempt");
         }
         let n_named = held.len();
-        let held: Held = held.into_iter().collect();
+        let held: HeldLocks = held.into_iter().collect();
         if held.len() != n_named {
             return Err("NamedTwice");
         }
         let taken = self.jobs.iter().filter(|(other, _)| **other != id).any(|(_, other)| {
             let mut theirs = other.held.iter();
-            theirs.any(|has| held.iter().any(|mine| in_the_way((mine.0, *mine.1), (has.0, *has.1))))
+            theirs.any(|has| {
+                held.iter().any(|mine| locks_conflict((mine.0, *mine.1), (has.0, *has.1)))
+            })
         });
         if taken {
             return Err("RestoreConflict");
@@ -354,8 +360,8 @@ impl Reference {
 
 #[test]
 fn errors_are_compared_by_kind() {
-    let reason = LockRefusal::OutOfOrder { name: lock("node/a"), highest: lock("node/b") };
+    let reason = LockError::OutOfOrder { name: lock("node/a"), highest: lock("node/b") };
     let effect = LockEffect::Refused { job: JobId(1), attempt: JobAttempt(1), reason };
-    let kind = Said::Refused(JobId(1), JobAttempt(1), "OutOfOrder".into());
-    assert_eq!(said(&effect), kind);
+    let kind = EffectSummary::Refused(JobId(1), JobAttempt(1), "OutOfOrder".into());
+    assert_eq!(summarize(&effect), kind);
 }

@@ -3,12 +3,12 @@
 use gantry_model::errors::FaultCode;
 
 use super::*;
-use crate::locking::{CHANGES_PER_REQUEST_MAX, LockRefusal, config_lock};
+use crate::locking::{CHANGES_PER_REQUEST_MAX, LockError, config_lock};
 
 // covers: L10
 #[test]
 fn only_shared_locks_are_compatible() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     assert_eq!(fixture.acquire(1, "node/a=s"), ["1 has node/a=s"]);
     assert_eq!(fixture.acquire(2, "node/a=s"), ["2 has node/a=s"]);
     assert_eq!(fixture.acquire(3, "node/a=x"), ["3 waits for 1,2"]);
@@ -19,7 +19,7 @@ fn only_shared_locks_are_compatible() {
 // covers: L10 L71
 #[test]
 fn a_waiting_request_is_not_partially_applied() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     fixture.acquire(2, "instance/i=x");
     assert_eq!(fixture.acquire(2, "node/a=x node/b=x instance/i=-"), ["2 waits for 1"]);
@@ -30,7 +30,7 @@ fn a_waiting_request_is_not_partially_applied() {
 // covers: L10
 #[test]
 fn a_refused_request_changes_nothing() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=x");
     let before = fixture.table.clone();
     let twice = fixture.acquire(1, "node/a=- node/c=x node/c=s");
@@ -41,7 +41,7 @@ fn a_refused_request_changes_nothing() {
 // covers: L12
 #[test]
 fn an_exclusive_set_conflicts_with_every_member_of_others() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     assert_eq!(fixture.acquire(2, "node/[lockset]=x"), ["2 waits for 1"]);
     assert_eq!(fixture.release(1), ["2 has node/[lockset]=x"]);
@@ -52,7 +52,7 @@ fn an_exclusive_set_conflicts_with_every_member_of_others() {
 // covers: L12
 #[test]
 fn a_shared_set_conflicts_with_exclusive_members_of_others_only() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/[lockset]=s");
     assert_eq!(fixture.acquire(2, "node/a=s"), ["2 has node/a=s"]);
     assert_eq!(fixture.acquire(3, "node/b=x"), ["3 waits for 1"]);
@@ -64,7 +64,7 @@ fn a_shared_set_conflicts_with_exclusive_members_of_others_only() {
 // covers: L12
 #[test]
 fn the_set_is_free_only_when_the_last_member_is() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=x");
     assert_eq!(fixture.acquire(2, "node/[lockset]=s"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(1, "node/a=-"), ["1 has node/b=x"]);
@@ -74,7 +74,7 @@ fn the_set_is_free_only_when_the_last_member_is() {
 // covers: L12
 #[test]
 fn a_job_does_not_conflict_with_its_own_set_or_members() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     let locks = "node/[lockset]=x node/a=x node/b=s";
     assert_eq!(fixture.acquire(1, locks), [format!("1 has {locks}")]);
 }
@@ -102,7 +102,7 @@ fn locks_below_the_highest_held_lock_are_refused() {
     {
         let held = order[held];
         let lower = order[lower];
-        let mut fixture = Desk::default();
+        let mut fixture = Fixture::default();
         fixture.acquire(1, &format!("{held}=x"));
         let effects = fixture.acquire(1, &format!("{lower}=s"));
         let reason =
@@ -119,7 +119,7 @@ fn locks_below_the_highest_held_lock_are_refused() {
 // covers: L13
 #[test]
 fn covered_locks_may_be_requested_out_of_order() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "instance/a=x node/[lockset]=s node-res/a=x");
     let effects = fixture.acquire(1, "instance/a=s node/b=s");
     assert_eq!(effects, ["1 has instance/a=s node/[lockset]=s node/b=s node-res/a=x"]);
@@ -131,7 +131,7 @@ fn covered_locks_may_be_requested_out_of_order() {
 // covers: L13
 #[test]
 fn a_lock_released_in_the_same_request_still_counts_as_held() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     let effects = fixture.acquire(1, "node/a=x node/b=-");
     let reason = "lock node/a was requested out of order: the job already holds node/b";
@@ -141,7 +141,7 @@ fn a_lock_released_in_the_same_request_still_counts_as_held() {
 // covers: L14
 #[test]
 fn an_exclusive_member_is_refused_while_the_job_holds_the_set_shared() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/[lockset]=s");
     let reason = "lock node/a was requested exclusively while its set is held shared";
     assert_eq!(fixture.acquire(1, "node/a=x"), [format!("1.1 refused: {reason}")]);
@@ -153,7 +153,7 @@ fn an_exclusive_member_is_refused_while_the_job_holds_the_set_shared() {
 // covers: L12 L14 L40 L76
 #[test]
 fn an_exclusive_set_is_narrowed_to_members_without_waiting() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/[lockset]=x");
     assert_eq!(fixture.acquire(2, "node/a=x"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(3, "node/b=x"), ["3 waits for 1"]);
@@ -165,7 +165,7 @@ fn an_exclusive_set_is_narrowed_to_members_without_waiting() {
 // covers: L15 L76
 #[test]
 fn an_upgrade_waits_for_the_other_holders() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=s");
     assert_eq!(fixture.acquire(1, "node/a=x"), ["1 waits for 2"]);
@@ -176,7 +176,7 @@ fn an_upgrade_waits_for_the_other_holders() {
 // covers: L15
 #[test]
 fn an_upgrade_overtakes_jobs_that_wait_for_the_upgrader() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(5, "node/a=s");
     assert_eq!(fixture.acquire_as(1, 1, -10, "node/a=x"), ["1 waits for 5"]);
     assert_eq!(fixture.acquire(5, "node/a=x"), ["5 has node/a=x"]);
@@ -185,7 +185,7 @@ fn an_upgrade_overtakes_jobs_that_wait_for_the_upgrader() {
 // covers: L15 L76
 #[test]
 fn a_downgrade_never_waits_and_lets_others_in() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     assert_eq!(fixture.acquire(2, "node/a=s"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(1, "node/a=s"), ["1 has node/a=s", "2 has node/a=s"]);
@@ -194,7 +194,7 @@ fn a_downgrade_never_waits_and_lets_others_in() {
 // covers: L15
 #[test]
 fn a_second_upgrader_is_refused_at_once_and_may_retry() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=s");
     fixture.acquire(2, "node/a=s");
     fixture.acquire(1, "node/a=x");
@@ -202,7 +202,7 @@ fn a_second_upgrader_is_refused_at_once_and_may_retry() {
         "lock node/a cannot be taken: job 1 is waiting for this job in order to upgrade it";
     assert_eq!(fixture.acquire(2, "node/a=x"), [format!("2.1 refused: {reason}")]);
     assert_eq!(fixture.held(2), "node/a=s");
-    let fault = LockRefusal::UpgradeContended { name: lock("node/a"), other: JobId(1) }.to_fault();
+    let fault = LockError::UpgradeContended { name: lock("node/a"), other: JobId(1) }.to_fault();
     assert_eq!((fault.code, fault.retryable), (FaultCode::WrongState, true));
     assert_eq!(fixture.release(2), ["1 has node/a=x"]);
 }
@@ -211,7 +211,7 @@ fn a_second_upgrader_is_refused_at_once_and_may_retry() {
 #[test]
 fn the_second_of_a_set_upgrade_and_a_member_upgrade_is_refused() {
     let holding = || {
-        let mut fixture = Desk::default();
+        let mut fixture = Fixture::default();
         fixture.acquire(1, "node/[lockset]=s");
         fixture.acquire(2, "node/a=s");
         fixture
@@ -238,7 +238,7 @@ fn the_second_of_a_set_upgrade_and_a_member_upgrade_is_refused() {
 // covers: L16
 #[test]
 fn any_subset_can_be_released_and_unheld_locks_are_ignored() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x node/b=s node/c=x");
     assert_eq!(fixture.acquire(2, "node/a=s node/c=s"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(1, "node/a=-"), ["1 has node/b=s node/c=x"]);
@@ -249,7 +249,7 @@ fn any_subset_can_be_released_and_unheld_locks_are_ignored() {
 // covers: L16
 #[test]
 fn a_released_set_leaves_the_members_that_were_taken_by_name() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/[lockset]=s node/a=s");
     assert_eq!(fixture.acquire(2, "node/b=x"), ["2 waits for 1"]);
     assert_eq!(fixture.acquire(1, "node/[lockset]=-"), ["1 has node/a=s", "2 has node/b=x"]);
@@ -259,7 +259,7 @@ fn a_released_set_leaves_the_members_that_were_taken_by_name() {
 // covers: L20
 #[test]
 fn an_object_can_be_locked_before_it_exists() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     let effects = fixture.acquire(1, "instance/not-yet-created=x");
     assert_eq!(effects, ["1 has instance/not-yet-created=x"]);
     assert_eq!(fixture.acquire(2, "instance/not-yet-created=x"), ["2 waits for 1"]);
@@ -268,7 +268,7 @@ fn an_object_can_be_locked_before_it_exists() {
 // covers: L21
 #[test]
 fn acquire_free_takes_the_locks_that_are_free() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=s");
     assert_eq!(fixture.acquire_free(2, 2, "node/c node/b node/a"), ["2 has node/a=x node/c=x"]);
     assert_eq!(fixture.acquire_free(3, 0, "node/a node/b"), ["3 has"]);
@@ -278,20 +278,20 @@ fn acquire_free_takes_the_locks_that_are_free() {
 // covers: L21 L19
 #[test]
 fn acquire_free_takes_nothing_if_too_few_are_free() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     let before = fixture.table.clone();
     let reason = "1 of the locks are free, at least 2 are needed";
     assert_eq!(fixture.acquire_free(2, 2, "node/a node/b"), [format!("2.1 refused: {reason}")]);
     assert_eq!(fixture.table, before);
-    let fault = LockRefusal::TooFewFree { n_free: 1, at_least: 2 }.to_fault();
+    let fault = LockError::TooFewFree { n_free: 1, at_least: 2 }.to_fault();
     assert_eq!((fault.code, fault.retryable), (FaultCode::TempInsufficientResources, true));
 }
 
 // covers: L21
 #[test]
 fn acquire_free_ignores_held_locks_and_enforces_the_order() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/b=x");
     let reason = "1 of the locks are free, at least 2 are needed";
     assert_eq!(fixture.acquire_free(1, 2, "node/b node/c"), [format!("1.1 refused: {reason}")]);
@@ -302,7 +302,7 @@ fn acquire_free_ignores_held_locks_and_enforces_the_order() {
 // covers: L21 L73
 #[test]
 fn a_lock_with_waiters_is_not_free() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "node/a=x");
     fixture.acquire_as(9, 1, 19, "node/a=x node/b=x");
     assert_eq!(fixture.acquire_free(2, 0, "node/b node/c"), ["2 has node/c=x"]);
@@ -312,7 +312,7 @@ fn a_lock_with_waiters_is_not_free() {
 // covers: L7
 #[test]
 fn the_configuration_lock_is_taken_at_any_point_and_is_in_no_set() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     assert_eq!(lock("cluster/config"), config_lock());
     fixture.acquire(1, "cluster/[lockset]=x");
     assert_eq!(fixture.acquire(2, "network/a=x"), ["2 has network/a=x"]);
@@ -323,7 +323,7 @@ fn the_configuration_lock_is_taken_at_any_point_and_is_in_no_set() {
 // covers: L1 L64
 #[test]
 fn the_big_lock_waits_for_running_jobs_and_blocks_new_ones() {
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     fixture.acquire(1, "cluster/BGL=s");
     fixture.acquire(2, "cluster/BGL=s");
     assert_eq!(fixture.acquire(3, "cluster/BGL=x"), ["3 waits for 1,2"]);
@@ -346,7 +346,7 @@ fn a_request_with_too_many_changes_is_refused() {
         priority: 0,
         changes: names(n),
     };
-    let mut fixture = Desk::default();
+    let mut fixture = Fixture::default();
     assert_eq!(fixture.step(request(CHANGES_PER_REQUEST_MAX)), ["1 has"]);
     let reason = "65537 locks in one request, at most 65536 are possible";
     assert_eq!(

@@ -4,7 +4,7 @@ use super::*;
 
 const NODES: u64 = 20_000;
 
-fn many(range: std::ops::Range<u64>, mode: LockMode) -> Vec<(LockName, LockChange)> {
+fn node_locks(range: std::ops::Range<u64>, mode: LockMode) -> Vec<(LockName, LockChange)> {
     let node = |number: u64| LockName {
         level: LockLevel::Node,
         member: LockMember::One(format!("{:08x}-0000-4000-8000-{number:012x}", number * 0x9e37)),
@@ -16,7 +16,7 @@ fn acquire(job: u64, changes: Vec<(LockName, LockChange)>) -> LockEvent {
     LockEvent::Acquire { job: JobId(job), attempt: JobAttempt(1), priority: 0, changes }
 }
 
-fn granted(effects: &[LockEffect]) -> Vec<u64> {
+fn granted_jobs(effects: &[LockEffect]) -> Vec<u64> {
     let jobs = effects.iter().filter_map(|effect| match effect {
         LockEffect::Granted { job, .. } => Some(job.0),
         LockEffect::Refused { .. } | LockEffect::Waiting { .. } => None,
@@ -30,11 +30,12 @@ fn a_thousand_locks_are_granted_atomically_in_a_large_table() {
     let mut table = LockTable::default();
     for job in 0..NODES / 1_000 {
         let from = job * 1_000;
-        let effects = table.step(acquire(job + 1, many(from..from + 1_000, LockMode::Shared)));
-        assert_eq!(granted(&effects), [job + 1]);
+        let effects =
+            table.step(acquire(job + 1, node_locks(from..from + 1_000, LockMode::Shared)));
+        assert_eq!(granted_jobs(&effects), [job + 1]);
     }
     let last = NODES / 1_000 + 1;
-    let fresh = many(NODES..NODES + 1_000, LockMode::Exclusive);
+    let fresh = node_locks(NODES..NODES + 1_000, LockMode::Exclusive);
     let effects = table.step(acquire(last, fresh));
     assert!(matches!(&effects[..], [LockEffect::Granted { held, .. }] if held.len() == 1_000));
     assert_eq!(table.rows().len() as u64, NODES + 1_000);
@@ -48,13 +49,13 @@ fn a_thousand_locks_are_granted_atomically_in_a_large_table() {
 #[test]
 fn a_long_queue_is_served_one_by_one_in_order() {
     let mut table = LockTable::default();
-    let node = || many(0..1, LockMode::Exclusive);
+    let node = || node_locks(0..1, LockMode::Exclusive);
     let jobs = 2_000;
     for job in 1..=jobs {
         let effects = table.step(acquire(job, node()));
-        assert_eq!(granted(&effects).len(), usize::from(job == 1));
+        assert_eq!(granted_jobs(&effects).len(), usize::from(job == 1));
     }
     for job in 1..jobs {
-        assert_eq!(granted(&table.step(LockEvent::Release { job: JobId(job) })), [job + 1]);
+        assert_eq!(granted_jobs(&table.step(LockEvent::Release { job: JobId(job) })), [job + 1]);
     }
 }

@@ -9,14 +9,14 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 
-use super::super::picture::Picture;
+use super::super::picture::ObservedState;
 use super::super::table::{Column, column, list, text};
 use crate::state::ClusterState;
 
 /// Returns each disk with its problem, if any. Returns `None` if the primary node is not connected.
-pub(super) fn troubles<'a>(
+pub(super) fn disk_problems<'a>(
     state: &'a ClusterState,
-    observed: &'a Picture,
+    observed: &'a ObservedState,
     instance: &'a Instance,
 ) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
     let primary = observed.node(instance.primary).filter(|primary| primary.connected)?;
@@ -33,12 +33,12 @@ pub(super) fn troubles<'a>(
             (None, Some(Failed)) => Some(PeerFailed),
             _ => on_primary,
         };
-        (disk, with_log(state, instance, disk, reported))
+        (disk, add_recorded_problems(state, instance, disk, reported))
     }))
 }
 
 /// Adds the problems that only the replicated state knows, since a stopped replica reports nothing.
-fn with_log(
+fn add_recorded_problems(
     state: &ClusterState,
     instance: &Instance,
     disk: &Disk,
@@ -63,13 +63,16 @@ fn with_log(
 /// Returns the running instances whose replicas are disconnected from each other although the
 /// master can reach both nodes.
 #[must_use]
-pub fn cut_off_instances(state: &ClusterState, observed: &Picture) -> BTreeSet<InstanceUuid> {
+pub fn disconnected_instances(
+    state: &ClusterState,
+    observed: &ObservedState,
+) -> BTreeSet<InstanceUuid> {
     let is_reachable = |node| {
         let is_online = state.nodes.get(&node).is_some_and(|node| !node.offline);
         is_online && observed.node(node).is_some_and(|node| node.connected)
     };
     let is_cut_off = |instance: &&Instance| {
-        let mut disks = troubles(state, observed, instance).into_iter().flatten();
+        let mut disks = disk_problems(state, observed, instance).into_iter().flatten();
         instance.admin_state == AdminState::Up
             && disks.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
             && instance.nodes().all(is_reachable)
@@ -88,7 +91,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
          disconnected, standalone, syncing, pool-full, partly-restored, partly-installed or lost; \
          otherwise ok",
         |state, live, instance| {
-            let Some(mut disks) = troubles(state, live.picture, instance) else {
+            let Some(mut disks) = disk_problems(state, live.observed, instance) else {
                 return Cell::NoData;
             };
             let trouble = disks.find_map(|(_, trouble)| trouble);
@@ -101,7 +104,9 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         Other,
         "For each disk, what is wrong with it and how to repair it",
         |state, live, instance| {
-            let Some(disks) = troubles(state, live.picture, instance) else { return Cell::NoData };
+            let Some(disks) = disk_problems(state, live.observed, instance) else {
+                return Cell::NoData;
+            };
             list(disks.map(|(disk, trouble)| {
                 json!(trouble.map(|trouble| trouble.advice(&instance.name, disk)))
             }))

@@ -19,13 +19,13 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::query::{InstanceStatus, TablePlace};
 
-pub use self::health::cut_off_instances;
-pub use self::standing::console_of;
-use super::homes::Homes;
+pub use self::health::disconnected_instances;
+pub use self::standing::console_info;
+use super::homes::InstancesByNode;
 use super::nice_sort::nice_rank;
-use super::page::{Row, Rows, last_of};
-use super::picture::Picture;
-use super::table::{Columns, Live, Names};
+use super::page::{Row, Rows, last_key};
+use super::picture::ObservedState;
+use super::table::{Columns, LiveData, Names};
 use crate::state::{ClusterState, not_found};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
@@ -46,16 +46,16 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
 
 /// Returns the instances that should be running but that their nodes report as down.
 #[must_use]
-pub fn down_instances(state: &ClusterState, observed: &Picture) -> BTreeSet<InstanceUuid> {
+pub fn down_instances(state: &ClusterState, observed: &ObservedState) -> BTreeSet<InstanceUuid> {
     let jobs = BTreeMap::new();
-    let by_node = Homes::default();
-    let live = Live {
-        picture: observed,
+    let by_node = InstancesByNode::default();
+    let live = LiveData {
+        observed,
         jobs: &jobs,
         archived: &[],
         locks: &[],
         cluster: None,
-        homes: &by_node,
+        instances_by_node: &by_node,
     };
     let is_down = |instance: &&Arc<Instance>| standing::is_down(state, live, instance);
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
@@ -63,45 +63,45 @@ pub fn down_instances(state: &ClusterState, observed: &Picture) -> BTreeSet<Inst
 
 /// The problems that nodes report for an instance. Queries show the same information.
 #[derive(Clone, Debug)]
-pub struct Condition<'a> {
+pub struct InstanceProblems<'a> {
     /// The instance should be running but is not (`ERROR_down`).
     pub is_down: bool,
     /// The instance is running but should not be (`ERROR_up`).
-    pub is_unwanted: bool,
+    pub is_unexpectedly_up: bool,
     /// The nodes other than the primary that run the instance.
     pub wrong_nodes: Vec<NodeUuid>,
     /// The unhealthy disks.
-    pub troubles: Vec<(&'a Disk, DiskTrouble)>,
+    pub disk_problems: Vec<(&'a Disk, DiskTrouble)>,
 }
 
 /// Returns the problems of an instance. Only reports from connected nodes count.
 #[must_use]
-pub fn condition<'a>(
+pub fn instance_problems<'a>(
     state: &'a ClusterState,
-    observed: &'a Picture,
+    observed: &'a ObservedState,
     instance: &'a Instance,
-) -> Condition<'a> {
+) -> InstanceProblems<'a> {
     let jobs = BTreeMap::new();
-    let by_node = Homes::default();
-    let live = Live {
-        picture: observed,
+    let by_node = InstancesByNode::default();
+    let live = LiveData {
+        observed,
         jobs: &jobs,
         archived: &[],
         locks: &[],
         cluster: None,
-        homes: &by_node,
+        instances_by_node: &by_node,
     };
-    let status = if observed.awaits(instance.primary) {
+    let status = if observed.awaits_first_report(instance.primary) {
         None
     } else {
         standing::status(state, live, instance)
     };
-    let troubles = health::troubles(state, observed, instance).into_iter().flatten();
-    Condition {
+    let troubles = health::disk_problems(state, observed, instance).into_iter().flatten();
+    InstanceProblems {
         is_down: status == Some(InstanceStatus::ErrorDown),
-        is_unwanted: status == Some(InstanceStatus::ErrorUp),
+        is_unexpectedly_up: status == Some(InstanceStatus::ErrorUp),
         wrong_nodes: standing::wrong_nodes(state, live, instance).collect(),
-        troubles: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
+        disk_problems: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
     }
 }
 
@@ -113,12 +113,12 @@ pub(super) fn rows<'a>(
     if names.is_empty() {
         let instances = state.instances.values().map(Arc::as_ref);
         let rank = |instance: &'a Instance| nice_rank(instance.name.as_str());
-        return Rows::sorted(instances, last_of(from).map(nice_rank), rank, |instance| {
+        return Rows::sorted(instances, last_key(from).map(nice_rank), rank, |instance| {
             instance.name.to_string()
         });
     }
-    Rows::named(names, from, |(_, name)| match state.find_instance(name) {
-        Ok(instance) => Ok(Row::There(instance.as_ref())),
+    Rows::by_name(names, from, |(_, name)| match state.find_instance(name) {
+        Ok(instance) => Ok(Row::Found(instance.as_ref())),
         Err(fault) if fault.code == FaultCode::UnknownEntity => Err(not_found("Instance", name)),
         Err(fault) => Err(fault),
     })

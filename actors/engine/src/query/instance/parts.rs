@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use super::super::table::{Column, column, count, list, number, text};
 use crate::state::ClusterState;
 
-fn of_disks(instance: &Instance, value: fn(&Disk) -> Value) -> Cell {
+fn list_disks(instance: &Instance, value: fn(&Disk) -> Value) -> Cell {
     list(instance.disks.iter().map(value))
 }
 
-fn of_nics(instance: &Instance, value: fn(&Nic) -> Value) -> Cell {
+fn list_nics(instance: &Instance, value: fn(&Nic) -> Value) -> Cell {
     list(instance.nics.iter().map(value))
 }
 
@@ -34,7 +34,11 @@ fn network_name(state: &ClusterState, nic: &Nic) -> Option<String> {
 }
 
 /// Lists one effective parameter for each NIC.
-fn of_nicparams(state: &ClusterState, instance: &Instance, value: fn(NicParams) -> Value) -> Cell {
+fn list_nicparams(
+    state: &ClusterState,
+    instance: &Instance,
+    value: fn(NicParams) -> Value,
+) -> Cell {
     list(instance.nics.iter().map(|nic| value(nicparams(state, instance, nic))))
 }
 
@@ -44,7 +48,7 @@ fn bridge(params: NicParams) -> Option<String> {
 }
 
 /// Returns the parameters that are set on the NIC itself.
-fn own_nicparams(nic: &Nic) -> Value {
+fn custom_nicparams(nic: &Nic) -> Value {
     serde_json::to_value(&nic.nicparams).expect("a struct of plain values is JSON")
 }
 
@@ -92,30 +96,30 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         instance.disks.len()
     )),
     column!("disk.sizes", "Disk_sizes", Other, "List of disk sizes", |_, _, instance| {
-        of_disks(instance, |disk| json!(disk.size.0))
+        list_disks(instance, |disk| json!(disk.size.0))
     }),
     column!("disk.names", "Disk_names", Other, "List of disk names", |_, _, instance| {
-        of_disks(instance, |disk| json!(disk.name))
+        list_disks(instance, |disk| json!(disk.name))
     }),
     column!("disk.uuids", "Disk_UUIDs", Other, "List of disk UUIDs", |_, _, instance| {
-        of_disks(instance, |disk| json!(disk.uuid))
+        list_disks(instance, |disk| json!(disk.uuid))
     }),
     column!("disk.spindles", "Disk_spindles", Other, "List of disk spindles", |_, _, instance| {
-        of_disks(instance, |disk| json!(disk.location.spindles()))
+        list_disks(instance, |disk| json!(disk.location.spindles()))
     }),
     column!(
         "disk.modes",
         "Disk_modes",
         Other,
         "List of access modes of disks",
-        |_, _, instance| { of_disks(instance, |disk| json!(mode(disk))) }
+        |_, _, instance| { list_disks(instance, |disk| json!(mode(disk))) }
     ),
     column!(
         "disk.logical_ids",
         "Disk_logical_ids",
         Other,
         "Location of each disk",
-        |_, _, instance| { of_disks(instance, logical_id) }
+        |_, _, instance| { list_disks(instance, logical_id) }
     ),
     column!("nic.count", "NICs", Number, "Number of network interfaces", |_, _, instance| {
         count(instance.nics.len())
@@ -125,63 +129,63 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "NIC_MACs",
         Other,
         "List containing each network interface's MAC address",
-        |_, _, instance| of_nics(instance, |nic| json!(nic.mac))
+        |_, _, instance| list_nics(instance, |nic| json!(nic.mac))
     ),
     column!(
         "nic.uuids",
         "NIC_UUIDs",
         Other,
         "List containing each network interface's UUID",
-        |_, _, instance| of_nics(instance, |nic| json!(nic.uuid))
+        |_, _, instance| list_nics(instance, |nic| json!(nic.uuid))
     ),
     column!(
         "nic.ips",
         "NIC_IPs",
         Other,
         "List containing each network interface's IP address",
-        |_, _, instance| of_nics(instance, |nic| json!(nic.ip))
+        |_, _, instance| list_nics(instance, |nic| json!(nic.ip))
     ),
     column!(
         "nic.names",
         "NIC_Names",
         Other,
         "List containing each network interface's name",
-        |_, _, instance| of_nics(instance, |nic| json!(nic.name))
+        |_, _, instance| list_nics(instance, |nic| json!(nic.name))
     ),
     column!(
         "nic.modes",
         "NIC_modes",
         Other,
         "List containing each network interface's mode",
-        |state, _, instance| of_nicparams(state, instance, |params| json!(params.mode))
+        |state, _, instance| list_nicparams(state, instance, |params| json!(params.mode))
     ),
     column!(
         "nic.links",
         "NIC_links",
         Other,
         "List containing each network interface's link",
-        |state, _, instance| of_nicparams(state, instance, |params| json!(params.link))
+        |state, _, instance| list_nicparams(state, instance, |params| json!(params.link))
     ),
     column!(
         "nic.vlans",
         "NIC_VLANs",
         Other,
         "List containing each network interface's VLAN",
-        |state, _, instance| of_nicparams(state, instance, |params| json!(params.vlan))
+        |state, _, instance| list_nicparams(state, instance, |params| json!(params.vlan))
     ),
     column!(
         "nic.bridges",
         "NIC_bridges",
         Other,
         "List containing each network interface's bridge",
-        |state, _, instance| of_nicparams(state, instance, |params| json!(bridge(params)))
+        |state, _, instance| list_nicparams(state, instance, |params| json!(bridge(params)))
     ),
     column!(
         "nic.networks",
         "NIC_networks",
         Other,
         "List containing each interface's network",
-        |_, _, instance| of_nics(instance, |nic| json!(nic.network))
+        |_, _, instance| list_nics(instance, |nic| json!(nic.network))
     ),
     column!(
         "nic.networks.names",
@@ -195,7 +199,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "CustomNicParameters",
         Other,
         "Custom network interface parameters",
-        |_, _, instance| of_nics(instance, own_nicparams)
+        |_, _, instance| list_nics(instance, custom_nicparams)
     ),
     column!(
         "network_port",

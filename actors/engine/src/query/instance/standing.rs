@@ -9,32 +9,32 @@ use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
 use gantry_model::transitions::Transition;
 use serde_json::json;
 
-use super::super::table::{Column, Live, column, flag, list, number, text};
+use super::super::table::{Column, LiveData, column, flag, list, number, text};
 use super::params::{beparams, hvparams};
 use crate::state::{ClusterState, is_busy};
 
 /// Returns why the primary node cannot read the guest's state, if that node is connected and
 /// online.
-fn unreadable<'a>(
+fn unreadable_guest<'a>(
     state: &ClusterState,
-    live: Live<'a>,
+    live: LiveData<'a>,
     instance: &Instance,
 ) -> Option<&'a UnreadableGuest> {
-    let node = live.picture.node(instance.primary).filter(|node| node.connected)?;
+    let node = live.observed.node(instance.primary).filter(|node| node.connected)?;
     let online = !state.nodes.get(&instance.primary).is_some_and(|node| node.offline);
     node.unreadable.get(&instance.uuid).filter(|_| online)
 }
 
 /// Returns the primary node's report on the guest, or the cell to show if none is available.
-fn guest<'a>(
+fn guest_report<'a>(
     state: &ClusterState,
-    live: Live<'a>,
+    live: LiveData<'a>,
     instance: &Instance,
 ) -> Result<Option<&'a GuestReport>, Cell> {
     if state.nodes.get(&instance.primary).is_some_and(|node| node.offline) {
         return Err(Cell::Offline);
     }
-    match live.picture.node(instance.primary) {
+    match live.observed.node(instance.primary) {
         Some(node) if node.connected && !node.unreadable.contains_key(&instance.uuid) => {
             Ok(node.guests.get(&instance.uuid))
         }
@@ -46,7 +46,7 @@ fn guest<'a>(
 /// not count, nor do the leftovers of a guest that has shut down or migrated away.
 pub(super) fn wrong_nodes(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     instance: &Instance,
 ) -> impl Iterator<Item = NodeUuid> {
     let is_migrating = |guest: &GuestReport| {
@@ -60,20 +60,23 @@ pub(super) fn wrong_nodes(
         guest.state != GuestState::Shutdown && !is_leftover(guest) && !is_migrating(guest)
     };
     let runs_guest = move |node_id: &NodeUuid| {
-        live.picture.node(*node_id).is_some_and(|node| {
+        live.observed.node(*node_id).is_some_and(|node| {
             let guest = node.guests.get(&instance.uuid);
             node.connected && guest.is_some_and(is_wrong)
         })
     };
     let is_online = |node_id: &NodeUuid| !state.nodes.get(node_id).is_some_and(|node| node.offline);
-    let others =
-        live.picture.places(instance.uuid).iter().filter(|node_id| **node_id != instance.primary);
+    let others = live
+        .observed
+        .guest_locations(instance.uuid)
+        .iter()
+        .filter(|node_id| **node_id != instance.primary);
     others.copied().filter(move |node_id| is_online(node_id) && runs_guest(node_id))
 }
 
 /// Whether a shutdown from inside the guest is allowed. It needs `user_shutdown` on the cluster,
 /// and on the instance too if its hypervisor has that parameter.
-fn may_end(state: &ClusterState, instance: &Instance) -> bool {
+fn allows_user_shutdown(state: &ClusterState, instance: &Instance) -> bool {
     state.cluster.as_ref().is_none_or(|cluster| {
         let params = || cluster.hvparams_of(instance);
         cluster.settings.user_shutdown
@@ -87,14 +90,17 @@ fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
     let has_shut_down = state.last_transition(instance.uuid).is_some_and(|last| {
         last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
     });
-    has_shut_down && may_end(state, instance)
+    has_shut_down && allows_user_shutdown(state, instance)
 }
 
 /// Returns the last local override of the guest, if it still applies. It stops applying once a job
 /// has started the instance again.
-fn local_act<'a>(live: Live<'a>, instance: &Instance) -> Option<(NodeUuid, &'a LocalAct)> {
-    let (node_id, action) = live.picture.last_local_act(instance.uuid)?;
-    let guest = live.picture.node(node_id).and_then(|node| node.guests.get(&instance.uuid));
+fn current_local_override<'a>(
+    live: LiveData<'a>,
+    instance: &Instance,
+) -> Option<(NodeUuid, &'a LocalAct)> {
+    let (node_id, action) = live.observed.last_local_override(instance.uuid)?;
+    let guest = live.observed.node(node_id).and_then(|node| node.guests.get(&instance.uuid));
     let is_current = action.epoch >= instance.run_epoch;
     (is_current || guest.is_some_and(|guest| guest.epoch == action.epoch))
         .then_some((node_id, action))
@@ -102,18 +108,20 @@ fn local_act<'a>(live: Live<'a>, instance: &Instance) -> Option<(NodeUuid, &'a L
 
 /// Whether the guest was started by a local override whose epoch has since been superseded. Such a
 /// guest is running but no longer belongs to the instance.
-fn is_passed(live: Live<'_>, instance: &Instance, guest: &GuestReport) -> bool {
+fn is_superseded_local_start(live: LiveData<'_>, instance: &Instance, guest: &GuestReport) -> bool {
     let was_started = |action: &LocalAct| {
         (action.instance, action.epoch, action.kind)
             == (instance.uuid, guest.epoch, LocalActKind::Start)
     };
     guest.epoch < instance.run_epoch
-        && live.picture.local_acts(instance.primary).iter().any(was_started)
+        && live.observed.local_overrides(instance.primary).iter().any(was_started)
 }
 
 /// Returns the last local override as a JSON object.
-fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    let Some((node_id, action)) = local_act(live, instance) else { return Cell::Unavailable };
+fn local_override_cell(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Cell {
+    let Some((node_id, action)) = current_local_override(live, instance) else {
+        return Cell::Unavailable;
+    };
     let node =
         state.nodes.get(&node_id).map_or_else(|| node_id.to_string(), |node| node.name.to_string());
     Cell::Value(json!({
@@ -129,19 +137,21 @@ fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> 
 /// Returns the status of an instance, or `None` if it is unknown. Ganeti has no status for that.
 pub(super) fn status(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     instance: &Instance,
 ) -> Option<InstanceStatus> {
-    if live.picture.is_past() || unreadable(state, live, instance).is_some() {
+    if live.observed.is_historical() || unreadable_guest(state, live, instance).is_some() {
         return None;
     }
-    let status = match guest(state, live, instance) {
+    let status = match guest_report(state, live, instance) {
         Err(Cell::Offline) => InstanceStatus::NodeOffline,
-        Err(_) if live.picture.awaits(instance.primary) => last_status(state, instance),
+        Err(_) if live.observed.awaits_first_report(instance.primary) => {
+            last_status(state, instance)
+        }
         Err(_) => InstanceStatus::NodeDown,
         Ok(_) if wrong_nodes(state, live, instance).next().is_some() => InstanceStatus::WrongNode,
         Ok(Some(report)) if report.state == GuestState::Shutdown => {
-            down_status(instance, may_end(state, instance))
+            down_status(instance, allows_user_shutdown(state, instance))
         }
         // A migration stopped the guest, and no job continues it.
         Ok(Some(report))
@@ -151,7 +161,9 @@ pub(super) fn status(
             down_status(instance, false)
         }
         // This run of the guest has been superseded and should not be running.
-        Ok(Some(report)) if is_passed(live, instance, report) => InstanceStatus::ErrorUp,
+        Ok(Some(report)) if is_superseded_local_start(live, instance, report) => {
+            InstanceStatus::ErrorUp
+        }
         Ok(Some(_)) => match instance.admin_state {
             AdminState::Up => InstanceStatus::Running,
             AdminState::Down | AdminState::Offline => InstanceStatus::ErrorUp,
@@ -183,13 +195,13 @@ fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
 }
 
 /// Returns an explanation of the instance's problem, to supplement its status.
-fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    if let Some(guest) = unreadable(state, live, instance) {
+fn status_fault(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Cell {
+    if let Some(guest) = unreadable_guest(state, live, instance) {
         return text(guest.reason.clone());
     }
     let others: Vec<String> =
         wrong_nodes(state, live, instance).map(|node| state.name_of_node(node)).collect();
-    let on_primary = guest(state, live, instance).ok().flatten();
+    let on_primary = guest_report(state, live, instance).ok().flatten();
     if !others.is_empty() {
         text(format!("it runs on {}", others.join(" and ")))
     } else if on_primary.is_some_and(|guest| guest.state == GuestState::Paused) {
@@ -203,15 +215,15 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
 
 /// Whether an instance should be running but its node reports it as down. This excludes an instance
 /// that a local override stopped, which stays down until it is started explicitly.
-pub(super) fn is_down(state: &ClusterState, live: Live<'_>, instance: &Instance) -> bool {
+pub(super) fn is_down(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> bool {
     let has_ended = |report: &GuestReport| report.state.is_over();
     if instance.admin_state != AdminState::Up
-        || !matches!(guest(state, live, instance), Ok(report) if report.is_none_or(has_ended))
+        || !matches!(guest_report(state, live, instance), Ok(report) if report.is_none_or(has_ended))
     {
         return false;
     }
-    let was_stopped =
-        local_act(live, instance).is_some_and(|(_, action)| action.kind == LocalActKind::Stop);
+    let was_stopped = current_local_override(live, instance)
+        .is_some_and(|(_, action)| action.kind == LocalActKind::Stop);
     !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
@@ -231,13 +243,13 @@ fn events(state: &ClusterState, instance: &Instance) -> Cell {
     Cell::Value(history.into_iter().flat_map(|history| history.all()).map(event).collect())
 }
 
-fn of_guest(
+fn guest_cell(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     instance: &Instance,
     value: impl Fn(&GuestReport) -> Cell,
 ) -> Cell {
-    match guest(state, live, instance) {
+    match guest_report(state, live, instance) {
         Ok(Some(report)) if report.state != GuestState::Shutdown => value(report),
         Ok(_) => Cell::Unavailable,
         Err(cell) => cell,
@@ -246,13 +258,13 @@ fn of_guest(
 
 /// Whether the guest can be migrated live: its disks and hypervisor support that, and
 /// `always_failover` is not set.
-fn migrates(
+fn can_migrate_live(
     state: &ClusterState,
-    live: Live<'_>,
+    live: LiveData<'_>,
     instance: &Instance,
     guest: &GuestReport,
 ) -> bool {
-    let node = live.picture.node(instance.primary);
+    let node = live.observed.node(instance.primary);
     let template = instance.disk_template;
     guest.state == GuestState::Running
         && (template.is_everywhere() || template.is_mirrored())
@@ -265,7 +277,7 @@ fn node_name(state: &ClusterState, instance: &Instance) -> Cell {
 }
 
 /// Lists a value for each secondary node. There is at most one.
-fn of_secondaries(
+fn list_secondaries(
     state: &ClusterState,
     instance: &Instance,
     value: impl Fn(&Node) -> Option<String>,
@@ -275,15 +287,21 @@ fn of_secondaries(
 }
 
 /// Lists a value for the group of each secondary node.
-fn of_secondary_groups(
+fn list_secondary_groups(
     state: &ClusterState,
     instance: &Instance,
     value: fn(&NodeGroup) -> String,
 ) -> Cell {
-    of_secondaries(state, instance, |node| state.groups.get(&node.group).map(|group| value(group)))
+    list_secondaries(state, instance, |node| {
+        state.groups.get(&node.group).map(|group| value(group))
+    })
 }
 
-fn group(state: &ClusterState, instance: &Instance, value: fn(&NodeGroup) -> String) -> Cell {
+fn primary_group(
+    state: &ClusterState,
+    instance: &Instance,
+    value: fn(&NodeGroup) -> String,
+) -> Cell {
     let node = state.nodes.get(&instance.primary);
     match node.and_then(|node| state.groups.get(&node.group)) {
         Some(group) => text(value(group)),
@@ -292,10 +310,10 @@ fn group(state: &ClusterState, instance: &Instance, value: fn(&NodeGroup) -> Str
 }
 
 /// Returns the console information if the guest is running.
-fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    match guest(state, live, instance) {
+fn console(state: &ClusterState, live: LiveData<'_>, instance: &Instance) -> Cell {
+    match guest_report(state, live, instance) {
         Ok(Some(report)) if report.state != GuestState::Shutdown => {
-            Cell::Value(console_of(state, instance))
+            Cell::Value(console_info(state, instance))
         }
         Ok(_) => Cell::Unavailable,
         Err(cell) => cell,
@@ -306,7 +324,7 @@ fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
 /// display if it has a TCP port. Otherwise it is a message that names the command to use, because
 /// only the daemon can connect to a serial console.
 #[must_use]
-pub fn console_of(state: &ClusterState, instance: &Instance) -> serde_json::Value {
+pub fn console_info(state: &ClusterState, instance: &Instance) -> serde_json::Value {
     let params = hvparams(state, instance);
     let name = &instance.name;
     let bound = |kind, parameter| match params.get(parameter) {
@@ -357,14 +375,14 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Status_fault",
         Text,
         "Why the node cannot report the guest's state, or which other node runs the guest",
-        fault
+        status_fault
     ),
     column!(
         "local_act",
         "Local_act",
         Other,
         "What was last done to the guest on its node without the master",
-        local_act_cell
+        local_override_cell
     ),
     column!(
         "events",
@@ -378,17 +396,19 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Memory",
         Unit,
         "Actual memory usage as seen by hypervisor",
-        |state, live, instance| { of_guest(state, live, instance, |guest| number(guest.memory.0)) }
+        |state, live, instance| {
+            guest_cell(state, live, instance, |guest| number(guest.memory.0))
+        }
     ),
     column!(
         "oper_vcpus",
         "VCPUs",
         Number,
         "Actual number of VCPUs as seen by hypervisor",
-        |state, live, instance| { of_guest(state, live, instance, |guest| number(guest.vcpus)) }
+        |state, live, instance| { guest_cell(state, live, instance, |guest| number(guest.vcpus)) }
     ),
     column!("oper_state", "Running", Bool, "Actual state of instance", |state, live, instance| {
-        match guest(state, live, instance) {
+        match guest_report(state, live, instance) {
             Ok(report) => flag(report.is_some_and(|report| report.state != GuestState::Shutdown)),
             Err(cell) => cell,
         }
@@ -398,7 +418,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "LiveMigration",
         Bool,
         "Whether the guest can move to another node while it runs",
-        |state, live, instance| of_guest(state, live, instance, |guest| flag(migrates(
+        |state, live, instance| guest_cell(state, live, instance, |guest| flag(can_migrate_live(
             state, live, instance, guest
         )))
     ),
@@ -410,7 +430,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Secondary_Nodes",
         Other,
         "Secondary nodes; usually this will just be one node",
-        |state, _, instance| of_secondaries(state, instance, |node| Some(node.name.to_string()))
+        |state, _, instance| list_secondaries(state, instance, |node| Some(node.name.to_string()))
     ),
     column!("tags", "Tags", Other, "Tags", |_, _, instance| list(instance.tags.iter().cloned())),
     column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, instance| number(
@@ -462,28 +482,28 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "PrimaryNodeGroup",
         Text,
         "Primary node's group",
-        |state, _, instance| { group(state, instance, |group| group.name.to_string()) }
+        |state, _, instance| { primary_group(state, instance, |group| group.name.to_string()) }
     ),
     column!(
         "pnode.group.uuid",
         "PrimaryNodeGroupUUID",
         Text,
         "Primary node's group UUID",
-        |state, _, instance| group(state, instance, |group| group.uuid.to_string())
+        |state, _, instance| primary_group(state, instance, |group| group.uuid.to_string())
     ),
     column!(
         "snodes.group",
         "SecondaryNodesGroups",
         Other,
         "Node groups of secondary nodes",
-        |state, _, instance| of_secondary_groups(state, instance, |group| group.name.to_string())
+        |state, _, instance| list_secondary_groups(state, instance, |group| group.name.to_string())
     ),
     column!(
         "snodes.group.uuid",
         "SecondaryNodesGroupsUUID",
         Other,
         "Node group UUIDs of secondary nodes",
-        |state, _, instance| of_secondary_groups(state, instance, |group| group.uuid.to_string())
+        |state, _, instance| list_secondary_groups(state, instance, |group| group.uuid.to_string())
     ),
     column!("console", "Console", Other, "Instance console information", console),
 ];

@@ -16,19 +16,19 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::super::fields;
-use super::view::{View, guest};
+use super::view::{Fixture, guest};
 use crate::state::JobFact;
 use crate::state::tests::sample::{
     began, disk, group, instance, instance_id, new_job, node, node_id,
 };
 
 /// Whether a column exists once per disk, NIC or parameter.
-fn is_one_of_many(name: &str) -> bool {
+fn is_per_item_column(name: &str) -> bool {
     name.contains('/')
 }
 
 /// Compares all columns of one row with `expected`. An unexpected column fails the test.
-fn check(fixture: &View, resource: Resource, name: &str, expected: &Value) {
+fn check(fixture: &Fixture, resource: Resource, name: &str, expected: &Value) {
     let table = fixture.table(resource, &[], &[name]);
     let values = table.fields.iter().zip(&table.rows[0]).map(|(field, cell)| {
         let value = match cell {
@@ -39,13 +39,13 @@ fn check(fixture: &View, resource: Resource, name: &str, expected: &Value) {
         };
         (field.name.clone(), value)
     });
-    let values = values.filter(|(name, _)| !is_one_of_many(name));
+    let values = values.filter(|(name, _)| !is_per_item_column(name));
     assert_eq!(&Value::Object(values.collect()), expected);
     assert!(table.unknown_fields.is_empty());
 }
 
 /// Merges two JSON objects, because `json!` limits the size of a literal.
-fn both(mut first: Value, second: Value) -> Value {
+fn merge(mut first: Value, second: Value) -> Value {
     let (Value::Object(first_entries), Value::Object(second)) = (&mut first, second) else {
         panic!("objects");
     };
@@ -53,14 +53,14 @@ fn both(mut first: Value, second: Value) -> Value {
     first
 }
 
-fn with_instance() -> View {
-    let mut fixture = View::new();
+fn with_instance() -> Fixture {
+    let mut fixture = Fixture::new();
     let mut instance = instance(1);
     instance.os = "debian".into();
     instance.tags = vec!["web".into()];
     instance.beparams.maxmem = Some(512);
-    fixture.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance))]);
-    fixture.reports(node_id(1), vec![guest(1, GuestState::Running)]);
+    fixture.log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance))]);
+    fixture.report(node_id(1), vec![guest(1, GuestState::Running)]);
     fixture
 }
 
@@ -134,10 +134,10 @@ fn columns_of_an_instance() {
         "disks_active": false, "disk.problems": [null], "disk_health": "ok",
         "snapshots": [], "snapshot.details": [],
     });
-    check(&with_instance(), Resource::Instance, "web1", &both(expected, more));
+    check(&with_instance(), Resource::Instance, "web1", &merge(expected, more));
 }
 
-fn values(fixture: &View, fields: &[&str]) -> Vec<Cell> {
+fn values(fixture: &Fixture, fields: &[&str]) -> Vec<Cell> {
     fixture.table(Resource::Instance, fields, &["web1"]).rows.remove(0)
 }
 
@@ -233,8 +233,8 @@ fn columns_of_a_node() {
     check(&with_instance(), Resource::Node, "node1", &expected);
 }
 
-fn with_job() -> (View, JobId) {
-    let mut fixture = View::new();
+fn with_job() -> (Fixture, JobId) {
+    let mut fixture = Fixture::new();
     fixture.log.now = Timestamp(2_000);
     let job = fixture.log.submit(new_job(2));
     let at = Timestamp(9);
@@ -246,7 +246,7 @@ fn with_job() -> (View, JobId) {
         result: Some(json!(["node1"])),
         fault: None,
     };
-    fixture.log.job(job, vec![began(0), line, end]);
+    fixture.log.apply_facts(job, vec![began(0), line, end]);
     (fixture, job)
 }
 
@@ -260,7 +260,7 @@ fn columns_of_a_job() {
         result: None,
         fault: Some(Fault::new(FaultCode::WrongState, "no")),
     };
-    fixture.log.job(job, vec![end]);
+    fixture.log.apply_facts(job, vec![end]);
     let input = |index: u32| {
         json!({
             "OP_ID": "OP_TEST_DELAY",
@@ -302,7 +302,7 @@ fn columns_of_a_job() {
 // covers: L23
 #[test]
 fn columns_of_a_lock() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     fixture.locks = vec![LockRow {
         name: LockName::node(node_id(1)),
         mode: Some(LockMode::Shared),
@@ -325,7 +325,7 @@ fn columns_of_a_lock() {
 // covers: X61
 #[test]
 fn every_column_of_the_cluster() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let cluster = fixture.log.state.cluster.as_deref().expect("a cluster").clone();
     let name = cluster.name.to_string();
     let ctime = cluster.ctime.0;
@@ -368,7 +368,7 @@ fn every_column_of_the_cluster() {
 
 #[test]
 fn a_lock_that_is_only_waited_for_has_no_owner() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let name = LockName::bgl();
     let mode = None;
     fixture.locks = vec![LockRow { name, mode, owners: Vec::new(), pending: Vec::new() }];
@@ -388,15 +388,15 @@ fn a_job_that_does_not_exist_has_a_row_with_its_number() {
 
 #[test]
 fn an_instance_without_os_has_none() {
-    let mut fixture = View::new();
-    fixture.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    let mut fixture = Fixture::new();
+    fixture.log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     assert_eq!(fixture.cell(Resource::Instance, "os", "web1"), Cell::Unavailable);
 }
 
 #[test]
 fn a_job_shows_its_in_memory_status_until_it_ends() {
     let (mut fixture, job) = with_job();
-    let status = |fixture: &View| fixture.cell(Resource::Job, "status", "1");
+    let status = |fixture: &Fixture| fixture.cell(Resource::Job, "status", "1");
     assert_eq!(status(&fixture), Cell::Value("queued".into()));
     assert_eq!(fixture.cell(Resource::Job, "end_ts", "1"), Cell::Unavailable);
     fixture.jobs.insert(job, JobStatus::Waiting);
@@ -404,15 +404,15 @@ fn a_job_shows_its_in_memory_status_until_it_ends() {
     fixture.log.apply(fixture.log.cancel_command(job));
     let fault = Some(Fault::new(FaultCode::Canceled, "canceled"));
     let end = JobFact::OpEnded { op_idx: 1, status: JobStatus::Canceled, result: None, fault };
-    fixture.log.job(job, vec![end]);
+    fixture.log.apply_facts(job, vec![end]);
     assert_eq!(status(&fixture), Cell::Value("canceled".into()), "the in-memory status is stale");
 }
 
 #[test]
 fn roles_of_nodes_are_ganetis_letters() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let add = |node| ConfigDelta::NodeAdd(Box::new(node));
-    fixture.log.config(vec![
+    fixture.log.apply_config(vec![
         add(Node { master_candidate: true, drained: true, ..node(4) }),
         add(Node { drained: true, offline: true, ..node(5) }),
         add(Node { offline: true, ..node(6) }),
@@ -426,14 +426,14 @@ fn roles_of_nodes_are_ganetis_letters() {
 // covers: C207
 #[test]
 fn live_fields_of_offline_or_disconnected_nodes_have_no_value() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let offline = Node { offline: true, ..node(4) };
-    fixture.log.config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
+    fixture.log.apply_config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
     let live = ["dtotal", "dfree", "mtotal", "mnode", "mfree", "ctotal", "bootid"];
     for node in [2, 3, 4] {
-        fixture.reports(node_id(node), Vec::new());
+        fixture.report(node_id(node), Vec::new());
     }
-    fixture.picture.disconnected(node_id(3));
+    fixture.observed.mark_disconnected(node_id(3));
     let table = fixture.table(Resource::Node, &live, &["node1", "node3", "node4"]);
     assert_eq!(table.rows[0], vec![Cell::NoData; live.len()], "never reported");
     assert_eq!(table.rows[1], vec![Cell::NoData; live.len()], "disconnected");
@@ -473,7 +473,7 @@ fn a_name_that_does_not_exist_is_refused() {
         (Resource::Lock, "lock nope does not exist"),
         (Resource::Cluster, "cluster nope does not exist"),
     ] {
-        let fault = fixture.ask(resource, &[], &["nope"]).expect_err("there is none");
+        let fault = fixture.try_table(resource, &[], &["nope"]).expect_err("there is none");
         assert_eq!((fault.code, fault.message.as_str()), (FaultCode::UnknownEntity, text));
     }
 }
@@ -490,9 +490,9 @@ fn objects_are_found_by_name_in_any_case_and_by_id() {
 
 #[test]
 fn rows_are_in_natural_order_or_in_the_requested_order() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let add = |number| ConfigDelta::InstanceAdd(Box::new(instance(number)));
-    fixture.log.config([10, 2, 1].map(add).to_vec());
+    fixture.log.apply_config([10, 2, 1].map(add).to_vec());
     let names = |requested: &[&str]| {
         let table = fixture.table(Resource::Instance, &["name"], requested);
         table.rows.into_iter().flatten().collect::<Vec<_>>()

@@ -6,7 +6,7 @@ use gantry_model::query::{Cell, Comparison, FieldKind, Filter, FilterValue, Patt
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::{CompareAs, FilterCheck, FilterField};
+use super::super::{CompareAs, CompiledFilter, FilterField};
 
 type Row = BTreeMap<&'static str, Cell>;
 
@@ -15,26 +15,26 @@ const FIELDS: [(&str, FieldKind, CompareAs); 5] = [
     ("size", FieldKind::Unit, CompareAs::Plain),
     ("up", FieldKind::Bool, CompareAs::Plain),
     ("tags", FieldKind::Other, CompareAs::Plain),
-    ("start", FieldKind::Other, CompareAs::Moment),
+    ("start", FieldKind::Other, CompareAs::Seconds),
 ];
 
-fn check(filter: &Filter, row: &Row) -> Result<bool, ()> {
+fn evaluate(filter: &Filter, row: &Row) -> Result<bool, ()> {
     let find = |name: &str| {
         let (column, kind, compare) = FIELDS.into_iter().find(|(field, ..)| *field == name)?;
         Some(FilterField { column, kind, compare })
     };
-    let compiled = FilterCheck::new(filter, &find).map_err(drop)?;
-    compiled.wants(&|column| row[*column].clone()).map_err(drop)
+    let compiled = CompiledFilter::new(filter, &find).map_err(drop)?;
+    compiled.matches(&|column| row[*column].clone()).map_err(drop)
 }
 
 /// The reference implementation: it evaluates the JSON form directly, without type-checking first.
-fn naive(filter: &Value, row: &Row) -> Result<bool, ()> {
+fn evaluate_naively(filter: &Value, row: &Row) -> Result<bool, ()> {
     let parts = filter.as_array().ok_or(())?;
     let operator = parts[0].as_str().ok_or(())?;
     match operator {
         "&" => {
             for part in &parts[1..] {
-                if !naive(part, row)? {
+                if !evaluate_naively(part, row)? {
                     return Ok(false);
                 }
             }
@@ -42,16 +42,16 @@ fn naive(filter: &Value, row: &Row) -> Result<bool, ()> {
         }
         "|" => {
             for part in &parts[1..] {
-                if naive(part, row)? {
+                if evaluate_naively(part, row)? {
                     return Ok(true);
                 }
             }
             return Ok(false);
         }
-        "!" => return Ok(!naive(&parts[1], row)?),
+        "!" => return Ok(!evaluate_naively(&parts[1], row)?),
         "!=" => {
             let equal = json!(["==", parts[1], parts[2]]);
-            return Ok(!naive(&equal, row)?);
+            return Ok(!evaluate_naively(&equal, row)?);
         }
         _ => {}
     }
@@ -152,11 +152,11 @@ proptest! {
     #[test]
     fn filters_agree_with_the_reference(filter in filters(), row in rows()) {
         let json = serde_json::to_value(&filter).expect("encodes");
-        match check(&filter, &row) {
-            Ok(matched) => prop_assert_eq!(naive(&json, &row), Ok(matched), "{}", json),
+        match evaluate(&filter, &row) {
+            Ok(matched) => prop_assert_eq!(evaluate_naively(&json, &row), Ok(matched), "{}", json),
             // The type check can reject a filter that the reference accepts for this row. In that
             // case one of the conditions must really have a type error.
-            Err(()) => prop_assert!(unsuitable(&filter), "{} {:?}", json, row),
+            Err(()) => prop_assert!(has_type_error(&filter), "{} {:?}", json, row),
         }
     }
 
@@ -171,11 +171,11 @@ proptest! {
 }
 
 /// Whether a condition uses an operator that some value of its field does not support.
-fn unsuitable(filter: &Filter) -> bool {
+fn has_type_error(filter: &Filter) -> bool {
     let is_one_of = |field: &str, fields: &[&str]| fields.contains(&field);
     match filter {
-        Filter::All(parts) | Filter::Any(parts) => parts.iter().any(unsuitable),
-        Filter::Not(part) => unsuitable(part),
+        Filter::All(parts) | Filter::Any(parts) => parts.iter().any(has_type_error),
+        Filter::Not(part) => has_type_error(part),
         Filter::IsTrue { field } => !is_one_of(field, &["up"]),
         Filter::Compare { field, value: FilterValue::Text(_), .. } => !is_one_of(field, &["name"]),
         Filter::Compare { field, value: FilterValue::Number(_), .. } => {

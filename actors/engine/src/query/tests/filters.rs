@@ -11,12 +11,12 @@ use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use super::view::{View, guest};
+use super::view::{Fixture, guest};
 use crate::state::tests::sample::{disk, instance, new_job, node, node_id};
 
 /// web1 is running, web2 and web10.example are not, and node4 is offline.
-fn cluster() -> View {
-    let mut fixture = View::new();
+fn cluster() -> Fixture {
+    let mut fixture = Fixture::new();
     let mut first = instance(1);
     first.tags = vec!["web".into(), "prod".into()];
     first.ctime = Timestamp(1_234_500_000);
@@ -30,13 +30,13 @@ fn cluster() -> View {
     let offline = Node { offline: true, ..node(4) };
     let mut deltas = [first, second, third].map(add).to_vec();
     deltas.push(ConfigDelta::NodeAdd(Box::new(offline)));
-    fixture.log.config(deltas);
-    fixture.reports(node_id(1), vec![guest(1, GuestState::Running)]);
+    fixture.log.apply_config(deltas);
+    fixture.report(node_id(1), vec![guest(1, GuestState::Running)]);
     fixture
 }
 
-fn names(fixture: &View, resource: Resource, filter: &Value) -> Vec<String> {
-    let names = fixture.wanted(resource, "name", filter).expect("a valid filter");
+fn names(fixture: &Fixture, resource: Resource, filter: &Value) -> Vec<String> {
+    let names = fixture.filtered(resource, "name", filter).expect("a valid filter");
     names.into_iter().map(|name| name.as_str().expect("a name").to_owned()).collect()
 }
 
@@ -44,8 +44,8 @@ fn instances(filter: &Value) -> Vec<String> {
     names(&cluster(), Resource::Instance, filter)
 }
 
-fn refused(resource: Resource, filter: &Value) -> String {
-    let fault = cluster().wanted(resource, "name", filter).expect_err("an invalid filter");
+fn error_message(resource: Resource, filter: &Value) -> String {
+    let fault = cluster().filtered(resource, "name", filter).expect_err("an invalid filter");
     assert_eq!(fault.code, FaultCode::WrongInput);
     fault.message
 }
@@ -92,7 +92,7 @@ fn a_filter_by_name_keeps_its_order_and_rejects_unknown_names() {
     let two = json!(["|", ["==", "name", "web2"], ["==", "name", "web1"]]);
     assert_eq!(instances(&two), ["web2", "web1"]);
     let unknown = json!(["|", ["==", "name", "web2"], ["==", "name", "nope"]]);
-    let fault = cluster().wanted(Resource::Instance, "name", &unknown).expect_err("unknown");
+    let fault = cluster().filtered(Resource::Instance, "name", &unknown).expect_err("unknown");
     assert_eq!(fault.code, FaultCode::UnknownEntity);
     assert_eq!(fault.message, "Instance name nope not found");
     let among_others = json!(["|", ["==", "name", "nope"], ["=~", "name", "2"]]);
@@ -121,11 +121,11 @@ fn times_are_compared_in_seconds() {
 // covers: C85 C211
 #[test]
 fn jobs_and_locks_are_filtered_too() {
-    let mut fixture = View::new();
+    let mut fixture = Fixture::new();
     let first = fixture.log.submit(new_job(1));
     fixture.log.submit(new_job(1));
     fixture.jobs.insert(first, JobStatus::Waiting);
-    let ids = |filter: Value| fixture.wanted(Resource::Job, "id", &filter).expect("suits");
+    let ids = |filter: Value| fixture.filtered(Resource::Job, "id", &filter).expect("suits");
     assert_eq!(ids(json!(["==", "status", "waiting"])), [json!(1)]);
     assert_eq!(ids(json!(["==", "id", 2])), [json!(2)]);
     assert_eq!(ids(json!([">=", "id", 1])), [json!(1), json!(2)]);
@@ -139,7 +139,7 @@ fn jobs_and_locks_are_filtered_too() {
         pending: Vec::new(),
     };
     fixture.locks = vec![bgl];
-    let modes = |mode: &str| fixture.wanted(Resource::Lock, "mode", &json!(["==", "mode", mode]));
+    let modes = |mode: &str| fixture.filtered(Resource::Lock, "mode", &json!(["==", "mode", mode]));
     assert_eq!(modes("shared").expect("suits"), [json!("shared")]);
     assert_eq!(modes("exclusive").expect("suits"), Vec::<Value>::new());
 }
@@ -164,11 +164,11 @@ fn a_type_mismatch_error_names_the_field() {
         (json!(["==", "tags", "web"]), "'tags' is [\"web\",\"prod\"], it cannot be compared"),
         (json!(["=[]", "beparams", 1]), "not a list that can contain the number 1"),
     ] {
-        let text = refused(Resource::Instance, &filter);
+        let text = error_message(Resource::Instance, &filter);
         assert!(text.starts_with("filter: ") && text.contains(expected), "{filter}: {text}");
     }
     // The message is Ganeti's.
-    let unknown = refused(Resource::Instance, &json!(["?", "colour"]));
+    let unknown = error_message(Resource::Instance, &json!(["?", "colour"]));
     assert_eq!(unknown, "Can't find field named 'colour'");
 }
 
@@ -177,5 +177,5 @@ fn a_type_mismatch_error_names_the_field() {
 fn fields_of_a_filter_need_not_be_shown() {
     let fixture = cluster();
     let filter = json!(["==", "disk.count", 1]);
-    assert_eq!(fixture.wanted(Resource::Instance, "os", &filter).expect("suits").len(), 1);
+    assert_eq!(fixture.filtered(Resource::Instance, "os", &filter).expect("suits").len(), 1);
 }

@@ -8,37 +8,42 @@ use gantry_model::query::{Cell, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource, Tab
 use serde_json::json;
 use uuid::Uuid;
 
-use super::super::{Asked, NAMED_ROWS_MAX};
-use super::view::View;
+use super::super::{NAMED_ROWS_MAX, QueryParams};
+use super::view::Fixture;
 use crate::state::tests::sample::instance;
 
-fn numbered(number: u128) -> Instance {
+fn numbered_instance(number: u128) -> Instance {
     let name = InstanceName::new(&format!("web{number}")).expect("a name");
     Instance { uuid: InstanceUuid(Uuid::from_u128(number)), name, ..instance(1) }
 }
 
-fn with_instances(n_instances: u128) -> View {
-    let mut fixture = View::new();
+fn with_instances(n_instances: u128) -> Fixture {
+    let mut fixture = Fixture::new();
     for number in 0..n_instances {
         add(&mut fixture, number);
     }
     fixture
 }
 
-fn add(fixture: &mut View, number: u128) {
-    let instance = numbered(number);
+fn add(fixture: &mut Fixture, number: u128) {
+    let instance = numbered_instance(number);
     fixture.log.state.instance_names.insert(instance.name.clone(), instance.uuid);
     fixture.log.state.instances.insert(instance.uuid, instance.into());
 }
 
 /// Fetches the page that starts at `from`.
-fn page(fixture: &View, fields: &[String], names: &[String], from: Option<&TablePlace>) -> Table {
-    let query = Asked { resource: Resource::Instance, fields, names, filter: None, from };
-    fixture.answer(query).expect("a page")
+fn page(
+    fixture: &Fixture,
+    fields: &[String],
+    names: &[String],
+    from: Option<&TablePlace>,
+) -> Table {
+    let query = QueryParams { resource: Resource::Instance, fields, names, filter: None, from };
+    fixture.run_query(query).expect("a page")
 }
 
 /// Fetches all pages, as a client does.
-fn pages(fixture: &View, fields: &[String], names: &[String]) -> Vec<Table> {
+fn pages(fixture: &Fixture, fields: &[String], names: &[String]) -> Vec<Table> {
     let mut pages = vec![page(fixture, fields, names, None)];
     while let Some(from) = pages.last().and_then(|last| last.rest.clone()) {
         pages.push(page(fixture, fields, names, Some(&from)));
@@ -70,7 +75,7 @@ fn a_large_table_is_split_into_pages_within_the_wire_limits() {
 fn changes_between_pages_do_not_shift_other_rows() {
     let mut fixture = with_instances(10);
     let after = |number: u128| Some(TablePlace::After(format!("web{number}")));
-    fixture.log.state.instances.remove(&numbered(4).uuid);
+    fixture.log.state.instances.remove(&numbered_instance(4).uuid);
     add(&mut fixture, 11);
     let rest = page(&fixture, &name(), &[], after(4).as_ref());
     let names: Vec<_> = rest.rows.into_iter().flatten().collect();
@@ -94,7 +99,7 @@ fn repeated_names_repeat_instance_rows_but_not_job_rows() {
 #[test]
 fn oversized_queries_are_rejected() {
     let mut fixture = with_instances(0);
-    let tagged = Instance { tags: vec!["tag".into(); 1_000], ..numbered(0) };
+    let tagged = Instance { tags: vec!["tag".into(); 1_000], ..numbered_instance(0) };
     fixture.log.state.instance_names.insert(tagged.name.clone(), tagged.uuid);
     fixture.log.state.instances.insert(tagged.uuid, tagged.into());
     let run_query = |n_fields: usize, n_names: usize, field: &str| {
@@ -102,8 +107,8 @@ fn oversized_queries_are_rejected() {
         let names = vec!["web0".into(); n_names];
         let resource = Resource::Instance;
         let filter = None;
-        let query = Asked { resource, fields: &fields, names: &names, filter, from: None };
-        fixture.answer(query).map(|table| table.rows.len()).map_err(|fault| {
+        let query = QueryParams { resource, fields: &fields, names: &names, filter, from: None };
+        fixture.run_query(query).map(|table| table.rows.len()).map_err(|fault| {
             assert_eq!(fault.code, FaultCode::WrongInput);
             fault.message
         })

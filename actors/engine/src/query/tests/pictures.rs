@@ -11,7 +11,7 @@ use gantry_wire::BootId;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::{NodePicture, Picture};
+use super::super::{ObservedNode, ObservedState};
 use super::view::{boot, guest, info};
 use crate::state::tests::sample::{instance_id, node_id};
 
@@ -26,20 +26,20 @@ fn running(number: u8) -> ReportEvent {
     ReportEvent::Guest(guest(number, GuestState::Running))
 }
 
-fn report(observed: &mut Picture, first: u64, events: Vec<ReportEvent>) -> ReportAck {
-    observed.report(Report { node: node_id(1), boot: boot(1), first, events })
+fn report(observed: &mut ObservedState, first: u64, events: Vec<ReportEvent>) -> ReportAck {
+    observed.apply_report(Report { node: node_id(1), boot: boot(1), first, events })
 }
 
-fn guests(observed: &Picture) -> Vec<InstanceUuid> {
+fn guests(observed: &ObservedState) -> Vec<InstanceUuid> {
     observed.node(node_id(1)).expect("known").guests.keys().copied().collect()
 }
 
 #[test]
 fn an_unknown_node_is_asked_for_a_full_report() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     assert_eq!(report(&mut observed, 0, vec![running(1)]), ReportAck::Full);
     assert_eq!(report(&mut observed, 0, Vec::new()), ReportAck::Full);
-    assert_eq!(observed, Picture::default());
+    assert_eq!(observed, ObservedState::default());
     let ack = report(&mut observed, 0, vec![full(vec![]), running(1)]);
     assert_eq!(ack, ReportAck::Next(2));
     assert_eq!(guests(&observed), [instance_id(1)]);
@@ -47,7 +47,7 @@ fn an_unknown_node_is_asked_for_a_full_report() {
 
 #[test]
 fn events_after_a_gap_are_ignored_and_the_gap_is_requested() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     report(&mut observed, 0, vec![full(vec![])]);
     assert_eq!(report(&mut observed, 2, vec![running(2)]), ReportAck::Next(1));
     assert!(guests(&observed).is_empty());
@@ -57,7 +57,7 @@ fn events_after_a_gap_are_ignored_and_the_gap_is_requested() {
 
 #[test]
 fn duplicate_events_change_nothing() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     let gone = || ReportEvent::Gone { instance: instance_id(1), signal: None };
     report(&mut observed, 0, vec![full(vec![]), running(1), gone()]);
     let before = observed.clone();
@@ -68,50 +68,50 @@ fn duplicate_events_change_nothing() {
 
 #[test]
 fn a_full_report_replaces_the_previous_state() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
     let full_report = full(vec![guest(2, GuestState::Running)]);
     assert_eq!(report(&mut observed, 5, vec![full_report]), ReportAck::Next(6));
     assert_eq!(guests(&observed), [instance_id(2)]);
-    assert!(observed.places(instance_id(1)).is_empty());
+    assert!(observed.guest_locations(instance_id(1)).is_empty());
 }
 
 #[test]
 fn a_restarted_daemon_is_asked_for_a_full_report() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
     let after_restart = |first, events| Report { node: node_id(1), boot: boot(2), first, events };
-    assert_eq!(observed.report(after_restart(0, vec![running(2)])), ReportAck::Full);
+    assert_eq!(observed.apply_report(after_restart(0, vec![running(2)])), ReportAck::Full);
     assert_eq!(guests(&observed), [instance_id(1)], "applied without a full report");
-    assert_eq!(observed.report(after_restart(1, vec![full(vec![])])), ReportAck::Next(2));
+    assert_eq!(observed.apply_report(after_restart(1, vec![full(vec![])])), ReportAck::Next(2));
     assert!(guests(&observed).is_empty());
     assert_eq!(report(&mut observed, 1, vec![running(3)]), ReportAck::Full, "from the old run");
 }
 
 #[test]
 fn a_disconnected_node_is_stale_until_it_reports_again() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
-    observed.disconnected(node_id(1));
+    observed.mark_disconnected(node_id(1));
     assert!(!observed.node(node_id(1)).expect("known").connected);
     assert_eq!(guests(&observed), [instance_id(1)]);
     assert_eq!(report(&mut observed, 1, Vec::new()), ReportAck::Next(1));
     assert!(observed.node(node_id(1)).expect("known").connected);
-    observed.disconnected(node_id(2));
+    observed.mark_disconnected(node_id(2));
 }
 
 #[test]
 fn a_guest_is_located_on_every_node_that_reports_it() {
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     for node in [1, 2] {
         let events = vec![full(vec![]), running(1), running(1)];
-        observed.report(Report { node: node_id(node), boot: boot(node), first: 0, events });
+        observed.apply_report(Report { node: node_id(node), boot: boot(node), first: 0, events });
     }
-    assert_eq!(observed.places(instance_id(1)), [node_id(1), node_id(2)]);
+    assert_eq!(observed.guest_locations(instance_id(1)), [node_id(1), node_id(2)]);
     report(&mut observed, 3, vec![ReportEvent::Gone { instance: instance_id(1), signal: None }]);
-    assert_eq!(observed.places(instance_id(1)), [node_id(2)]);
+    assert_eq!(observed.guest_locations(instance_id(1)), [node_id(2)]);
     observed.forget(node_id(2));
-    assert!(observed.places(instance_id(1)).is_empty());
+    assert!(observed.guest_locations(instance_id(1)).is_empty());
     assert!(observed.node(node_id(2)).is_none());
 }
 
@@ -123,7 +123,7 @@ struct Daemon {
     info: NodeInfo,
     guests: BTreeMap<InstanceUuid, GuestReport>,
     events: Vec<ReportEvent>,
-    next_wanted: usize,
+    next_to_send: usize,
 }
 
 impl Daemon {
@@ -133,9 +133,9 @@ impl Daemon {
             info: info(1),
             guests: BTreeMap::new(),
             events: Vec::new(),
-            next_wanted: 0,
+            next_to_send: 0,
         };
-        daemon.say_everything();
+        daemon.push_full_report();
         daemon
     }
 
@@ -143,7 +143,7 @@ impl Daemon {
         boot(self.boot)
     }
 
-    fn say_everything(&mut self) {
+    fn push_full_report(&mut self) {
         let guests = self.guests.values().cloned().collect();
         self.events.push(ReportEvent::Full {
             info: self.info.clone(),
@@ -155,8 +155,8 @@ impl Daemon {
     fn restart(&mut self) {
         self.boot += 1;
         self.events.clear();
-        self.next_wanted = 0;
-        self.say_everything();
+        self.next_to_send = 0;
+        self.push_full_report();
     }
 
     fn change(&mut self, number: u8, change: u8) {
@@ -180,17 +180,17 @@ impl Daemon {
 
     /// Returns a report with at most `n_max` events, starting at the requested position.
     fn report(&self, n_max: usize) -> Report {
-        let first = self.next_wanted.min(self.events.len());
+        let first = self.next_to_send.min(self.events.len());
         let events = self.events[first..].iter().take(n_max).cloned().collect();
         Report { node: node_id(1), boot: self.boot(), first: first as u64, events }
     }
 
-    fn obey(&mut self, ack: &ReportAck) {
+    fn handle_ack(&mut self, ack: &ReportAck) {
         match ack {
-            ReportAck::Next(next) => self.next_wanted = usize::try_from(*next).expect("small"),
+            ReportAck::Next(next) => self.next_to_send = usize::try_from(*next).expect("small"),
             ReportAck::Full => {
-                self.next_wanted = self.events.len();
-                self.say_everything();
+                self.next_to_send = self.events.len();
+                self.push_full_report();
             }
             ReportAck::NotAMember => panic!("the observed state does not check membership"),
         }
@@ -232,21 +232,21 @@ proptest! {
         actions in vec(any_action(), 0..ACTIONS),
     ) {
         let mut daemon = Daemon::new();
-        let mut observed = Picture::default();
+        let mut observed = ObservedState::default();
         let mut sent: Vec<Report> = Vec::new();
         for action in actions {
             match action {
                 Action::Change(number, change) => daemon.change(number, change),
                 Action::Restart => daemon.restart(),
-                Action::Disconnect => observed.disconnected(node_id(1)),
+                Action::Disconnect => observed.mark_disconnected(node_id(1)),
                 Action::Send(n_max) => sent.push(daemon.report(n_max)),
                 Action::Arrive(index, answered) if !sent.is_empty() => {
                     let report = index.get(&sent).clone();
                     let is_current = report.boot == daemon.boot();
-                    let ack = observed.report(report);
+                    let ack = observed.apply_report(report);
                     // An acknowledgement for a previous run of the daemon is lost.
                     if answered && is_current {
-                        daemon.obey(&ack);
+                        daemon.handle_ack(&ack);
                     }
                 }
                 Action::Arrive(..) => {}
@@ -254,11 +254,11 @@ proptest! {
         }
         // Nothing is lost from here on, so a few reports must be enough.
         for _ in 0..4 {
-            let ack = observed.report(daemon.report(usize::MAX));
-            daemon.obey(&ack);
+            let ack = observed.apply_report(daemon.report(usize::MAX));
+            daemon.handle_ack(&ack);
         }
-        prop_assert_eq!(daemon.next_wanted, daemon.events.len(), "never up to date");
-        let expected = NodePicture {
+        prop_assert_eq!(daemon.next_to_send, daemon.events.len(), "never up to date");
+        let expected = ObservedNode {
             boot: daemon.boot(),
             next: daemon.events.len() as u64,
             connected: true,
@@ -270,7 +270,7 @@ proptest! {
         for number in 1..4 {
             let instance = instance_id(number);
             let seen = daemon.guests.contains_key(&instance);
-            prop_assert_eq!(observed.places(instance).len(), usize::from(seen));
+            prop_assert_eq!(observed.guest_locations(instance).len(), usize::from(seen));
         }
     }
 }
@@ -282,7 +282,7 @@ fn a_malicious_node_cannot_exhaust_the_masters_memory() {
         accelerator: if number == 0 { "x".repeat(1 << 20) } else { String::new() },
         ..guest(1, GuestState::Running)
     };
-    let mut observed = Picture::default();
+    let mut observed = ObservedState::default();
     report(&mut observed, 0, vec![full((0..GUESTS_MAX).map(invented).collect())]);
     let one_more = ReportEvent::Guest(invented(GUESTS_MAX));
     let changed = ReportEvent::Guest(GuestReport { memory: MiB(7), ..invented(1) });

@@ -6,19 +6,19 @@ use gantry_model::params::{HvOverrides, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
 use gantry_model::rpc::report::GuestState;
 
-use super::view::{View, guest, unreadable};
+use super::view::{Fixture, guest, unreadable};
 use crate::state::tests::sample::{instance, instance_id, node, node_id};
 
 /// Instance 1 has node 2 as its primary, which has not reported yet.
-fn fixture(admin_state: AdminState) -> View {
+fn fixture(admin_state: AdminState) -> Fixture {
     with_primary(admin_state, node(2))
 }
 
-fn with_primary(admin_state: AdminState, primary: Node) -> View {
-    let mut fixture = View::new();
+fn with_primary(admin_state: AdminState, primary: Node) -> Fixture {
+    let mut fixture = Fixture::new();
     let mut instance = instance(1);
     instance.primary = primary.uuid;
-    fixture.log.config(vec![
+    fixture.log.apply_config(vec![
         ConfigDelta::NodeRemove { node: primary.uuid },
         ConfigDelta::NodeAdd(Box::new(primary)),
         ConfigDelta::InstanceAdd(Box::new(instance)),
@@ -45,7 +45,7 @@ fn the_status_combines_desired_and_actual_state() {
     for (state, statuses) in cases {
         for (admin_state, status) in STATES.into_iter().zip(statuses) {
             let mut fixture = fixture(admin_state);
-            fixture.reports(node_id(2), state.map(|state| guest(1, state)).into_iter().collect());
+            fixture.report(node_id(2), state.map(|state| guest(1, state)).into_iter().collect());
             assert_eq!(fixture.status(instance_id(1)), status, "{admin_state:?}, {state:?}");
         }
     }
@@ -55,7 +55,7 @@ fn the_status_combines_desired_and_actual_state() {
 #[test]
 fn a_shutdown_from_inside_is_an_error_unless_the_cluster_allows_it() {
     let mut fixture = fixture(AdminState::Up);
-    fixture.reports(node_id(2), vec![guest(1, GuestState::Shutdown)]);
+    fixture.report(node_id(2), vec![guest(1, GuestState::Shutdown)]);
     for (allowed, status) in [(true, "USER_down"), (false, "ERROR_down")] {
         let cluster = fixture.log.state.cluster.as_mut().expect("there is one");
         std::sync::Arc::make_mut(cluster).settings.user_shutdown = allowed;
@@ -67,7 +67,7 @@ fn a_shutdown_from_inside_is_an_error_unless_the_cluster_allows_it() {
 #[test]
 fn a_kvm_guest_also_needs_its_own_user_shutdown_parameter() {
     let mut fixture = fixture(AdminState::Up);
-    fixture.reports(node_id(2), vec![guest(1, GuestState::Shutdown)]);
+    fixture.report(node_id(2), vec![guest(1, GuestState::Shutdown)]);
     for (allowed, status) in [("true", "USER_down"), ("false", "ERROR_down")] {
         let mut instance = Instance::clone(&fixture.log.state.instances[&instance_id(1)]);
         instance.hvparams = HvOverrides::none(HypervisorKind::Kvm);
@@ -83,8 +83,8 @@ fn a_silent_or_disconnected_node_is_down() {
     for admin_state in STATES {
         let mut fixture = fixture(admin_state);
         assert_eq!(fixture.status(instance_id(1)), "ERROR_nodedown");
-        fixture.reports(node_id(2), vec![guest(1, GuestState::Running)]);
-        fixture.picture.disconnected(node_id(2));
+        fixture.report(node_id(2), vec![guest(1, GuestState::Running)]);
+        fixture.observed.mark_disconnected(node_id(2));
         assert_eq!(fixture.status(instance_id(1)), "ERROR_nodedown");
         assert_eq!(fixture.cell(Resource::Instance, "oper_ram", "web1"), Cell::NoData);
         assert_eq!(fixture.cell(Resource::Instance, "oper_state", "web1"), Cell::NoData);
@@ -96,7 +96,7 @@ fn a_guest_that_its_node_cannot_read_is_neither_up_nor_down() {
     // An earlier report about the guest makes no difference.
     for before in [vec![], vec![guest(1, GuestState::Running)]] {
         let mut fixture = fixture(AdminState::Up);
-        fixture.reports_all(node_id(2), before, vec![unreadable(1)]);
+        fixture.report_with_unreadable(node_id(2), before, vec![unreadable(1)]);
         for field in ["status", "oper_state", "oper_ram", "console"] {
             let cell = fixture.cell(Resource::Instance, field, "web1");
             assert!(matches!(cell, Cell::NoData | Cell::Unavailable), "{field}: {cell:?}");
@@ -105,7 +105,7 @@ fn a_guest_that_its_node_cannot_read_is_neither_up_nor_down() {
         assert_eq!(fixture.cell(Resource::Instance, "oper_state", "web1"), Cell::NoData);
         let reason = fixture.cell(Resource::Instance, "status.fault", "web1");
         assert_eq!(reason, Cell::Value("its record cannot be read".into()));
-        fixture.picture.disconnected(node_id(2));
+        fixture.observed.mark_disconnected(node_id(2));
         assert_eq!(fixture.status(instance_id(1)), "ERROR_nodedown");
         assert_eq!(fixture.cell(Resource::Instance, "status.fault", "web1"), Cell::Unavailable);
     }
@@ -116,8 +116,8 @@ fn a_guest_that_its_node_cannot_read_is_neither_up_nor_down() {
 fn reports_of_an_offline_node_are_ignored() {
     for admin_state in STATES {
         let mut fixture = with_primary(admin_state, Node { offline: true, ..node(2) });
-        fixture.reports(node_id(2), vec![guest(1, GuestState::Running)]);
-        fixture.reports(node_id(3), vec![guest(1, GuestState::Running)]);
+        fixture.report(node_id(2), vec![guest(1, GuestState::Running)]);
+        fixture.report(node_id(3), vec![guest(1, GuestState::Running)]);
         assert_eq!(fixture.status(instance_id(1)), "ERROR_nodeoffline");
         assert_eq!(fixture.cell(Resource::Instance, "oper_ram", "web1"), Cell::Offline);
     }
@@ -128,8 +128,8 @@ fn reports_of_an_offline_node_are_ignored() {
 fn a_guest_that_runs_elsewhere_is_on_the_wrong_node() {
     for on_primary in [vec![], vec![guest(1, GuestState::Running)]] {
         let mut fixture = fixture(AdminState::Up);
-        fixture.reports(node_id(2), on_primary);
-        fixture.reports(node_id(3), vec![guest(1, GuestState::Running)]);
+        fixture.report(node_id(2), on_primary);
+        fixture.report(node_id(3), vec![guest(1, GuestState::Running)]);
         assert_eq!(fixture.status(instance_id(1)), "ERROR_wrongnode");
         let fault = fixture.cell(Resource::Instance, "status.fault", "web1");
         assert_eq!(fault, Cell::Value("it runs on node3".into()));
@@ -139,17 +139,17 @@ fn a_guest_that_runs_elsewhere_is_on_the_wrong_node() {
 #[test]
 fn stale_reports_do_not_put_a_guest_on_the_wrong_node() {
     let mut fixture = fixture(AdminState::Up);
-    fixture.reports(node_id(2), vec![guest(1, GuestState::Running)]);
-    fixture.reports(node_id(3), vec![guest(1, GuestState::Running)]);
-    fixture.picture.disconnected(node_id(3));
+    fixture.report(node_id(2), vec![guest(1, GuestState::Running)]);
+    fixture.report(node_id(3), vec![guest(1, GuestState::Running)]);
+    fixture.observed.mark_disconnected(node_id(3));
     assert_eq!(fixture.status(instance_id(1)), "running");
 }
 
 #[test]
 fn a_guest_that_has_ended_elsewhere_is_not_on_the_wrong_node() {
     let mut fixture = fixture(AdminState::Up);
-    fixture.reports(node_id(2), vec![guest(1, GuestState::Running)]);
-    fixture.reports(node_id(3), vec![guest(1, GuestState::Shutdown)]);
+    fixture.report(node_id(2), vec![guest(1, GuestState::Running)]);
+    fixture.report(node_id(3), vec![guest(1, GuestState::Shutdown)]);
     assert_eq!(fixture.status(instance_id(1)), "running");
 }
 
@@ -157,9 +157,9 @@ fn a_guest_that_has_ended_elsewhere_is_not_on_the_wrong_node() {
 fn reports_of_an_offline_node_do_not_put_a_guest_on_the_wrong_node() {
     let mut fixture = fixture(AdminState::Up);
     let offline = Node { offline: true, ..node(4) };
-    fixture.log.config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
-    fixture.reports(node_id(2), vec![guest(1, GuestState::Running)]);
-    fixture.reports(node_id(4), vec![guest(1, GuestState::Running)]);
+    fixture.log.apply_config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
+    fixture.report(node_id(2), vec![guest(1, GuestState::Running)]);
+    fixture.report(node_id(4), vec![guest(1, GuestState::Running)]);
     assert_eq!(fixture.status(instance_id(1)), "running");
 }
 
@@ -167,7 +167,7 @@ fn reports_of_an_offline_node_do_not_put_a_guest_on_the_wrong_node() {
 fn a_guest_that_does_not_run_uses_nothing() {
     for guests in [vec![], vec![guest(1, GuestState::Shutdown)]] {
         let mut fixture = fixture(AdminState::Down);
-        fixture.reports(node_id(2), guests);
+        fixture.report(node_id(2), guests);
         assert_eq!(fixture.cell(Resource::Instance, "oper_ram", "web1"), Cell::Unavailable);
         assert_eq!(fixture.cell(Resource::Instance, "oper_vcpus", "web1"), Cell::Unavailable);
         let runs = fixture.cell(Resource::Instance, "oper_state", "web1");

@@ -12,7 +12,7 @@ use crate::state::tests::sample::{Log, instance};
 #[test]
 fn tags_are_found_with_the_path_of_their_object() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     let mut state = log.state;
     let tags = |tags: &[&str]| tags.iter().map(ToString::to_string).collect::<Vec<_>>();
     Arc::make_mut(state.cluster.as_mut().expect("there is one")).tags = tags(&["web", "zone:a"]);

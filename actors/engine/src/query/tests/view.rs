@@ -19,7 +19,7 @@ use gantry_wire::BootId;
 use serde::Deserialize as _;
 use uuid::Uuid;
 
-use super::super::{Asked, Homes, Live, Picture, table};
+use super::super::{InstancesByNode, LiveData, ObservedState, QueryParams, table};
 use crate::state::tests::sample::{Log, instance_id, instance_name};
 
 pub(super) fn boot(number: u8) -> BootId {
@@ -75,37 +75,37 @@ pub(super) fn unreadable(instance: u8) -> UnreadableGuest {
 }
 
 #[derive(Default)]
-pub(super) struct View {
+pub(super) struct Fixture {
     pub(super) log: Log,
-    pub(super) picture: Picture,
+    pub(super) observed: ObservedState,
     pub(super) jobs: BTreeMap<JobId, JobStatus>,
     pub(super) archived: Vec<JobRecord>,
     pub(super) locks: Vec<LockRow>,
     pub(super) cluster: Option<ClusterInfo>,
 }
 
-impl View {
+impl Fixture {
     pub(super) fn new() -> Self {
         Self { log: Log::new(), ..Self::default() }
     }
 
     /// Applies a full report from a node.
-    pub(super) fn reports(&mut self, node: NodeUuid, guests: Vec<GuestReport>) {
-        self.reports_all(node, guests, Vec::new());
+    pub(super) fn report(&mut self, node: NodeUuid, guests: Vec<GuestReport>) {
+        self.report_with_unreadable(node, guests, Vec::new());
     }
 
     /// Applies a full report that includes unreadable guests.
-    pub(super) fn reports_all(
+    pub(super) fn report_with_unreadable(
         &mut self,
         node: NodeUuid,
         guests: Vec<GuestReport>,
         unreadable: Vec<UnreadableGuest>,
     ) {
         let events = vec![ReportEvent::Full { info: info(2048), guests, unreadable }];
-        self.picture.report(Report { node, boot: boot(1), first: 0, events });
+        self.observed.apply_report(Report { node, boot: boot(1), first: 0, events });
     }
 
-    pub(super) fn ask(
+    pub(super) fn try_table(
         &self,
         resource: Resource,
         fields: &[&str],
@@ -115,11 +115,17 @@ impl View {
             |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let fields = owned(fields);
         let names = owned(names);
-        self.answer(Asked { resource, fields: &fields, names: &names, filter: None, from: None })
+        self.run_query(QueryParams {
+            resource,
+            fields: &fields,
+            names: &names,
+            filter: None,
+            from: None,
+        })
     }
 
     /// Returns `field` for each row that matches `filter`, which is given in its JSON form.
-    pub(super) fn wanted(
+    pub(super) fn filtered(
         &self,
         resource: Resource,
         field: &str,
@@ -127,9 +133,14 @@ impl View {
     ) -> Result<Vec<serde_json::Value>, Fault> {
         let filter = Filter::deserialize(filter).expect("a filter");
         let fields = [field.to_owned()];
-        let query =
-            Asked { resource, fields: &fields, names: &[], filter: Some(&filter), from: None };
-        let table = self.answer(query)?;
+        let query = QueryParams {
+            resource,
+            fields: &fields,
+            names: &[],
+            filter: Some(&filter),
+            from: None,
+        };
+        let table = self.run_query(query)?;
         let rows = table.rows.into_iter().map(|mut row| match row.remove(0) {
             Cell::Value(value) => value,
             other => serde_json::json!(format!("{other:?}")),
@@ -137,20 +148,20 @@ impl View {
         Ok(rows.collect())
     }
 
-    pub(super) fn answer(&self, query: Asked<'_>) -> Result<Table, Fault> {
-        let live = Live {
-            picture: &self.picture,
+    pub(super) fn run_query(&self, query: QueryParams<'_>) -> Result<Table, Fault> {
+        let live = LiveData {
+            observed: &self.observed,
             jobs: &self.jobs,
             archived: &self.archived,
             locks: &self.locks,
             cluster: self.cluster.as_ref(),
-            homes: &Homes::default(),
+            instances_by_node: &InstancesByNode::default(),
         };
         table(&self.log.state, live, query)
     }
 
     pub(super) fn table(&self, resource: Resource, fields: &[&str], names: &[&str]) -> Table {
-        self.ask(resource, fields, names).expect("names that exist")
+        self.try_table(resource, fields, names).expect("names that exist")
     }
 
     /// Returns one field of one row.

@@ -38,19 +38,19 @@ fn start(epoch: u64, remember: bool) -> InstanceChange {
 }
 
 /// Asserts that `delta` is rejected, along with a valid delta before it in the same entry.
-fn refuse(log: &mut Log, delta: ConfigDelta) -> (FaultCode, String) {
+fn assert_rejected(log: &mut Log, delta: ConfigDelta) -> (FaultCode, String) {
     let deltas = vec![add_node(node(7)), delta];
-    let fault = log.refused(log.config_command(deltas));
+    let fault = log.assert_rejected(log.config_command(deltas));
     (fault.code, fault.message)
 }
 
 fn with_instance() -> Log {
     let mut log = Log::new();
-    log.config(vec![add_instance(instance(1))]);
+    log.apply_config(vec![add_instance(instance(1))]);
     log
 }
 
-fn first(log: &Log) -> &Instance {
+fn first_instance(log: &Log) -> &Instance {
     log.state.instance_by_name(&instance_name(1)).expect("there")
 }
 
@@ -62,14 +62,14 @@ fn cluster_can_be_initialized_only_once() {
             InitCluster { cluster: cluster(), group: group(), node: node(1), level: STATE_LEVEL };
         Command::Init(Box::new(init))
     };
-    assert_eq!(log.refused(init()).message, "the cluster already exists");
-    log.config(vec![ConfigDelta::ClusterDestroy]);
-    log.refused(init());
+    assert_eq!(log.assert_rejected(init()).message, "the cluster already exists");
+    log.apply_config(vec![ConfigDelta::ClusterDestroy]);
+    log.assert_rejected(init());
 }
 
 #[test]
 fn takeover_before_init_is_rejected() {
-    let fault = Log::default().refused(Command::TakeOver { node: node_id(1) });
+    let fault = Log::default().assert_rejected(Command::TakeOver { node: node_id(1) });
     assert_eq!(fault.message, "there is no cluster");
 }
 
@@ -79,10 +79,10 @@ fn node_names_and_ids_are_unique() {
     let same_id = Node { name: node(8).name, ..node(2) };
     let same_name = Node { uuid: node_id(8), ..node(2) };
     assert_eq!(
-        refuse(&mut log, add_node(same_name)),
+        assert_rejected(&mut log, add_node(same_name)),
         (FaultCode::AlreadyExists, "node node2 is already in the cluster".into())
     );
-    assert_eq!(refuse(&mut log, add_node(same_id)).0, FaultCode::AlreadyExists);
+    assert_eq!(assert_rejected(&mut log, add_node(same_id)).0, FaultCode::AlreadyExists);
 }
 
 // covers: O55
@@ -95,12 +95,12 @@ fn group_rename_requires_an_unused_name() {
         name: GroupName::new(name).expect("valid"),
     };
     assert_eq!(
-        refuse(&mut log, rename(uuid, "default")),
+        assert_rejected(&mut log, rename(uuid, "default")),
         (FaultCode::AlreadyExists, "node group default is already in the cluster".into())
     );
     let unknown = GroupUuid(node_id(1).0);
-    assert_eq!(refuse(&mut log, rename(unknown, "rack1")).0, FaultCode::UnknownEntity);
-    log.config(vec![rename(uuid, "rack1")]);
+    assert_eq!(assert_rejected(&mut log, rename(unknown, "rack1")).0, FaultCode::UnknownEntity);
+    log.apply_config(vec![rename(uuid, "rack1")]);
     let group = &log.state.groups[&uuid];
     assert_eq!((group.name.as_str(), group.serial), ("rack1", Serial(2)));
     assert_eq!(group.mtime, Timestamp(log.now.0 - 1));
@@ -112,41 +112,41 @@ fn node_with_instances_cannot_be_removed() {
     let mut log = with_instance();
     let remove = |number| ConfigDelta::NodeRemove { node: node_id(number) };
     assert_eq!(
-        refuse(&mut log, remove(1)),
+        assert_rejected(&mut log, remove(1)),
         (FaultCode::WrongState, "instance web1 is still on node node1".into())
     );
-    log.config(vec![remove(2)]);
+    log.apply_config(vec![remove(2)]);
     assert!(log.state.node_by_name(&node(2).name).is_none());
-    assert_eq!(refuse(&mut log, remove(2)).0, FaultCode::UnknownEntity);
-    log.config(vec![add_node(node(2))]);
+    assert_eq!(assert_rejected(&mut log, remove(2)).0, FaultCode::UnknownEntity);
+    log.apply_config(vec![add_node(node(2))]);
 }
 
 #[test]
 fn token_is_valid_until_it_expires() {
     let mut log = Log::new();
     let expires = Timestamp(log.now.0 + 2);
-    log.config(vec![ConfigDelta::TokenIssue(token("secret", expires))]);
-    log.config(vec![redeem("key")]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", expires))]);
+    log.apply_config(vec![redeem("key")]);
     assert_eq!(log.now, expires);
-    let (code, text) = refuse(&mut log, redeem("key"));
+    let (code, text) = assert_rejected(&mut log, redeem("key"));
     assert_eq!((code, text.as_str()), (FaultCode::Forbidden, "the join token has expired"));
 }
 
 #[test]
 fn token_can_be_reused_only_with_the_same_key() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
-    log.config(vec![redeem("key")]);
-    log.config(vec![redeem("key")]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![redeem("key")]);
+    log.apply_config(vec![redeem("key")]);
     assert_eq!(
-        refuse(&mut log, redeem("another key")),
+        assert_rejected(&mut log, redeem("another key")),
         (FaultCode::Forbidden, "the join token has already been used".into())
     );
 }
 
 #[test]
 fn an_unknown_token_is_refused() {
-    let (code, text) = refuse(&mut Log::new(), redeem("key"));
+    let (code, text) = assert_rejected(&mut Log::new(), redeem("key"));
     assert_eq!(code, FaultCode::Forbidden);
     assert_eq!(text, "the join token is not known to this cluster");
 }
@@ -160,19 +160,19 @@ fn new_token_evicts_expired_tokens_and_tokens_for_the_same_name() {
         ConfigDelta::TokenIssue(token)
     };
     let soon = Timestamp(log.now.0 + 1);
-    log.config(vec![issue_for_other_node("expired", soon)]);
-    log.config(vec![ConfigDelta::TokenIssue(token("same name", LATER))]);
-    log.config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![issue_for_other_node("expired", soon)]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("same name", LATER))]);
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
     assert_eq!(log.state.tokens.keys().collect::<Vec<_>>(), ["secret"]);
-    log.config(vec![issue_for_other_node("other", LATER)]);
+    log.apply_config(vec![issue_for_other_node("other", LATER)]);
     assert_eq!(log.state.tokens.len(), 2);
 }
 
 #[test]
 fn a_token_for_a_name_that_is_taken_is_refused() {
     let mut log = Log::new();
-    log.config(vec![add_node(node(9))]);
-    let (code, _) = refuse(&mut log, ConfigDelta::TokenIssue(token("secret", LATER)));
+    log.apply_config(vec![add_node(node(9))]);
+    let (code, _) = assert_rejected(&mut log, ConfigDelta::TokenIssue(token("secret", LATER)));
     assert_eq!(code, FaultCode::AlreadyExists);
 }
 
@@ -180,10 +180,10 @@ fn a_token_for_a_name_that_is_taken_is_refused() {
 #[test]
 fn a_node_that_was_removed_cannot_come_back_with_its_old_token() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
-    log.config(vec![redeem("key"), add_node(node(9))]);
-    log.config(vec![ConfigDelta::NodeRemove { node: node_id(9) }]);
-    assert_eq!(refuse(&mut log, redeem("key")).0, FaultCode::Forbidden);
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
+    log.apply_config(vec![redeem("key"), add_node(node(9))]);
+    log.apply_config(vec![ConfigDelta::NodeRemove { node: node_id(9) }]);
+    assert_eq!(assert_rejected(&mut log, redeem("key")).0, FaultCode::Forbidden);
 }
 
 #[test]
@@ -197,15 +197,15 @@ fn token_is_invalidated_when_a_node_it_was_shown_to_is_no_longer_a_candidate() {
         ConfigDelta::TokenIssue(JoinTokenRecord { shown_to, ..token("secret", LATER) })
     };
     let mut log = Log::new();
-    assert_eq!(refuse(&mut log, issue()).0, FaultCode::WrongState);
-    log.config(vec![set_role(NodeRole::Candidate)]);
+    assert_eq!(assert_rejected(&mut log, issue()).0, FaultCode::WrongState);
+    log.apply_config(vec![set_role(NodeRole::Candidate)]);
     let remove = ConfigDelta::NodeRemove { node: node_id(3) };
     for demotion in [set_role(NodeRole::Offline), remove] {
         let mut log = log.clone();
-        log.config(vec![issue()]);
+        log.apply_config(vec![issue()]);
         assert_eq!(log.state.tokens.len(), 1);
-        log.config(vec![demotion]);
-        assert_eq!(refuse(&mut log, redeem("key")).0, FaultCode::Forbidden);
+        log.apply_config(vec![demotion]);
+        assert_eq!(assert_rejected(&mut log, redeem("key")).0, FaultCode::Forbidden);
     }
 }
 
@@ -216,43 +216,43 @@ fn an_instance_needs_a_free_name_a_free_id_and_a_node() {
     let same_name = Instance { uuid: instance_id(2), ..instance(1) };
     let on_unknown_node = Instance { primary: node_id(9), ..instance(2) };
     assert_eq!(
-        refuse(&mut log, add_instance(same_name)),
+        assert_rejected(&mut log, add_instance(same_name)),
         (FaultCode::AlreadyExists, "instance web1 is already in the cluster".into())
     );
-    assert_eq!(refuse(&mut log, add_instance(same_id)).0, FaultCode::AlreadyExists);
-    assert_eq!(refuse(&mut log, add_instance(on_unknown_node)).0, FaultCode::WrongState);
+    assert_eq!(assert_rejected(&mut log, add_instance(same_id)).0, FaultCode::AlreadyExists);
+    assert_eq!(assert_rejected(&mut log, add_instance(on_unknown_node)).0, FaultCode::WrongState);
 }
 
 #[test]
 fn removing_an_instance_frees_its_name_and_removing_it_again_is_fine() {
     let mut log = with_instance();
     let remove = || vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }];
-    log.config(remove());
+    log.apply_config(remove());
     assert!(log.state.instances.is_empty() && log.state.instance_names.is_empty());
-    log.config(remove());
-    log.config(vec![add_instance(instance(1))]);
+    log.apply_config(remove());
+    log.apply_config(vec![add_instance(instance(1))]);
 }
 
 #[test]
 fn change_with_a_stale_serial_is_rejected_as_retryable() {
     let mut log = with_instance();
     let up = InstanceChange::AdminState(AdminState::Up);
-    log.config(vec![change(Some(1), up.clone())]);
-    assert_eq!(first(&log).serial, Serial(2));
-    assert_eq!(first(&log).mtime, Timestamp(log.now.0 - 1));
-    let fault = log.refused(log.config_command(vec![change(Some(1), up.clone())]));
+    log.apply_config(vec![change(Some(1), up.clone())]);
+    assert_eq!(first_instance(&log).serial, Serial(2));
+    assert_eq!(first_instance(&log).mtime, Timestamp(log.now.0 - 1));
+    let fault = log.assert_rejected(log.config_command(vec![change(Some(1), up.clone())]));
     assert_eq!((fault.code, fault.retryable), (FaultCode::WrongState, true));
     assert_eq!(
         fault.message,
         "instance web1 has changed meanwhile (serial 2, expected 1), retry the operation"
     );
-    log.config(vec![change(None, up)]);
-    assert_eq!(first(&log).serial, Serial(3));
+    log.apply_config(vec![change(None, up)]);
+    assert_eq!(first_instance(&log).serial, Serial(3));
 }
 
 #[test]
 fn change_of_an_unknown_instance_is_rejected() {
-    let (code, _) = refuse(&mut Log::new(), change(None, start(1, true)));
+    let (code, _) = assert_rejected(&mut Log::new(), change(None, start(1, true)));
     assert_eq!(code, FaultCode::UnknownEntity);
 }
 
@@ -260,59 +260,59 @@ fn change_of_an_unknown_instance_is_rejected() {
 #[test]
 fn only_an_attached_disk_can_be_resized() {
     let mut log = with_instance();
-    let disk = first(&log).disks[0].uuid;
+    let disk = first_instance(&log).disks[0].uuid;
     let size = |disk| change(None, InstanceChange::DiskSize { disk, size: MiB(7), growth: None });
-    log.config(vec![size(disk)]);
-    assert_eq!(first(&log).disks[0].size, MiB(7));
-    let serial = first(&log).serial;
-    assert_eq!(refuse(&mut log, size(DiskUuid(Uuid::nil()))).0, FaultCode::UnknownEntity);
-    assert_eq!(first(&log).serial, serial);
+    log.apply_config(vec![size(disk)]);
+    assert_eq!(first_instance(&log).disks[0].size, MiB(7));
+    let serial = first_instance(&log).serial;
+    assert_eq!(assert_rejected(&mut log, size(DiskUuid(Uuid::nil()))).0, FaultCode::UnknownEntity);
+    assert_eq!(first_instance(&log).serial, serial);
 }
 
 #[test]
 fn non_increasing_epoch_is_rejected_as_wrong_state() {
     let mut log = with_instance();
-    log.config(vec![change(None, start(5, false))]);
+    log.apply_config(vec![change(None, start(5, false))]);
     for old in [4, 5] {
         // `StaleToken` would tell the job that a newer attempt has taken over.
-        let (code, text) = refuse(&mut log, change(None, start(old, true)));
+        let (code, text) = assert_rejected(&mut log, change(None, start(old, true)));
         assert_eq!(code, FaultCode::WrongState);
         assert_eq!(text, format!("instance web1: epoch {old} is not above 5"));
     }
-    assert_eq!(first(&log).run_epoch, RunEpoch(5));
+    assert_eq!(first_instance(&log).run_epoch, RunEpoch(5));
 }
 
 // covers: I17 I18
 #[test]
 fn epoch_reserved_for_a_migration_is_not_reused() {
     let mut log = with_instance();
-    log.config(vec![change(None, start(1, true))]);
-    let serial = first(&log).serial;
+    log.apply_config(vec![change(None, start(1, true))]);
+    let serial = first_instance(&log).serial;
     let reserve = |epoch| {
         let open =
             gantry_model::config::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
         change(None, InstanceChange::BeginMigration(open))
     };
-    assert_eq!(refuse(&mut log, reserve(1)).0, FaultCode::WrongState);
-    log.config(vec![reserve(2)]);
-    assert_eq!(refuse(&mut log, reserve(2)).0, FaultCode::WrongState);
-    let instance = first(&log);
+    assert_eq!(assert_rejected(&mut log, reserve(1)).0, FaultCode::WrongState);
+    log.apply_config(vec![reserve(2)]);
+    assert_eq!(assert_rejected(&mut log, reserve(2)).0, FaultCode::WrongState);
+    let instance = first_instance(&log);
     assert_eq!((instance.run_epoch, instance.serial), (RunEpoch(1), serial));
     assert_eq!(log.state.next_epoch(instance), RunEpoch(3));
 
-    log.config(vec![change(None, start(3, true))]);
-    assert_eq!(first(&log).open_migration, None);
-    assert_eq!(log.state.next_epoch(first(&log)), RunEpoch(4));
+    log.apply_config(vec![change(None, start(3, true))]);
+    assert_eq!(first_instance(&log).open_migration, None);
+    assert_eq!(log.state.next_epoch(first_instance(&log)), RunEpoch(4));
 }
 
 // covers: O36
 #[test]
 fn a_start_is_remembered_only_if_asked() {
     let mut log = with_instance();
-    log.config(vec![change(None, start(1, false))]);
-    assert_eq!(first(&log).admin_state, AdminState::Down);
-    log.config(vec![change(None, start(2, true))]);
-    assert_eq!(first(&log).admin_state, AdminState::Up);
+    log.apply_config(vec![change(None, start(1, false))]);
+    assert_eq!(first_instance(&log).admin_state, AdminState::Down);
+    log.apply_config(vec![change(None, start(2, true))]);
+    assert_eq!(first_instance(&log).admin_state, AdminState::Up);
 }
 
 // covers: O2
@@ -320,14 +320,14 @@ fn a_start_is_remembered_only_if_asked() {
 fn destroy_requires_no_instances_and_blocks_further_changes() {
     let mut log = with_instance();
     assert_eq!(
-        refuse(&mut log, ConfigDelta::ClusterDestroy),
+        assert_rejected(&mut log, ConfigDelta::ClusterDestroy),
         (FaultCode::WrongState, "the cluster still has instances".into())
     );
-    log.config(vec![
+    log.apply_config(vec![
         ConfigDelta::InstanceRemove { instance: instance_id(1) },
         ConfigDelta::ClusterDestroy,
     ]);
-    let (code, text) = refuse(&mut log, add_node(node(4)));
+    let (code, text) = assert_rejected(&mut log, add_node(node(4)));
     assert_eq!((code, text.as_str()), (FaultCode::WrongState, "the cluster has been destroyed"));
 }
 
@@ -335,7 +335,7 @@ fn destroy_requires_no_instances_and_blocks_further_changes() {
 #[test]
 fn move_requires_a_higher_epoch_and_existing_nodes_and_blocks_their_removal() {
     let mut log = with_instance();
-    log.config(vec![add_node(node(8))]);
+    log.apply_config(vec![add_node(node(8))]);
     let move_to = |primary, secondary: Option<u8>, epoch| {
         let primary = node_id(primary);
         let secondary = secondary.map(node_id);
@@ -345,15 +345,16 @@ fn move_requires_a_higher_epoch_and_existing_nodes_and_blocks_their_removal() {
         )
     };
     for invalid in [move_to(8, Some(1), 0), move_to(9, Some(1), 1), move_to(8, Some(8), 1)] {
-        assert_eq!(refuse(&mut log, invalid).0, FaultCode::WrongState);
+        assert_eq!(assert_rejected(&mut log, invalid).0, FaultCode::WrongState);
     }
-    log.config(vec![move_to(8, Some(1), 1)]);
-    let instance = first(&log);
+    log.apply_config(vec![move_to(8, Some(1), 1)]);
+    let instance = first_instance(&log);
     assert_eq!((instance.primary, instance.secondary), (node_id(8), Some(node_id(1))));
     assert_eq!(instance.run_epoch, RunEpoch(1));
-    assert!(first(&log).unstopped.is_empty());
+    assert!(first_instance(&log).unstopped.is_empty());
     for node in [1, 8] {
-        let (code, text) = refuse(&mut log, ConfigDelta::NodeRemove { node: node_id(node) });
+        let (code, text) =
+            assert_rejected(&mut log, ConfigDelta::NodeRemove { node: node_id(node) });
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.starts_with("instance web1 is still on node"), "{text}");
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::sample::{Log, instance, instance_id, node, node_id};
 use crate::state::ClusterState;
 
-fn different(before: &ClusterState, log: &Log) -> Vec<(String, String, Value, Value)> {
+fn diff(before: &ClusterState, log: &Log) -> Vec<(String, String, Value, Value)> {
     let changes = before.differences(&log.state).expect("objects can be encoded");
     changes
         .into_iter()
@@ -19,33 +19,33 @@ fn different(before: &ClusterState, log: &Log) -> Vec<(String, String, Value, Va
 #[test]
 fn a_state_does_not_differ_from_itself() {
     let log = Log::new();
-    assert_eq!(different(&log.state.clone(), &log), []);
+    assert_eq!(diff(&log.state.clone(), &log), []);
 }
 
 #[test]
 fn bookkeeping_fields_are_not_reported() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     let before = log.state.clone();
     let change = InstanceChange::AdminState(AdminState::Up);
     let instance = instance_id(1);
-    log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+    log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
     let expected = ("instance web1", "admin_state", json!("down"), json!("up"));
     let expected = (expected.0.to_owned(), expected.1.to_owned(), expected.2, expected.3);
-    assert_eq!(different(&before, &log), [expected]);
+    assert_eq!(diff(&before, &log), [expected]);
 }
 
 #[test]
 fn added_and_removed_objects_are_reported_whole() {
     let mut log = Log::new();
     let before = log.state.clone();
-    log.config(vec![ConfigDelta::NodeAdd(Box::new(node(7)))]);
-    let added = different(&before, &log);
+    log.apply_config(vec![ConfigDelta::NodeAdd(Box::new(node(7)))]);
+    let added = diff(&before, &log);
     assert_eq!((added[0].0.as_str(), added[0].1.as_str()), ("node node7", ""));
     assert_eq!((&added[0].2, added[0].3["name"].as_str()), (&Value::Null, Some("node7")));
     let before = log.state.clone();
-    log.config(vec![ConfigDelta::NodeRemove { node: node_id(7) }]);
-    assert_eq!(different(&before, &log)[0].3, Value::Null);
+    log.apply_config(vec![ConfigDelta::NodeRemove { node: node_id(7) }]);
+    assert_eq!(diff(&before, &log)[0].3, Value::Null);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn cluster_changes_are_reported_by_field() {
     let before = log.state.clone();
     let object = Tagged::Cluster;
     let add = vec!["a".to_owned()];
-    log.config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
+    log.apply_config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
     let expected = ("the cluster".to_owned(), "tags".to_owned(), json!([]), json!(["a"]));
-    assert_eq!(different(&before, &log), [expected]);
+    assert_eq!(diff(&before, &log), [expected]);
 }

@@ -11,7 +11,7 @@ use gantry_model::opcodes::{JobStatus, NewJob, OpCode};
 use gantry_model::units::Timestamp;
 
 use super::sample::{Log, instance, node, node_id};
-use crate::state::{Fencing, FencingEffect, JobFact, SILENT_LOOKS};
+use crate::state::{Fencing, FencingEffect, JobFact, MISSED_POLLS_MAX};
 
 fn ids(numbers: &[u8]) -> BTreeSet<NodeUuid> {
     numbers.iter().copied().map(node_id).collect()
@@ -37,7 +37,7 @@ fn auto_failover(log: &Log, enabled: bool) -> ConfigDelta {
 /// Four nodes with an out-of-band helper; node 2 runs `web1`.
 fn cluster() -> Log {
     let mut log = Log::new();
-    log.config(vec![
+    log.apply_config(vec![
         auto_failover(&log, true),
         ConfigDelta::NodeAdd(Box::new(node(4))),
         ConfigDelta::InstanceAdd(Box::new(mirrored(1))),
@@ -54,18 +54,18 @@ fn cluster() -> Log {
 fn change_node(log: &mut Log, number: u8, change: NodeChange) {
     let node = node_id(number);
     let change = Box::new(change);
-    log.config(vec![ConfigDelta::NodeChange { node, expected: None, change }]);
+    log.apply_config(vec![ConfigDelta::NodeChange { node, expected: None, change }]);
 }
 
 /// Polls until the unresponsive nodes time out. Only the last poll may have effects.
-fn look(fencing: &mut Fencing, log: &Log, answered: &[u8]) -> Vec<FencingEffect> {
-    for _ in 1..SILENT_LOOKS {
+fn poll_until_timeout(fencing: &mut Fencing, log: &Log, answered: &[u8]) -> Vec<FencingEffect> {
+    for _ in 1..MISSED_POLLS_MAX {
         assert_eq!(fencing.step(&log.state, &ids(answered), log.now), []);
     }
     fencing.step(&log.state, &ids(answered), log.now)
 }
 
-fn submitted(effects: Vec<FencingEffect>) -> Vec<NewJob> {
+fn submitted_jobs(effects: Vec<FencingEffect>) -> Vec<NewJob> {
     match <[FencingEffect; 1]>::try_from(effects) {
         Ok([FencingEffect::Submit { node, jobs }]) => {
             assert_eq!(node.as_str(), "node2");
@@ -80,10 +80,10 @@ fn summaries(jobs: &[NewJob]) -> Vec<String> {
     jobs.iter().map(|job| op_summaries(job).join(", ")).collect()
 }
 
-fn end(log: &mut Log, job: JobId, status: JobStatus) {
+fn end_job(log: &mut Log, job: JobId, status: JobStatus) {
     let n_ops = log.state.jobs.get(&job).expect("submitted").ops.len();
     for op_idx in 0..u32::try_from(n_ops).expect("few") {
-        log.job(job, vec![JobFact::OpEnded { op_idx, status, result: None, fault: None }]);
+        log.apply_facts(job, vec![JobFact::OpEnded { op_idx, status, result: None, fault: None }]);
         if status != JobStatus::Success {
             break;
         }
@@ -94,12 +94,12 @@ fn end(log: &mut Log, job: JobId, status: JobStatus) {
 fn unresponsive_node_is_powered_off_before_its_instances_fail_over() {
     let log = cluster();
     let mut fencing = Fencing::default();
-    for _ in 1..SILENT_LOOKS {
+    for _ in 1..MISSED_POLLS_MAX {
         assert_eq!(fencing.step(&log.state, &ids(&[3, 4]), log.now), []);
     }
     // A single response resets the count.
     assert_eq!(fencing.step(&log.state, &ids(&[2, 3, 4]), log.now), []);
-    let jobs = submitted(look(&mut fencing, &log, &[3, 4]));
+    let jobs = submitted_jobs(poll_until_timeout(&mut fencing, &log, &[3, 4]));
     assert_eq!(summaries(&jobs), ["OOB_COMMAND", "INSTANCE_FAILOVER(web1)"]);
     let OpCode::OobCommand(off) = &jobs[0].ops[0].op else { panic!("{jobs:?}") };
     assert!(off.prove && off.ignore_status);
@@ -113,7 +113,7 @@ fn candidate_pool_is_refilled_without_delaying_the_failover() {
     for number in 2..=3 {
         change_node(&mut log, number, NodeChange::role(NodeRole::Candidate));
     }
-    let jobs = submitted(look(&mut Fencing::default(), &log, &[3, 4]));
+    let jobs = submitted_jobs(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]));
     let summary = ["OOB_COMMAND", "INSTANCE_FAILOVER(web1)", "CLUSTER_SET_PARAMS"];
     assert_eq!(summaries(&jobs), summary);
     let depends: Vec<_> = jobs.iter().flat_map(|job| &job.ops[0].common.depends).collect();
@@ -126,9 +126,9 @@ fn candidate_pool_is_refilled_without_delaying_the_failover() {
 #[test]
 fn no_fencing_if_disabled_or_without_a_helper_or_a_target() {
     let mut fencing = Fencing::default();
-    let silent = |log: &Log, fencing: &mut Fencing| look(fencing, log, &[3, 4]);
+    let silent = |log: &Log, fencing: &mut Fencing| poll_until_timeout(fencing, log, &[3, 4]);
     let mut log = cluster();
-    log.config(vec![auto_failover(&log, false)]);
+    log.apply_config(vec![auto_failover(&log, false)]);
     assert_eq!(silent(&log, &mut fencing), []);
     let mut log = cluster();
     let none = NodeOverrides { oob_program: Some("!".into()), ..NodeOverrides::default() };
@@ -136,14 +136,18 @@ fn no_fencing_if_disabled_or_without_a_helper_or_a_target() {
     assert_eq!(silent(&log, &mut fencing), [], "no helper can confirm the power-off");
     let mut log = cluster();
     change_node(&mut log, 3, NodeChange::role(NodeRole::Offline));
-    assert_eq!(look(&mut Fencing::default(), &log, &[4]), [], "the secondary is offline");
+    assert_eq!(
+        poll_until_timeout(&mut Fencing::default(), &log, &[4]),
+        [],
+        "the secondary is offline"
+    );
 }
 
 #[test]
 fn no_fencing_if_too_many_nodes_are_unresponsive() {
     let log = cluster();
-    let effects = look(&mut Fencing::default(), &log, &[3]);
-    let [FencingEffect::TooMany { silent }] = &effects[..] else { panic!("{effects:?}") };
+    let effects = poll_until_timeout(&mut Fencing::default(), &log, &[3]);
+    let [FencingEffect::TooManySilent { silent }] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(silent.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["node2", "node4"]);
 }
 
@@ -151,20 +155,20 @@ fn no_fencing_if_too_many_nodes_are_unresponsive() {
 fn fencing_is_retried_with_backoff_and_never_concurrently() {
     let mut log = cluster();
     let mut fencing = Fencing::default();
-    let mut effects = look(&mut fencing, &log, &[3, 4]);
+    let mut effects = poll_until_timeout(&mut fencing, &log, &[3, 4]);
     for minutes in [1, 2, 4] {
-        let jobs = submitted(effects);
+        let jobs = submitted_jobs(effects);
         let ids: Vec<JobId> = jobs[..1].iter().map(|job| log.submit(job.clone())).collect();
         let again = |fencing: &mut Fencing, log: &Log, now| {
             fencing.step(&log.state, &self::ids(&[3, 4]), now)
         };
         let late = Timestamp(log.now.0 + 86_400_000_000);
         assert_eq!(again(&mut fencing, &log, late), [], "it is under way");
-        end(&mut log, ids[0], JobStatus::Error);
+        end_job(&mut log, ids[0], JobStatus::Error);
         let ended = log.state.jobs.get(&ids[0]).and_then(|job| job.end).expect("it has ended");
         let next = Timestamp(ended.0 + minutes * 60_000_000);
         let failed = again(&mut fencing, &log, Timestamp(next.0 - 1));
-        let [FencingEffect::Failed { job, again: at, .. }] = &failed[..] else {
+        let [FencingEffect::Failed { job, retry_at: at, .. }] = &failed[..] else {
             panic!("{failed:?}")
         };
         assert_eq!((*job, *at), (ids[0], next));
@@ -180,21 +184,25 @@ fn failed_failover_is_retried_once_the_node_is_confirmed_off() {
     let off = NodeChange { powered: Some(false), ..NodeChange::role(NodeRole::Offline) };
     let mut manual = log.clone();
     change_node(&mut manual, 2, off.clone());
-    assert_eq!(look(&mut Fencing::default(), &manual, &[3, 4]), [], "an operator took it offline");
-    let jobs = submitted(look(&mut fencing, &log, &[3, 4]));
+    assert_eq!(
+        poll_until_timeout(&mut Fencing::default(), &manual, &[3, 4]),
+        [],
+        "an operator took it offline"
+    );
+    let jobs = submitted_jobs(poll_until_timeout(&mut fencing, &log, &[3, 4]));
     let power_off = log.submit(jobs[0].clone());
-    end(&mut log, power_off, JobStatus::Success);
+    end_job(&mut log, power_off, JobStatus::Success);
     change_node(&mut log, 2, off);
-    let failover = log.submit(fencing_only(&jobs[1]));
-    end(&mut log, failover, JobStatus::Error);
+    let failover = log.submit(without_dependencies(&jobs[1]));
+    end_job(&mut log, failover, JobStatus::Error);
     let later = Timestamp(log.now.0 + 60_000_000);
-    let again = submitted(fencing.step(&log.state, &ids(&[3, 4]), later));
+    let again = submitted_jobs(fencing.step(&log.state, &ids(&[3, 4]), later));
     assert_eq!(summaries(&again), ["INSTANCE_FAILOVER(web1)"]);
     assert!(again[0].ops[0].common.depends.is_empty());
 }
 
 /// Removes the job's relative dependencies, which are only valid within one submission.
-fn fencing_only(job: &NewJob) -> NewJob {
+fn without_dependencies(job: &NewJob) -> NewJob {
     let mut job = job.clone();
     job.ops[0].common.depends.clear();
     job
@@ -203,15 +211,15 @@ fn fencing_only(job: &NewJob) -> NewJob {
 #[test]
 fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
     let mut log = cluster();
-    log.config(vec![ConfigDelta::InstanceRemove { instance: instance(1).uuid }]);
+    log.apply_config(vec![ConfigDelta::InstanceRemove { instance: instance(1).uuid }]);
     for number in 1..=4 {
         let secondary = None;
         let disk_template = DiskTemplate::SharedFile;
         let shared = Instance { secondary, disk_template, ..mirrored(number) };
-        log.config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
+        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
     }
     change_node(&mut log, 4, NodeChange::role(NodeRole::Drained));
-    let jobs = submitted(look(&mut Fencing::default(), &log, &[3, 4]));
+    let jobs = submitted_jobs(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]));
     let targets = jobs.iter().filter_map(|job| match &job.ops[0].op {
         OpCode::InstanceFailover(op) => op.target_node.as_ref().map(|node| node.to_string()),
         _ => None,
@@ -224,6 +232,6 @@ fn nothing_fails_over_to_a_node_in_maintenance() {
     let mut log = cluster();
     let object = gantry_model::tags::Tagged::Node(node_id(3));
     let add = vec![gantry_model::config::Node::IN_MAINTENANCE.to_owned()];
-    log.config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
-    assert_eq!(look(&mut Fencing::default(), &log, &[3, 4]), []);
+    log.apply_config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
+    assert_eq!(poll_until_timeout(&mut Fencing::default(), &log, &[3, 4]), []);
 }

@@ -13,12 +13,12 @@ fn log_with(names: &[&str]) -> Log {
     for (number, name) in (1..).zip(names) {
         let name = InstanceName::new(name).expect("valid");
         let named = Instance { name, ..instance(number) };
-        log.config(vec![ConfigDelta::InstanceAdd(Box::new(named))]);
+        log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(named))]);
     }
     log
 }
 
-fn found(names: &[&str], query: &str) -> Result<String, FaultCode> {
+fn lookup(names: &[&str], query: &str) -> Result<String, FaultCode> {
     let log = log_with(names);
     let found = log.state.find_instance(query);
     found.map(|instance| instance.name.to_string()).map_err(|fault| fault.code)
@@ -29,10 +29,10 @@ fn found(names: &[&str], query: &str) -> Result<String, FaultCode> {
 fn unique_prefix_of_whole_labels_matches() {
     let names = ["web1.example.com", "web10.example.com", "web1-b.example.com"];
     for query in ["web1", "WEB1", "web1.example", "web1.example.com"] {
-        assert_eq!(found(&names, query).as_deref(), Ok("web1.example.com"), "{query}");
+        assert_eq!(lookup(&names, query).as_deref(), Ok("web1.example.com"), "{query}");
     }
     for query in ["web", "web1.ex", "example.com", "web1.example.com.org"] {
-        assert_eq!(found(&names, query), Err(FaultCode::UnknownEntity), "{query}");
+        assert_eq!(lookup(&names, query), Err(FaultCode::UnknownEntity), "{query}");
     }
 }
 
@@ -40,7 +40,7 @@ fn unique_prefix_of_whole_labels_matches() {
 #[test]
 fn a_complete_name_wins_over_longer_ones() {
     let names = ["web1", "web1.example.com"];
-    assert_eq!(found(&names, "web1").as_deref(), Ok("web1"));
+    assert_eq!(lookup(&names, "web1").as_deref(), Ok("web1"));
 }
 
 // covers: C208
@@ -70,8 +70,8 @@ fn dry_run_does_not_abandon_a_node() {
         let op = NodeSetParams { offline: Some(true), force: true, ..NodeSetParams::new(name) };
         let common = OpCommon { dry_run, ..OpCommon::default() };
         log.submit(NewJob { ops: vec![OpRequest { op: op.into(), common }] });
-        assert_eq!(log.state.is_given_up(node_id(1)), !dry_run);
-        assert_eq!(log.state.is_forced_off(node_id(1)), !dry_run);
+        assert_eq!(log.state.is_abandoned(node_id(1)), !dry_run);
+        assert_eq!(log.state.is_being_forced_offline(node_id(1)), !dry_run);
     }
 }
 
@@ -79,8 +79,8 @@ fn dry_run_does_not_abandon_a_node() {
 #[test]
 fn node_stays_abandoned_after_it_is_marked_offline() {
     let mut state = Log::new().state;
-    assert!(!state.is_given_up(node_id(1)));
+    assert!(!state.is_abandoned(node_id(1)));
     let node = state.nodes.get_mut(&node_id(1)).expect("exists");
     std::sync::Arc::make_mut(node).offline = true;
-    assert!(state.is_given_up(node_id(1)));
+    assert!(state.is_abandoned(node_id(1)));
 }

@@ -11,23 +11,23 @@ use crate::state::{
     HistoryRecord, JobFact,
 };
 
-fn ended(log: &mut Log) -> JobId {
+fn add_finished_job(log: &mut Log) -> JobId {
     let job = log.submit(new_job(1));
     log.apply(log.cancel_command(job));
     job
 }
 
 fn archive(log: &mut Log, jobs: &[JobId]) -> Applied {
-    log.apply(Command::Archive { reign: log.reign(), jobs: jobs.to_vec() })
+    log.apply(Command::Archive { reign: log.term(), jobs: jobs.to_vec() })
 }
 
 // covers: Q36 S226
 #[test]
 fn only_jobs_that_have_ended_are_archived() {
     let mut log = Log::new();
-    let first = ended(&mut log);
+    let first = add_finished_job(&mut log);
     let open = log.submit(new_job(1));
-    let second = ended(&mut log);
+    let second = add_finished_job(&mut log);
     let before = log.state.jobs[&second].clone();
     let answer = archive(&mut log, &[second, open, JobId(77), first, first]);
     assert_eq!(answer, Applied::Jobs(vec![second, first]));
@@ -43,7 +43,7 @@ fn only_jobs_that_have_ended_are_archived() {
 #[test]
 fn dependency_of_an_unfinished_job_is_not_archived() {
     let mut log = Log::new();
-    let first = ended(&mut log);
+    let first = add_finished_job(&mut log);
     let mut next = new_job(1);
     next.ops[0].common.depends = vec![Dependency::on(first, Vec::new())];
     let next = log.submit(next);
@@ -56,14 +56,14 @@ fn dependency_of_an_unfinished_job_is_not_archived() {
 fn history_head_covers_every_record() {
     let mut log = Log::new();
     for _ in 0..3 {
-        let job = ended(&mut log);
+        let job = add_finished_job(&mut log);
         archive(&mut log, &[job]);
     }
     let chain = |change: fn(usize, &mut Vec<u8>)| {
         log.emitted.iter().enumerate().fold(HistoryHead::default(), |head, (i, emitted)| {
             let mut encoded = emitted.encoded.clone();
             change(i, &mut encoded);
-            head.after(&encoded)
+            head.with_record(&encoded)
         })
     };
     assert_eq!(log.state.history, chain(|_, _| {}));
@@ -79,7 +79,7 @@ fn history_head_covers_every_record() {
 fn finished_jobs_beyond_the_limit_go_to_the_history() {
     let mut log = Log::new();
     for _ in 0..FINISHED_JOBS_MAX + 3 {
-        ended(&mut log);
+        add_finished_job(&mut log);
     }
     log.submit(new_job(1));
     assert_eq!(log.state.jobs.len() - log.state.unfinished.len(), FINISHED_JOBS_MAX);
@@ -93,14 +93,14 @@ fn finished_jobs_beyond_the_limit_go_to_the_history() {
 fn a_job_that_is_too_large_loses_its_log_first() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
-    log.job(job, vec![began(0)]);
+    log.apply_facts(job, vec![began(0)]);
     let line = |text| JobFact::log(0, Timestamp(9), LogKind::Info, text);
     for _ in 0..3 {
-        log.job(job, vec![line("x".repeat(HISTORY_RECORD_BYTES_MAX / 2))]);
+        log.apply_facts(job, vec![line("x".repeat(HISTORY_RECORD_BYTES_MAX / 2))]);
     }
     let status = JobStatus::Success;
     let result = Some("done".into());
-    log.job(job, vec![JobFact::OpEnded { op_idx: 0, status, result, fault: None }]);
+    log.apply_facts(job, vec![JobFact::OpEnded { op_idx: 0, status, result, fault: None }]);
     archive(&mut log, &[job]);
     let emitted = log.emitted.last().expect("the job");
     assert!(emitted.encoded.len() < HISTORY_RECORD_BYTES_MAX);

@@ -8,7 +8,7 @@ use gantry_model::jobs::{JobRecord, LogKind};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::units::{Millis, Timestamp};
 
-use super::sample::{Log, began, held, instance, instance_id, new_job};
+use super::sample::{Log, began, held_locks, instance, instance_id, new_job};
 use crate::state::{
     Applied, BATCH_MAX, Command, FINISHED_JOBS_MAX, JobEntry, JobFact, REQUESTS_MAX,
     UNFINISHED_JOBS_MAX,
@@ -51,7 +51,7 @@ fn finished_job_gets_no_new_attempt() {
     let job = log.submit(new_job(1));
     log.apply(log.cancel_command(job));
     let before = record(&log, job).clone();
-    log.apply(Command::Place { reign: log.reign(), job });
+    log.apply(Command::Place { reign: log.term(), job });
     assert_eq!(*record(&log, job), before);
 }
 
@@ -82,9 +82,9 @@ fn a_submission_that_is_repeated_gets_the_same_jobs_again() {
 fn a_submission_that_is_repeated_after_it_destroyed_the_cluster_gets_its_job_again() {
     let mut log = Log::new();
     let first = log.apply(log.submit_command(7, vec![new_job(1)]));
-    log.config(vec![ConfigDelta::ClusterDestroy]);
+    log.apply_config(vec![ConfigDelta::ClusterDestroy]);
     assert_eq!(log.apply(log.submit_command(7, vec![new_job(1)])), first);
-    let fault = log.refused(log.submit_command(8, vec![new_job(1)]));
+    let fault = log.assert_rejected(log.submit_command(8, vec![new_job(1)]));
     assert_eq!(fault.message, "the cluster has been destroyed");
 }
 
@@ -108,12 +108,12 @@ fn full_queue_rejects_jobs_and_batches_that_do_not_fit() {
     let mut log = Log::new();
     let almost = vec![new_job(1); UNFINISHED_JOBS_MAX - 1];
     assert!(matches!(log.apply(log.submit_command(1, almost)), Applied::Jobs(_)));
-    let fault = log.refused(log.submit_command(2, vec![new_job(1); 2]));
+    let fault = log.assert_rejected(log.submit_command(2, vec![new_job(1); 2]));
     assert_eq!(fault.code, FaultCode::QueueFull);
     assert_eq!(fault.message, "the queue is full: 4999 unfinished jobs, at most 5000");
     assert!(fault.retryable);
     log.submit(new_job(1));
-    log.refused(log.submit_command(3, vec![new_job(1)]));
+    log.assert_rejected(log.submit_command(3, vec![new_job(1)]));
     log.apply(log.cancel_command(JobId(1)));
     log.submit(new_job(1));
 }
@@ -121,11 +121,11 @@ fn full_queue_rejects_jobs_and_batches_that_do_not_fit() {
 #[test]
 fn a_job_without_opcodes_or_with_too_many_is_refused() {
     let mut log = Log::new();
-    let fault = log.refused(log.submit_command(1, vec![new_job(0)]));
+    let fault = log.assert_rejected(log.submit_command(1, vec![new_job(0)]));
     assert_eq!(fault.message, "a job needs at least one opcode");
-    let fault = log.refused(log.submit_command(1, vec![new_job(BATCH_MAX + 1)]));
+    let fault = log.assert_rejected(log.submit_command(1, vec![new_job(BATCH_MAX + 1)]));
     assert_eq!(fault.code, FaultCode::WrongInput);
-    let fault = log.refused(log.submit_command(1, vec![new_job(1); BATCH_MAX + 1]));
+    let fault = log.assert_rejected(log.submit_command(1, vec![new_job(1); BATCH_MAX + 1]));
     assert_eq!(fault.message, "more than 5000 jobs or opcodes in one submission");
 }
 
@@ -157,7 +157,7 @@ fn takeover_starts_new_attempts_and_rejects_the_old_masters_entries() {
     assert_eq!(term, ReignId(log.state.revision.0));
     assert_eq!(record(&log, unfinished).attempt, JobAttempt(2));
     assert_eq!(record(&log, finished).attempt, JobAttempt(1));
-    assert_eq!(log.refused(late).code, FaultCode::StaleToken);
+    assert_eq!(log.assert_rejected(late).code, FaultCode::StaleToken);
 }
 
 #[test]
@@ -165,11 +165,11 @@ fn new_attempt_rejects_entries_of_the_old_attempt() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let late = log.job_command(job, vec![began(0)]);
-    log.apply(Command::Place { reign: log.reign(), job });
-    let fault = log.refused(late);
+    log.apply(Command::Place { reign: log.term(), job });
+    let fault = log.assert_rejected(late);
     assert_eq!(fault.code, FaultCode::StaleToken);
     assert_eq!(fault.message, "job 1: attempt 1 is over, the current one is 2");
-    log.job(job, vec![began(0)]);
+    log.apply_facts(job, vec![began(0)]);
 }
 
 // covers: Q34
@@ -182,7 +182,7 @@ fn a_job_that_has_not_begun_is_canceled_at_once() {
     assert!(record(&log, job).end.is_some());
     assert!(log.state.unfinished.is_empty());
     let late = log.job_command(job, vec![began(0)]);
-    assert_eq!(log.refused(late).message, "job 1 has ended");
+    assert_eq!(log.assert_rejected(late).message, "job 1 has ended");
 }
 
 // covers: Q34 Q35
@@ -190,11 +190,11 @@ fn a_job_that_has_not_begun_is_canceled_at_once() {
 fn canceling_a_running_job_only_sets_its_flag() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
-    log.job(job, vec![began(0)]);
+    log.apply_facts(job, vec![began(0)]);
     assert_eq!(log.apply(log.cancel_command(job)), Applied::Done);
     assert!(record(&log, job).cancel);
     assert_eq!(statuses(&log, job), [JobStatus::Running]);
-    log.job(job, vec![ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![ended(0, JobStatus::Success)]);
 }
 
 // covers: Q35
@@ -202,7 +202,7 @@ fn canceling_a_running_job_only_sets_its_flag() {
 fn a_job_between_two_opcodes_is_asked_to_stop() {
     let mut log = Log::new();
     let job = log.submit(new_job(2));
-    log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![began(0), ended(0, JobStatus::Success)]);
     assert_eq!(log.apply(log.cancel_command(job)), Applied::Done);
     assert!(record(&log, job).cancel);
     assert_eq!(statuses(&log, job), [JobStatus::Success, JobStatus::Queued]);
@@ -213,9 +213,9 @@ fn a_job_between_two_opcodes_is_asked_to_stop() {
 fn finished_or_unknown_job_cannot_be_canceled() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
-    log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
-    assert_eq!(log.refused(log.cancel_command(job)).message, "job 1 has ended: success");
-    let fault = log.refused(log.cancel_command(JobId(99)));
+    log.apply_facts(job, vec![began(0), ended(0, JobStatus::Success)]);
+    assert_eq!(log.assert_rejected(log.cancel_command(job)).message, "job 1 has ended: success");
+    let fault = log.assert_rejected(log.cancel_command(JobId(99)));
     assert_eq!(fault.code, FaultCode::UnknownEntity);
 }
 
@@ -224,8 +224,8 @@ fn finished_or_unknown_job_cannot_be_canceled() {
 fn failed_opcode_fails_the_remaining_opcodes() {
     let mut log = Log::new();
     let job = log.submit(new_job(3));
-    log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
-    log.job(job, vec![began(1), ended(1, JobStatus::Error)]);
+    log.apply_facts(job, vec![began(0), ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![began(1), ended(1, JobStatus::Error)]);
     let success = JobStatus::Success;
     let error = JobStatus::Error;
     assert_eq!(statuses(&log, job), [success, error, error]);
@@ -238,9 +238,9 @@ fn a_job_that_has_ended_holds_no_locks_and_keeps_no_plan() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let begin = JobFact::StepBegan { op_idx: 0, seq: 0, step: wait() };
-    log.job(job, vec![JobFact::Locks(held()), began(0), begin]);
+    log.apply_facts(job, vec![JobFact::Locks(held_locks()), began(0), begin]);
     assert_eq!(log.state.locks.get(&job).map(|held| held.len()), Some(2));
-    log.job(job, vec![ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![ended(0, JobStatus::Success)]);
     assert!(log.state.locks.is_empty());
     let op = &record(&log, job).ops[0];
     assert!(op.plan.is_none() && op.steps.is_empty() && op.unwinding.is_none());
@@ -253,18 +253,18 @@ fn null_result_is_stored_as_none() {
     let job = log.submit(new_job(1));
     let result = Some(serde_json::Value::Null);
     let end = JobFact::OpEnded { op_idx: 0, status: JobStatus::Success, result, fault: None };
-    log.job(job, vec![began(0), end]);
+    log.apply_facts(job, vec![began(0), end]);
     assert_eq!(record(&log, job).ops[0].result, None);
 }
 
 #[test]
 fn an_entry_of_a_job_is_applied_as_a_whole_or_not_at_all() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     let job = log.submit(new_job(1));
     let begin = JobFact::StepBegan { op_idx: 0, seq: 0, step: add_instance() };
-    let entry = log.job_command(job, vec![JobFact::Locks(held()), began(0), begin]);
-    assert_eq!(log.refused(entry).message, "instance web1 is already in the cluster");
+    let entry = log.job_command(job, vec![JobFact::Locks(held_locks()), began(0), begin]);
+    assert_eq!(log.assert_rejected(entry).message, "instance web1 is already in the cluster");
 }
 
 #[test]
@@ -272,14 +272,14 @@ fn steps_are_numbered_without_gaps_and_bounded() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let begin = |seq| JobFact::StepBegan { op_idx: 0, seq, step: wait() };
-    log.job(job, vec![began(0), begin(0)]);
+    log.apply_facts(job, vec![began(0), begin(0)]);
     for seq in [0, 2] {
         let entry = log.job_command(job, vec![begin(seq)]);
-        assert_eq!(log.refused(entry).message, format!("step {seq} cannot follow 1 steps"));
+        assert_eq!(log.assert_rejected(entry).message, format!("step {seq} cannot follow 1 steps"));
     }
-    log.job(job, (1..STEPS_MAX).map(begin).collect());
+    log.apply_facts(job, (1..STEPS_MAX).map(begin).collect());
     let entry = log.job_command(job, vec![begin(STEPS_MAX)]);
-    assert_eq!(log.refused(entry).code, FaultCode::InternalError);
+    assert_eq!(log.assert_rejected(entry).code, FaultCode::InternalError);
 }
 
 #[test]
@@ -287,22 +287,22 @@ fn fact_about_an_unknown_job_opcode_or_step_is_rejected() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let entry = log.job_command(job, vec![began(1)]);
-    assert_eq!(log.refused(entry).message, "job 1 has no opcode 1");
+    assert_eq!(log.assert_rejected(entry).message, "job 1 has no opcode 1");
     let fact = JobFact::StepEnded { op_idx: 0, seq: 0, result: done() };
     let entry = log.job_command(job, vec![began(0), fact]);
-    assert_eq!(log.refused(entry).message, "job 1 has no step 0.0");
+    assert_eq!(log.assert_rejected(entry).message, "job 1 has no step 0.0");
     let attempt = JobAttempt(1);
-    let entry = JobEntry { reign: log.reign(), job: JobId(9), attempt, facts: Vec::new() };
-    let fault = log.refused(Command::Job(Box::new(entry)));
+    let entry = JobEntry { reign: log.term(), job: JobId(9), attempt, facts: Vec::new() };
+    let fault = log.assert_rejected(Command::Job(Box::new(entry)));
     assert_eq!(fault.message, "job 9 does not exist");
 }
 
 /// Submits a job that has added instance 1 and is rolling back.
-fn unwinding(log: &mut Log) -> JobId {
+fn start_rollback(log: &mut Log) -> JobId {
     let job = log.submit(new_job(1));
     let begin = JobFact::StepBegan { op_idx: 0, seq: 0, step: add_instance() };
     let fault = Fault::new(FaultCode::WrongState, "no");
-    log.job(job, vec![began(0), begin, JobFact::Unwinding { op_idx: 0, fault }]);
+    log.apply_facts(job, vec![began(0), begin, JobFact::Unwinding { op_idx: 0, fault }]);
     assert_eq!(record(log, job).ops[0].steps[0].result, Some(done()));
     assert!(log.state.instances.contains_key(&instance_id(1)));
     job
@@ -311,21 +311,21 @@ fn unwinding(log: &mut Log) -> JobId {
 #[test]
 fn config_change_is_rolled_back_once_when_its_undo_ends() {
     let mut log = Log::new();
-    let job = unwinding(&mut log);
+    let job = start_rollback(&mut log);
     let undone = JobFact::UndoEnded { op_idx: 0, seq: 0, result: done() };
-    log.job(job, vec![undone.clone()]);
+    log.apply_facts(job, vec![undone.clone()]);
     assert!(log.state.instances.is_empty());
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
-    log.job(job, vec![undone]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_facts(job, vec![undone]);
     assert!(log.state.instances.contains_key(&instance_id(1)), "rolled back twice");
 }
 
 #[test]
 fn an_undo_that_failed_changes_nothing() {
     let mut log = Log::new();
-    let job = unwinding(&mut log);
+    let job = start_rollback(&mut log);
     let result = StepResult::Failed(Fault::new(FaultCode::WrongState, "no"));
-    log.job(job, vec![JobFact::UndoEnded { op_idx: 0, seq: 0, result: result.clone() }]);
+    log.apply_facts(job, vec![JobFact::UndoEnded { op_idx: 0, seq: 0, result: result.clone() }]);
     assert!(log.state.instances.contains_key(&instance_id(1)));
     assert_eq!(record(&log, job).ops[0].steps[0].undone, Some(result));
 }
@@ -335,8 +335,8 @@ fn log_lines_are_numbered_through_the_job() {
     let mut log = Log::new();
     let job = log.submit(new_job(2));
     let line = |op_idx| JobFact::log(op_idx, Timestamp(9), LogKind::Message, "said".into());
-    log.job(job, vec![began(0), line(0), line(0), ended(0, JobStatus::Success)]);
-    log.job(job, vec![began(1), line(1)]);
+    log.apply_facts(job, vec![began(0), line(0), line(0), ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![began(1), line(1)]);
     let lines = record(&log, job).ops.iter().flat_map(|op| &op.log);
     assert_eq!(lines.map(|line| line.serial).collect::<Vec<_>>(), [1, 2, 3]);
 }
@@ -346,10 +346,10 @@ fn the_job_that_destroyed_the_cluster_may_still_end() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let destroy = step("destroy", Act::Config(vec![ConfigDelta::ClusterDestroy]), None);
-    log.job(job, vec![began(0), JobFact::StepBegan { op_idx: 0, seq: 0, step: destroy }]);
+    log.apply_facts(job, vec![began(0), JobFact::StepBegan { op_idx: 0, seq: 0, step: destroy }]);
     assert!(log.state.destroyed);
     log.take_over();
-    log.job(job, vec![ended(0, JobStatus::Success)]);
+    log.apply_facts(job, vec![ended(0, JobStatus::Success)]);
     assert!(log.state.unfinished.is_empty());
 }
 
@@ -370,10 +370,10 @@ fn all_jobs_below_the_lowest_unfinished_one_are_settled() {
 fn only_unacknowledged_queued_jobs_expire() {
     let mut log = Log::new();
     let [acknowledged, running, unacknowledged] = [1, 2, 3].map(|_| log.submit(new_job(1)));
-    log.apply(Command::Acknowledge { reign: log.reign(), jobs: vec![acknowledged] });
-    log.job(running, vec![began(0)]);
+    log.apply(Command::Acknowledge { reign: log.term(), jobs: vec![acknowledged] });
+    log.apply_facts(running, vec![began(0)]);
     let expire = Command::Expire {
-        reign: log.reign(),
+        reign: log.term(),
         jobs: vec![acknowledged, running, unacknowledged, JobId(99)],
     };
     assert_eq!(log.apply(expire), Applied::Jobs(vec![unacknowledged]));

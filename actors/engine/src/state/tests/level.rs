@@ -8,11 +8,11 @@ use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 
 use super::sample::{Log, cluster, group, node, node_id};
-use crate::state::level::{LevelDecision, next};
+use crate::state::level::{LevelDecision, decide_level};
 use crate::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
 
 fn raise(log: &Log, to: u32) -> Command {
-    Command::RaiseLevel { reign: log.reign(), to }
+    Command::RaiseLevel { reign: log.term(), to }
 }
 
 fn at_level(level: u32) -> Log {
@@ -27,7 +27,7 @@ fn the_level_rises_one_at_a_time() {
     assert_eq!(log.apply(raise(&log, 3)), Applied::Done);
     assert_eq!(log.state.level, 3);
     for to in [0, 2, 3, 5] {
-        assert_eq!(log.refused(raise(&log, to)).code, FaultCode::WrongState, "to {to}");
+        assert_eq!(log.assert_rejected(raise(&log, to)).code, FaultCode::WrongState, "to {to}");
     }
 }
 
@@ -36,13 +36,13 @@ fn former_master_cannot_raise_the_level() {
     let mut log = at_level(2);
     let command = raise(&log, 3);
     log.take_over();
-    assert_eq!(log.refused(command).code, FaultCode::StaleToken);
+    assert_eq!(log.assert_rejected(command).code, FaultCode::StaleToken);
 }
 
 #[test]
 fn a_level_does_not_rise_before_there_is_a_cluster() {
     let mut log = Log::default();
-    let fault = log.refused(Command::RaiseLevel { reign: ReignId(0), to: 1 });
+    let fault = log.assert_rejected(Command::RaiseLevel { reign: ReignId(0), to: 1 });
     assert_eq!(fault.message, "there is no cluster");
 }
 
@@ -51,10 +51,10 @@ fn a_level_does_not_rise_before_there_is_a_cluster() {
 fn command_of_a_higher_level_is_rejected_with_an_upgrade_hint() {
     use crate::state::NEXT_LEVEL;
     let mut log = at_level(STATE_LEVEL);
-    let command = Command::Trial { reign: log.reign(), value: 3 };
+    let command = Command::Trial { reign: log.term(), value: 3 };
     let error = log.state.check_level(&command).expect_err("too early");
-    assert_eq!((error.needs, error.level), (NEXT_LEVEL, STATE_LEVEL));
-    let fault = log.refused(command.clone());
+    assert_eq!((error.required, error.level), (NEXT_LEVEL, STATE_LEVEL));
+    let fault = log.assert_rejected(command.clone());
     assert_eq!(fault.code, FaultCode::WrongState);
     assert!(fault.message.contains("nodes that hold the log"), "{}", fault.message);
     log.state.level = NEXT_LEVEL;
@@ -72,7 +72,7 @@ fn replicas_of_different_programs_begin_at_the_level_of_the_first_entry() {
     }
 }
 
-fn known(answers: &[(u8, Option<(u32, u32)>)]) -> BTreeMap<NodeUuid, Option<Levels>> {
+fn supported_levels(answers: &[(u8, Option<(u32, u32)>)]) -> BTreeMap<NodeUuid, Option<Levels>> {
     let levels = |(lowest, newest)| Levels { lowest, newest };
     answers.iter().map(|(node, answer)| (node_id(*node), answer.map(levels))).collect()
 }
@@ -80,24 +80,31 @@ fn known(answers: &[(u8, Option<(u32, u32)>)]) -> BTreeMap<NodeUuid, Option<Leve
 #[test]
 fn level_rises_only_when_all_members_support_the_next_one() {
     let new = Some((1, 6));
-    let all_new = known(&[(1, new), (2, new), (3, new)]);
-    assert_eq!(next(4, &all_new), LevelDecision::Raise { to: 5 });
-    assert_eq!(next(6, &all_new), LevelDecision::Newest);
-    let one_old = known(&[(1, new), (2, Some((1, 4))), (3, new)]);
+    let all_new = supported_levels(&[(1, new), (2, new), (3, new)]);
+    assert_eq!(decide_level(4, &all_new), LevelDecision::Raise { to: 5 });
+    assert_eq!(decide_level(6, &all_new), LevelDecision::Newest);
+    let one_old = supported_levels(&[(1, new), (2, Some((1, 4))), (3, new)]);
     let by = vec![node_id(2)];
-    assert_eq!(next(4, &one_old), LevelDecision::Held { newest: 6, by: by.clone() });
-    assert_eq!(next(3, &one_old), LevelDecision::Raise { to: 4 }, "all members support level 4");
-    let one_silent = known(&[(1, new), (2, None), (3, new)]);
-    assert_eq!(next(4, &one_silent), LevelDecision::Held { newest: 6, by });
+    assert_eq!(decide_level(4, &one_old), LevelDecision::Blocked { newest: 6, by: by.clone() });
+    assert_eq!(
+        decide_level(3, &one_old),
+        LevelDecision::Raise { to: 4 },
+        "all members support level 4"
+    );
+    let one_silent = supported_levels(&[(1, new), (2, None), (3, new)]);
+    assert_eq!(decide_level(4, &one_silent), LevelDecision::Blocked { newest: 6, by });
 }
 
 #[test]
 fn unresponsive_member_is_no_blocker_if_no_newer_level_exists() {
-    assert_eq!(next(4, &known(&[(1, Some((1, 4))), (2, None)])), LevelDecision::Newest);
+    assert_eq!(
+        decide_level(4, &supported_levels(&[(1, Some((1, 4))), (2, None)])),
+        LevelDecision::Newest
+    );
 }
 
 #[test]
 fn member_that_dropped_support_for_the_next_level_blocks_it() {
-    let skips = known(&[(1, Some((5, 9)))]);
-    assert_eq!(next(2, &skips), LevelDecision::Held { newest: 9, by: vec![node_id(1)] });
+    let skips = supported_levels(&[(1, Some((5, 9)))]);
+    assert_eq!(decide_level(2, &skips), LevelDecision::Blocked { newest: 9, by: vec![node_id(1)] });
 }

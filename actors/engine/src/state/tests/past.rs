@@ -6,13 +6,13 @@ use gantry_model::names::InstanceName;
 use serde_json::json;
 
 use super::sample::{Log, instance, instance_id, node_id};
-use crate::state::{Change, ClusterState, Command, HistoryEvent};
+use crate::state::{ChangeRecord, ClusterState, Command, HistoryEvent};
 
 fn change(change: InstanceChange) -> ConfigDelta {
     ConfigDelta::InstanceChange { instance: instance_id(1), expected: None, change }
 }
 
-fn last_change(log: &mut Log) -> Change {
+fn last_change(log: &mut Log) -> ChangeRecord {
     match log.emitted.pop().map(|emitted| emitted.record.event) {
         Some(HistoryEvent::Change(change)) => *change,
         other => panic!("no change: {other:?}"),
@@ -33,7 +33,7 @@ fn undoing_each_change_gives_the_configuration_before_it() {
     let mut earlier = Vec::new();
     for delta in entries {
         earlier.push(log.state.clone());
-        log.config(vec![delta]);
+        log.apply_config(vec![delta]);
     }
     let mut past = log.state.clone();
     while let Some(expected) = earlier.pop() {
@@ -46,8 +46,8 @@ fn undoing_each_change_gives_the_configuration_before_it() {
 #[test]
 fn a_change_is_described_by_its_fields() {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
-    log.config(vec![change(InstanceChange::AdminState(AdminState::Offline))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_config(vec![change(InstanceChange::AdminState(AdminState::Offline))]);
     let last = last_change(&mut log);
     let described = log.state.describe(&last).expect("compared");
     let fields: Vec<_> =

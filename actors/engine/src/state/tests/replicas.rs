@@ -14,7 +14,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::sample::{
-    Log, began, held, instance, instance_id, new_job, node, node_id, request_id, token,
+    Log, began, held_locks, instance, instance_id, new_job, node, node_id, request_id, token,
 };
 use crate::state::{Applied, ClusterState, Command, JobEntry, JobFact, STATE_LEVEL};
 
@@ -60,7 +60,7 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
     ]
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Act> {
     prop_oneof![
         Just(Act::Wait { duration: Millis(1) }),
         vec(any_delta(), 1..3).prop_map(Act::Config),
@@ -80,7 +80,7 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
     let fault = || Fault::new(FaultCode::WrongState, "no");
     prop_oneof![
         any::<bool>().prop_map(|has_locks| JobFact::Locks(if has_locks {
-            held()
+            held_locks()
         } else {
             Vec::new()
         })),
@@ -91,7 +91,7 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
             LogKind::Info,
             "said".into()
         )),
-        (op_idx.clone(), seq.clone(), any_act(), proptest::option::of(any_act())).prop_map(
+        (op_idx.clone(), seq.clone(), any_action(), proptest::option::of(any_action())).prop_map(
             |(op_idx, seq, act, undo)| {
                 let step = Step::new("step", act).undone_by(undo);
                 JobFact::StepBegan { op_idx, seq, step }
@@ -117,7 +117,7 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
     ]
 }
 
-fn any_sight() -> impl Strategy<Value = GuestSeen> {
+fn any_guest_report() -> impl Strategy<Value = GuestSeen> {
     let state = prop_oneof![
         Just(GuestState::Running),
         Just(GuestState::Paused),
@@ -163,13 +163,13 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
         2 => vec(job, 0..4).prop_map(move |jobs| Command::Archive { reign, jobs }),
         1 => (STATE_LEVEL..STATE_LEVEL + 3)
             .prop_map(move |to| Command::RaiseLevel { reign, to }),
-        2 => vec(any_sight(), 0..4).prop_map(move |seen| Command::Transitions { reign, seen }),
+        2 => vec(any_guest_report(), 0..4).prop_map(move |seen| Command::Transitions { reign, seen }),
     ];
     (command, prop::bool::weighted(0.95))
 }
 
 /// Sets the command's master term, or its job attempt, to the current or the previous value.
-fn fenced(state: &ClusterState, mut command: Command, is_current: bool) -> Command {
+fn with_fencing_tokens(state: &ClusterState, mut command: Command, is_current: bool) -> Command {
     let lag = u64::from(!is_current);
     let term = ReignId(state.reign.0 - lag);
     match &mut command {
@@ -198,19 +198,19 @@ fn fenced(state: &ClusterState, mut command: Command, is_current: bool) -> Comma
 fn run(commands: Vec<(Command, bool)>) -> Log {
     let mut log = Log::new();
     for (command, is_current) in commands {
-        let command = fenced(&log.state, command, is_current);
+        let command = with_fencing_tokens(&log.state, command, is_current);
         let mut before = log.state.clone();
         if let Applied::Refused(_) = log.apply(command) {
             before.revision = log.state.revision;
             assert_eq!(log.state, before, "a refused entry changed something");
         }
-        check(&log.state);
+        check_invariants(&log.state);
     }
     log
 }
 
 /// Asserts the invariants that hold in every state.
-fn check(state: &ClusterState) {
+fn check_invariants(state: &ClusterState) {
     let unfinished = state.jobs.values().filter(|job| !job.status().is_final()).map(|job| job.id);
     assert!(unfinished.eq(state.unfinished.iter().copied()), "the set of unfinished jobs is wrong");
     for job in state.locks.keys() {
@@ -285,8 +285,8 @@ fn hash_does_not_depend_on_insertion_order() {
     let mut ascending = Log::new();
     let mut descending = Log::new();
     for n in 1..=200 {
-        ascending.config(add(n));
-        descending.config(add(201 - n));
+        ascending.apply_config(add(n));
+        descending.apply_config(add(201 - n));
     }
     // The history records the order, so it is bound to differ.
     descending.state.history = ascending.state.history.clone();
@@ -303,7 +303,7 @@ fn the_hash_tells_states_apart() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let before = log.state.clone();
-    log.job(job, vec![JobFact::Locks(held())]);
+    log.apply_facts(job, vec![JobFact::Locks(held_locks())]);
     log.state.revision = before.revision;
     assert_ne!(before.hash().expect("hashes"), log.state.hash().expect("hashes"));
 }

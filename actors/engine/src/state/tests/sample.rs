@@ -24,7 +24,8 @@ use gantry_wire::RequestId;
 use uuid::Uuid;
 
 use crate::state::{
-    Applied, ClusterState, Command, Emitted, Entry, InitCluster, JobEntry, JobFact, STATE_LEVEL,
+    Applied, ClusterState, Command, EmittedRecord, Entry, InitCluster, JobEntry, JobFact,
+    STATE_LEVEL,
 };
 
 pub(crate) fn node_id(number: u8) -> NodeUuid {
@@ -152,7 +153,7 @@ pub(crate) fn began(op_idx: u32) -> JobFact {
     JobFact::OpBegan { op_idx, start: Timestamp(5), exec: Timestamp(6), plan: plan() }
 }
 
-pub(crate) fn held() -> Vec<(LockName, LockMode)> {
+pub(crate) fn held_locks() -> Vec<(LockName, LockMode)> {
     vec![(LockName::bgl(), LockMode::Shared), (LockName::node(node_id(1)), LockMode::Exclusive)]
 }
 
@@ -162,7 +163,7 @@ pub(crate) struct Log {
     pub(crate) state: ClusterState,
     pub(crate) entries: Vec<(Revision, Entry)>,
     /// The history records that the entries have produced.
-    pub(crate) emitted: Vec<Emitted>,
+    pub(crate) emitted: Vec<EmittedRecord>,
     /// Time of the next entry.
     pub(crate) now: Timestamp,
 }
@@ -176,7 +177,7 @@ impl Log {
         assert_eq!(log.apply(Command::Init(Box::new(init))), Applied::Done);
         log.take_over();
         let nodes = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
-        log.config(nodes.to_vec());
+        log.apply_config(nodes.to_vec());
         log
     }
 
@@ -190,7 +191,7 @@ impl Log {
     }
 
     /// Applies a command, and asserts that it is rejected and leaves the state unchanged.
-    pub(crate) fn refused(&mut self, command: Command) -> Fault {
+    pub(crate) fn assert_rejected(&mut self, command: Command) -> Fault {
         let mut before = self.state.clone();
         let Applied::Refused(fault) = self.apply(command.clone()) else {
             panic!("not refused: {command:?}");
@@ -200,7 +201,7 @@ impl Log {
         fault
     }
 
-    pub(crate) fn reign(&self) -> ReignId {
+    pub(crate) fn term(&self) -> ReignId {
         self.state.reign
     }
 
@@ -212,17 +213,17 @@ impl Log {
     }
 
     pub(crate) fn config_command(&self, deltas: Vec<ConfigDelta>) -> Command {
-        Command::Config { reign: self.reign(), deltas }
+        Command::Config { reign: self.term(), deltas }
     }
 
     /// Changes the configuration.
-    pub(crate) fn config(&mut self, deltas: Vec<ConfigDelta>) {
+    pub(crate) fn apply_config(&mut self, deltas: Vec<ConfigDelta>) {
         assert_eq!(self.apply(self.config_command(deltas)), Applied::Done);
     }
 
     pub(crate) fn submit_command(&self, request: u64, jobs: Vec<NewJob>) -> Command {
         Command::Submit {
-            reign: self.reign(),
+            reign: self.term(),
             request: request_id(request),
             jobs,
             secrets: BTreeMap::new(),
@@ -241,19 +242,19 @@ impl Log {
     /// A job entry for the job's current attempt.
     pub(crate) fn job_command(&self, job: JobId, facts: Vec<JobFact>) -> Command {
         let attempt = self.state.jobs.get(&job).expect("submitted").attempt;
-        Command::Job(Box::new(JobEntry { reign: self.reign(), job, attempt, facts }))
+        Command::Job(Box::new(JobEntry { reign: self.term(), job, attempt, facts }))
     }
 
     /// Applies facts to a job, and asserts that they are accepted.
-    pub(crate) fn job(&mut self, job: JobId, facts: Vec<JobFact>) {
+    pub(crate) fn apply_facts(&mut self, job: JobId, facts: Vec<JobFact>) {
         assert_eq!(self.apply(self.job_command(job, facts)), Applied::Done);
     }
 
     pub(crate) fn priority_command(&self, job: JobId, priority: i8) -> Command {
-        Command::ChangePriority { reign: self.reign(), job, priority }
+        Command::ChangePriority { reign: self.term(), job, priority }
     }
 
     pub(crate) fn cancel_command(&self, job: JobId) -> Command {
-        Command::Cancel { reign: self.reign(), job }
+        Command::Cancel { reign: self.term(), job }
     }
 }

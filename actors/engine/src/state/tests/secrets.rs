@@ -19,11 +19,11 @@ fn sealed(generation: u64) -> SealedSecret {
 }
 
 /// A cluster whose key has generation 1.
-fn keyed() -> Log {
+fn with_cluster_key() -> Log {
     let mut log = Log::new();
     let secrets = BTreeMap::from([(SecretName::authority("old"), sealed(1))]);
     let first = TrustChange::KeyRotate { expected: KeyGeneration(0), secrets };
-    log.config(vec![ConfigDelta::Trust(Box::new(first))]);
+    log.apply_config(vec![ConfigDelta::Trust(Box::new(first))]);
     log
 }
 
@@ -40,7 +40,7 @@ fn job(params: SecretParams) -> NewJob {
     NewJob { ops: vec![OpCode::from(op).into()] }
 }
 
-fn named(secret: &SecretName) -> NewJob {
+fn job_with_secret(secret: &SecretName) -> NewJob {
     let names = [("key".to_owned(), String::new())].into_iter().collect();
     job(SecretParams::Sealed { secret: secret.clone(), names })
 }
@@ -48,9 +48,9 @@ fn named(secret: &SecretName) -> NewJob {
 fn submission(log: &Log, request: u64, generation: u64) -> (SecretName, Command) {
     let name = SecretName::parameters(request_id(request), 0, 0);
     let command = Command::Submit {
-        reign: log.reign(),
+        reign: log.term(),
         request: request_id(request),
-        jobs: vec![named(&name)],
+        jobs: vec![job_with_secret(&name)],
         secrets: BTreeMap::from([(name.clone(), sealed(generation))]),
     };
     (name, command)
@@ -67,7 +67,7 @@ fn submit(log: &mut Log, request: u64) -> (SecretName, JobId) {
 // covers: Q13 P14
 #[test]
 fn job_secret_is_erased_when_the_job_ends() {
-    let mut log = keyed();
+    let mut log = with_cluster_key();
     let (name, id) = submit(&mut log, 7);
     assert!(log.state.secrets.contains_key(&name));
     assert_eq!(log.apply(log.cancel_command(id)), Applied::Done);
@@ -80,7 +80,7 @@ fn job_secret_is_erased_when_the_job_ends() {
 
 #[test]
 fn retried_submission_does_not_restore_the_secret() {
-    let mut log = keyed();
+    let mut log = with_cluster_key();
     let (name, id) = submit(&mut log, 7);
     log.apply(log.cancel_command(id));
     let (_, again) = submit(&mut log, 7);
@@ -90,7 +90,7 @@ fn retried_submission_does_not_restore_the_secret() {
 
 #[test]
 fn key_rotation_must_include_job_secrets() {
-    let mut log = keyed();
+    let mut log = with_cluster_key();
     let (name, _) = submit(&mut log, 7);
     let rotate = |names: Vec<SecretName>| {
         let secrets = names.into_iter().map(|name| (name, sealed(2))).collect();
@@ -99,22 +99,22 @@ fn key_rotation_must_include_job_secrets() {
     };
     let ca_key = SecretName::authority("old");
     let incomplete = log.config_command(rotate(vec![ca_key.clone()]));
-    assert!(log.refused(incomplete).message.contains("is not sealed with the new key"));
-    log.config(rotate(vec![ca_key, name.clone()]));
+    assert!(log.assert_rejected(incomplete).message.contains("is not sealed with the new key"));
+    log.apply_config(rotate(vec![ca_key, name.clone()]));
     assert_eq!(log.state.secrets[&name].generation, KeyGeneration(2));
 }
 
 #[test]
 fn job_cannot_refer_to_a_secret_from_outside_its_submission() {
-    let mut log = keyed();
-    let theft = log.submit_command(7, vec![named(&SecretName::authority("old"))]);
-    assert_eq!(log.refused(theft).code, FaultCode::WrongInput);
+    let mut log = with_cluster_key();
+    let theft = log.submit_command(7, vec![job_with_secret(&SecretName::authority("old"))]);
+    assert_eq!(log.assert_rejected(theft).code, FaultCode::WrongInput);
 }
 
 #[test]
 fn submission_sealed_with_another_key_is_rejected_as_retryable() {
-    let mut log = keyed();
+    let mut log = with_cluster_key();
     let (_, command) = submission(&log, 7, 2);
-    let fault = log.refused(command);
+    let fault = log.assert_rejected(command);
     assert!(fault.retryable, "the key was changed meanwhile: {fault:?}");
 }

@@ -13,7 +13,7 @@ fn tags(object: Tagged, add: &[&str], remove: &[&str]) -> ConfigDelta {
 
 fn with_instance() -> Log {
     let mut log = Log::new();
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     log
 }
 
@@ -46,12 +46,12 @@ fn tag_changes_apply_to_every_object_kind_and_bump_the_serial() {
         Tagged::Instance(instance_id(1)),
     ] {
         let (_, before) = tags_and_serial(&log, object);
-        log.config(vec![tags(object, &["b", "a", "c"], &[])]);
+        log.apply_config(vec![tags(object, &["b", "a", "c"], &[])]);
         assert_eq!(
             tags_and_serial(&log, object),
             (vec!["a".into(), "b".into(), "c".into()], before + 1)
         );
-        log.config(vec![tags(object, &[], &["b", "never:there"])]);
+        log.apply_config(vec![tags(object, &[], &["b", "never:there"])]);
         assert_eq!(tags_and_serial(&log, object), (vec!["a".into(), "c".into()], before + 2));
     }
 }
@@ -62,8 +62,8 @@ fn too_many_tags_are_rejected() {
     let mut log = with_instance();
     let many: Vec<String> = (0..TAGS_MAX).map(|n| format!("t{n}")).collect();
     let object = Tagged::Instance(instance_id(1));
-    log.config(vec![ConfigDelta::Tags { object, add: many, remove: Vec::new() }]);
-    let fault = log.refused(log.config_command(vec![tags(object, &["one:more"], &[])]));
+    log.apply_config(vec![ConfigDelta::Tags { object, add: many, remove: Vec::new() }]);
+    let fault = log.assert_rejected(log.config_command(vec![tags(object, &["one:more"], &[])]));
     assert_eq!(fault.code, FaultCode::InvalidTag);
     let instance = log.state.instance_by_name(&instance_name(1)).expect("there");
     assert_eq!(instance.tags.len(), TAGS_MAX);
@@ -73,7 +73,7 @@ fn too_many_tags_are_rejected() {
 fn unknown_objects_cannot_be_tagged() {
     let mut log = Log::new();
     for object in [Tagged::Node(node_id(99)), Tagged::Instance(instance_id(1))] {
-        let fault = log.refused(log.config_command(vec![tags(object, &["a"], &[])]));
+        let fault = log.assert_rejected(log.config_command(vec![tags(object, &["a"], &[])]));
         assert_eq!(fault.code, FaultCode::UnknownEntity);
     }
 }

@@ -14,7 +14,7 @@ use crate::state::{Applied, Command, HistoryEvent, TRANSITIONS_MAX};
 fn with_instance(admin_state: AdminState) -> Log {
     let mut log = Log::new();
     let change = InstanceChange::AdminState(admin_state);
-    log.config(vec![
+    log.apply_config(vec![
         ConfigDelta::InstanceAdd(Box::new(instance(1))),
         ConfigDelta::InstanceChange { instance: instance_id(1), expected: None, change },
     ]);
@@ -33,9 +33,9 @@ fn ended(is_ordered: bool) -> GuestSeen {
     GuestSeen { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
 }
 
-fn tell(log: &mut Log, reports: Vec<GuestSeen>) -> Option<TransitionCause> {
+fn report(log: &mut Log, reports: Vec<GuestSeen>) -> Option<TransitionCause> {
     let before = log.state.last_transition(instance_id(1)).copied();
-    let command = Command::Transitions { reign: log.reign(), seen: reports };
+    let command = Command::Transitions { reign: log.term(), seen: reports };
     assert_eq!(log.apply(command), Applied::Done);
     let after = log.state.last_transition(instance_id(1)).copied();
     after.filter(|after| before.as_ref() != Some(after)).map(|after| after.cause)
@@ -46,11 +46,11 @@ fn guest_that_died_before_it_was_observed_is_recorded_as_died() {
     let mut log = with_instance(AdminState::Up);
     let change = InstanceChange::Start { epoch: RunEpoch(1), remember: true };
     let instance = instance_id(1);
-    log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+    log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
     let ended = || vec![ended(false)];
-    assert_eq!(tell(&mut log, vec![seen(None)]), None, "it may be about to start");
-    assert_eq!(tell(&mut log, ended()), Some(TransitionCause::Died));
-    assert_eq!(tell(&mut log, ended()), None);
+    assert_eq!(report(&mut log, vec![seen(None)]), None, "it may be about to start");
+    assert_eq!(report(&mut log, ended()), Some(TransitionCause::Died));
+    assert_eq!(report(&mut log, ended()), None);
 }
 
 // covers: S63
@@ -76,33 +76,33 @@ fn cause_depends_on_the_previous_state() {
     ];
     let mut log = with_instance(AdminState::Up);
     for (i, (guest, cause)) in timeline.into_iter().enumerate() {
-        assert_eq!(tell(&mut log, vec![seen(guest)]), cause, "{i}");
+        assert_eq!(report(&mut log, vec![seen(guest)]), cause, "{i}");
     }
     let mut log = with_instance(AdminState::Down);
-    assert_eq!(tell(&mut log, vec![seen(Some((Running, 1)))]), Some(Started));
-    assert_eq!(tell(&mut log, vec![seen(None)]), Some(Stopped));
+    assert_eq!(report(&mut log, vec![seen(Some((Running, 1)))]), Some(Started));
+    assert_eq!(report(&mut log, vec![seen(None)]), Some(Stopped));
 }
 
 #[test]
 fn requested_exit_is_a_stop_even_if_the_instance_should_run() {
     let mut log = with_instance(AdminState::Up);
     for (was_ordered, cause) in [(true, TransitionCause::Stopped), (false, TransitionCause::Died)] {
-        tell(&mut log, vec![seen(Some((Running, 1)))]);
-        assert_eq!(tell(&mut log, vec![ended(was_ordered)]), Some(cause));
+        report(&mut log, vec![seen(Some((Running, 1)))]);
+        assert_eq!(report(&mut log, vec![ended(was_ordered)]), Some(cause));
     }
 }
 
 #[test]
 fn every_transition_has_a_revision_and_a_history_record() {
     let mut log = with_instance(AdminState::Up);
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![seen(Some((Running, 1)))]);
     let transition = *log.state.last_transition(instance_id(1)).expect("seen");
     assert_eq!(transition.revision, log.state.revision);
     assert_eq!(transition.since, Timestamp(77));
     let event = HistoryEvent::Guest { instance: instance_id(1), transition };
     assert_eq!(log.emitted.last().map(|emitted| &emitted.record.event), Some(&event));
     log.emitted.clear();
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![seen(Some((Running, 1)))]);
     assert_eq!(log.emitted, [], "nothing changed");
 }
 
@@ -115,17 +115,17 @@ fn reports_from_other_nodes_or_about_unknown_instances_are_ignored() {
         instance: instance_id(9),
         ..seen(Some((Running, 1)))
     };
-    assert_eq!(tell(&mut log, vec![wrong_node, unknown_instance]), None);
+    assert_eq!(report(&mut log, vec![wrong_node, unknown_instance]), None);
     assert!(log.state.guests.is_empty());
     let many = vec![seen(None); TRANSITIONS_MAX + 1];
-    log.refused(Command::Transitions { reign: log.reign(), seen: many });
+    log.assert_rejected(Command::Transitions { reign: log.term(), seen: many });
 }
 
 #[test]
 fn removing_an_instance_removes_its_transitions() {
     let mut log = with_instance(AdminState::Up);
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
-    log.config(vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }]);
+    report(&mut log, vec![seen(Some((Running, 1)))]);
+    log.apply_config(vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }]);
     assert!(log.state.guests.is_empty());
 }
 
@@ -135,11 +135,11 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
     let next = seen(Some((Running, 2)));
     for reports in [vec![ended(true), next], vec![GuestSeen { end: ended(true).end, ..next }]] {
         let mut log = with_instance(AdminState::Up);
-        tell(&mut log, vec![seen(Some((Running, 1)))]);
+        report(&mut log, vec![seen(Some((Running, 1)))]);
         let instance = instance_id(1);
         let change = InstanceChange::Start { epoch: RunEpoch(2), remember: true };
-        log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
-        tell(&mut log, reports);
+        log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+        report(&mut log, reports);
         let causes: Vec<_> = log.state.guests[&instance].all().map(|event| event.cause).collect();
         assert_eq!(causes, [Started, Stopped, Started]);
     }
@@ -148,28 +148,28 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
 #[test]
 fn a_guest_that_is_missing_after_a_boot_went_down_with_its_node() {
     let mut log = with_instance(AdminState::Up);
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![seen(Some((Running, 1)))]);
     let missing = GuestSeen { node_booted: Timestamp(78), ..seen(None) };
-    assert_eq!(tell(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
+    assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
 }
 
 #[test]
 fn a_guest_that_was_killed_on_request_keeps_its_signal() {
     let mut log = with_instance(AdminState::Down);
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
-    assert_eq!(tell(&mut log, vec![ended(true)]), Some(TransitionCause::Stopped));
+    report(&mut log, vec![seen(Some((Running, 1)))]);
+    assert_eq!(report(&mut log, vec![ended(true)]), Some(TransitionCause::Stopped));
     assert_eq!(log.state.guests[&instance_id(1)].last.signal, Some(15));
 }
 
 #[test]
 fn a_guest_has_not_died_on_a_node_where_it_never_ran() {
     let mut log = with_instance(AdminState::Up);
-    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    report(&mut log, vec![seen(Some((Running, 1)))]);
     let primary = node_id(2);
     let epoch = RunEpoch(2);
     let change = InstanceChange::Move { primary, secondary: None, epoch, stopped: false };
     let instance = instance_id(1);
-    log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+    log.apply_config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
     let missing = GuestSeen { node: primary, ..seen(None) };
-    assert_eq!(tell(&mut log, vec![missing]), Some(TransitionCause::Reassigned));
+    assert_eq!(report(&mut log, vec![missing]), Some(TransitionCause::Reassigned));
 }

@@ -23,7 +23,7 @@ fn sealed(generation: u64) -> SealedSecret {
     SealedSecret { generation, nonce: vec![1; 12], sealed: vec![2; 32] }
 }
 
-fn authority(fingerprint: &str) -> AuthorityRecord {
+fn ca_record(fingerprint: &str) -> AuthorityRecord {
     AuthorityRecord {
         fingerprint: fingerprint.into(),
         certificate: format!("<{fingerprint}>"),
@@ -45,21 +45,21 @@ fn set(text: &str, generation: u64) -> TrustChange {
 }
 
 /// A cluster with the CA `old`, whose private key is sealed with key generation 1.
-fn founded() -> Log {
+fn with_ca() -> Log {
     let mut log = Log::new();
-    log.config(delta(rotate(0, &[SecretName::authority("old")])));
-    log.config(delta(TrustChange::AuthorityFound(authority("old"))));
+    log.apply_config(delta(rotate(0, &[SecretName::authority("old")])));
+    log.apply_config(delta(TrustChange::AuthorityFound(ca_record("old"))));
     log
 }
 
 /// A cluster that trusts both CAs and signs with `new`.
-fn switched() -> Log {
-    let mut log = founded();
-    let authority = authority("new");
+fn with_switched_ca() -> Log {
+    let mut log = with_ca();
+    let authority = ca_record("new");
     let secret = sealed(1);
-    log.config(delta(TrustChange::AuthorityAdd { authority, secret }));
+    log.apply_config(delta(TrustChange::AuthorityAdd { authority, secret }));
     assert_eq!(log.state.trust.bundle(), "<old><new>");
-    log.config(delta(TrustChange::AuthoritySwitch { fingerprint: "new".into() }));
+    log.apply_config(delta(TrustChange::AuthoritySwitch { fingerprint: "new".into() }));
     log
 }
 
@@ -68,40 +68,40 @@ fn retire(pending: &[u8]) -> TrustChange {
     TrustChange::AuthorityRetire { fingerprint: "old".into(), pending }
 }
 
-fn published(log: &Log) -> &str {
+fn published_bundle(log: &Log) -> &str {
     log.state.cluster.as_ref().map(|cluster| cluster.ca_certificate.as_str()).expect("there is one")
 }
 
 #[test]
 fn secret_must_be_sealed_with_the_current_key() {
     let mut log = Log::new();
-    let fault = log.refused(log.config_command(delta(set("x", 0))));
+    let fault = log.assert_rejected(log.config_command(delta(set("x", 0))));
     assert_eq!(fault.code, FaultCode::WrongState, "nothing is sealed before there is a key");
-    log.config(delta(rotate(0, &[])));
-    log.config(delta(set("x", 1)));
+    log.apply_config(delta(rotate(0, &[])));
+    log.apply_config(delta(set("x", 1)));
     for generation in [0, 2] {
-        let fault = log.refused(log.config_command(delta(set("y", generation))));
+        let fault = log.assert_rejected(log.config_command(delta(set("y", generation))));
         assert_eq!(fault.message, format!("the cluster key has generation 1, not {generation}"));
     }
-    log.config(delta(TrustChange::SecretRemove { name: name("x") }));
+    log.apply_config(delta(TrustChange::SecretRemove { name: name("x") }));
     assert!(log.state.secrets.is_empty());
 }
 
 #[test]
 fn key_rotation_must_reseal_every_secret() {
     let mut log = Log::new();
-    log.config(delta(rotate(0, &[])));
-    log.config(delta(set("x", 1)));
-    log.config(delta(set("y", 1)));
-    let left_out = log.refused(log.config_command(delta(rotate(1, &[name("x")]))));
+    log.apply_config(delta(rotate(0, &[])));
+    log.apply_config(delta(set("x", 1)));
+    log.apply_config(delta(set("y", 1)));
+    let left_out = log.assert_rejected(log.config_command(delta(rotate(1, &[name("x")]))));
     assert_eq!(left_out.message, "secret y is not sealed with the new key");
-    let stale = log.refused(log.config_command(delta(rotate(0, &[name("x"), name("y")]))));
+    let stale = log.assert_rejected(log.config_command(delta(rotate(0, &[name("x"), name("y")]))));
     assert_eq!(stale.message, "the cluster key has generation 1, not 0");
     let secrets = BTreeMap::from([(name("x"), sealed(2)), (name("y"), sealed(1))]);
     let mixed = TrustChange::KeyRotate { expected: KeyGeneration(1), secrets };
-    let fault = log.refused(log.config_command(delta(mixed)));
+    let fault = log.assert_rejected(log.config_command(delta(mixed)));
     assert_eq!(fault.message, "secret y is not of generation 2");
-    log.config(delta(rotate(1, &[name("x"), name("y")])));
+    log.apply_config(delta(rotate(1, &[name("x"), name("y")])));
     assert!(log.state.secrets.values().all(|secret| secret.generation == KeyGeneration(2)));
     assert_eq!(log.state.trust.key_generation, KeyGeneration(2));
 }
@@ -109,54 +109,57 @@ fn key_rotation_must_reseal_every_secret() {
 #[test]
 fn ca_can_sign_only_if_its_key_is_in_the_state() {
     let mut log = Log::new();
-    let create = delta(TrustChange::AuthorityFound(authority("old")));
-    log.refused(log.config_command(create.clone()));
-    log.config(delta(rotate(0, &[SecretName::authority("old")])));
-    log.config(create.clone());
-    assert_eq!(published(&log), "<old>");
-    assert_eq!(log.refused(log.config_command(create)).code, FaultCode::AlreadyExists);
+    let create = delta(TrustChange::AuthorityFound(ca_record("old")));
+    log.assert_rejected(log.config_command(create.clone()));
+    log.apply_config(delta(rotate(0, &[SecretName::authority("old")])));
+    log.apply_config(create.clone());
+    assert_eq!(published_bundle(&log), "<old>");
+    assert_eq!(log.assert_rejected(log.config_command(create)).code, FaultCode::AlreadyExists);
     let switch = TrustChange::AuthoritySwitch { fingerprint: "unknown".into() };
-    assert_eq!(log.refused(log.config_command(delta(switch))).code, FaultCode::UnknownEntity);
+    assert_eq!(
+        log.assert_rejected(log.config_command(delta(switch))).code,
+        FaultCode::UnknownEntity
+    );
 }
 
 #[test]
 fn both_cas_are_trusted_during_a_rotation() {
-    let mut log = switched();
-    assert_eq!(published(&log), "<new><old>");
-    let another = authority("third");
+    let mut log = with_switched_ca();
+    assert_eq!(published_bundle(&log), "<new><old>");
+    let another = ca_record("third");
     let secret = sealed(1);
     let add = TrustChange::AuthorityAdd { authority: another, secret };
-    let fault = log.refused(log.config_command(delta(add)));
+    let fault = log.assert_rejected(log.config_command(delta(add)));
     assert_eq!(fault.message, "the authority is already being replaced");
 }
 
 #[test]
 fn rolled_back_ca_rotation_leaves_no_trace() {
-    let before = founded().state;
-    let mut log = switched();
-    log.config(delta(TrustChange::AuthoritySwitch { fingerprint: "old".into() }));
+    let before = with_ca().state;
+    let mut log = with_switched_ca();
+    log.apply_config(delta(TrustChange::AuthoritySwitch { fingerprint: "old".into() }));
     let drop = || delta(TrustChange::AuthorityDrop { fingerprint: "new".into() });
-    log.config(drop());
-    log.config(drop());
+    log.apply_config(drop());
+    log.apply_config(drop());
     assert_eq!(log.state.trust, before.trust);
     assert_eq!(log.state.secrets, before.secrets);
-    assert_eq!(published(&log), "<old>");
+    assert_eq!(published_bundle(&log), "<old>");
     let signing = TrustChange::AuthorityDrop { fingerprint: "old".into() };
-    log.refused(log.config_command(delta(signing)));
+    log.assert_rejected(log.config_command(delta(signing)));
 }
 
 #[test]
 fn old_ca_is_forgotten_when_no_node_needs_it() {
-    let mut log = switched();
-    log.config(delta(retire(&[2, 3, 9])));
+    let mut log = with_switched_ca();
+    log.apply_config(delta(retire(&[2, 3, 9])));
     let retiring = log.state.trust.retiring.clone().expect("two nodes are left");
     assert_eq!(retiring.pending, BTreeSet::from([node_id(2), node_id(3)]), "9 is no member");
-    assert_eq!(published(&log), "<new>");
+    assert_eq!(published_bundle(&log), "<new>");
     assert!(!log.state.secrets.contains_key(&SecretName::authority("old")), "its key is erased");
-    log.config(delta(TrustChange::NodeRenewed { node: node_id(1) }));
-    log.config(delta(TrustChange::NodeRenewed { node: node_id(2) }));
+    log.apply_config(delta(TrustChange::NodeRenewed { node: node_id(1) }));
+    log.apply_config(delta(TrustChange::NodeRenewed { node: node_id(2) }));
     assert!(log.state.trust.retiring.is_some());
-    log.config(vec![ConfigDelta::NodeRemove { node: node_id(3) }]);
+    log.apply_config(vec![ConfigDelta::NodeRemove { node: node_id(3) }]);
     assert_eq!(log.state.trust.retiring, None, "a node that was removed needs nothing");
 }
 
@@ -175,19 +178,23 @@ fn demotion_revokes_earlier_certificates_but_not_later_ones() {
         let change = Box::new(NodeChange::role(role));
         vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]
     };
-    log.config(change(NodeRole::Candidate));
+    log.apply_config(change(NodeRole::Candidate));
     assert!(!revoked(&log, 2));
-    log.config(change(NodeRole::Regular));
+    log.apply_config(change(NodeRole::Regular));
     assert!(revoked(&log, 2));
-    log.config(change(NodeRole::Drained));
+    log.apply_config(change(NodeRole::Drained));
     assert!(!revoked(&log, 2), "it had nothing more to lose");
-    log.config(change(NodeRole::Regular));
+    log.apply_config(change(NodeRole::Regular));
     let witness = Box::new(NodeChange::witness(true));
-    log.config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change: witness }]);
+    log.apply_config(vec![ConfigDelta::NodeChange {
+        node: node_id(2),
+        expected: None,
+        change: witness,
+    }]);
     assert!(!revoked(&log, 2));
-    log.config(change(NodeRole::Offline));
+    log.apply_config(change(NodeRole::Offline));
     assert!(revoked(&log, 2), "it voted as a witness");
-    log.config(vec![ConfigDelta::NodeRemove { node: node_id(2) }]);
+    log.apply_config(vec![ConfigDelta::NodeRemove { node: node_id(2) }]);
     assert!(revoked(&log, 2));
 }
 
@@ -196,7 +203,7 @@ fn the_oldest_revocation_is_forgotten_beyond_the_limit() {
     let mut log = Log::new();
     let holder = |number: usize| HolderUuid(Uuid::from_u128(number as u128));
     for number in 0..=REVOKED_MAX {
-        log.config(delta(TrustChange::Revoke { holder: holder(number) }));
+        log.apply_config(delta(TrustChange::Revoke { holder: holder(number) }));
     }
     let revoked = &log.state.trust.revoked;
     assert_eq!(revoked.len(), REVOKED_MAX);
@@ -205,18 +212,18 @@ fn the_oldest_revocation_is_forgotten_beyond_the_limit() {
 
 #[test]
 fn old_ca_is_forgotten_at_once_without_pending_nodes() {
-    let mut log = switched();
-    log.config(delta(retire(&[])));
+    let mut log = with_switched_ca();
+    log.apply_config(delta(retire(&[])));
     assert_eq!(log.state.trust.retiring, None);
-    let again = log.refused(log.config_command(delta(retire(&[]))));
+    let again = log.assert_rejected(log.config_command(delta(retire(&[]))));
     assert_eq!(again.message, "authority old cannot be retired");
 }
 
 #[test]
 fn retiring_a_ca_invalidates_unused_join_tokens() {
-    let mut log = switched();
-    log.config(vec![ConfigDelta::TokenIssue(token("secret", Timestamp(9_000)))]);
+    let mut log = with_switched_ca();
+    log.apply_config(vec![ConfigDelta::TokenIssue(token("secret", Timestamp(9_000)))]);
     assert_eq!(log.state.tokens.len(), 1);
-    log.config(delta(retire(&[])));
+    log.apply_config(delta(retire(&[])));
     assert_eq!(log.state.tokens.len(), 0);
 }

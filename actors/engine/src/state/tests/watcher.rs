@@ -23,7 +23,7 @@ fn down() -> BTreeSet<InstanceUuid> {
 fn cluster() -> Log {
     let mut log = Log::new();
     let web1 = Instance { admin_state: AdminState::Up, ..instance(1) };
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(web1))]);
+    log.apply_config(vec![ConfigDelta::InstanceAdd(Box::new(web1))]);
     log
 }
 
@@ -32,13 +32,13 @@ fn wait(log: &mut Log, seconds: u64) {
 }
 
 /// The watcher's effects once `web1` has been down for longer than the grace period.
-fn look(watcher: &mut Watcher, log: &mut Log) -> Vec<WatcherEffect> {
+fn poll_after_grace_period(watcher: &mut Watcher, log: &mut Log) -> Vec<WatcherEffect> {
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "still in the grace period");
     wait(log, 5);
     watcher.step(&log.state, &down(), log.now)
 }
 
-fn the_job(effects: Vec<WatcherEffect>) -> Option<NewJob> {
+fn start_job(effects: Vec<WatcherEffect>) -> Option<NewJob> {
     match <[WatcherEffect; 1]>::try_from(effects) {
         Ok([WatcherEffect::Start { instance, job }]) => {
             assert_eq!(instance, instance_name(1));
@@ -48,14 +48,14 @@ fn the_job(effects: Vec<WatcherEffect>) -> Option<NewJob> {
     }
 }
 
-fn end(log: &mut Log, job: JobId) {
+fn end_job(log: &mut Log, job: JobId) {
     let status = JobStatus::Success;
     let ended = crate::state::JobFact::OpEnded { op_idx: 0, status, result: None, fault: None };
-    log.job(job, vec![ended]);
+    log.apply_facts(job, vec![ended]);
 }
 
 /// Records that the guest ran and then exited unexpectedly.
-fn die(log: &mut Log, epoch: u64) {
+fn crash_guest(log: &mut Log, epoch: u64) {
     for guest in [Some((GuestState::Running, RunEpoch(epoch))), None] {
         let instance = instance_id(1);
         let node = node_id(1);
@@ -71,13 +71,13 @@ fn die(log: &mut Log, epoch: u64) {
 fn an_instance_that_stays_down_is_started_by_a_job() {
     let mut log = cluster();
     let mut watcher = Watcher::default();
-    let job = the_job(look(&mut watcher, &mut log)).expect("it is started");
+    let job = start_job(poll_after_grace_period(&mut watcher, &mut log)).expect("it is started");
     assert_eq!(job.ops[0].op.summary(), "INSTANCE_STARTUP(web1)");
     assert_eq!(job.ops[0].common.reason[0].source, "gnt:watcher");
     let job = log.submit(job);
     wait(&mut log, 60);
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "its job has not ended");
-    end(&mut log, job);
+    end_job(&mut log, job);
     assert_eq!(watcher.step(&log.state, &BTreeSet::new(), log.now), []);
 }
 
@@ -92,7 +92,7 @@ fn instance_with_an_unfinished_job_is_not_restarted() {
         ignore_offline_nodes: false,
     };
     log.submit(NewJob { ops: vec![OpRequest::from(stop)] });
-    assert_eq!(look(&mut Watcher::default(), &mut log), []);
+    assert_eq!(poll_after_grace_period(&mut Watcher::default(), &mut log), []);
 }
 
 // covers: V64
@@ -104,7 +104,7 @@ fn crashing_instance_is_restarted_with_backoff_and_then_abandoned() {
     for attempt in 1..=ATTEMPTS_MAX {
         let mut waited = 0;
         let job = loop {
-            let job = the_job(watcher.step(&log.state, &down(), log.now));
+            let job = start_job(watcher.step(&log.state, &down(), log.now));
             if let Some(job) = job {
                 break job;
             }
@@ -114,17 +114,17 @@ fn crashing_instance_is_restarted_with_backoff_and_then_abandoned() {
         };
         delays.push(waited);
         let job = log.submit(job);
-        end(&mut log, job);
-        die(&mut log, attempt as u64);
+        end_job(&mut log, job);
+        crash_guest(&mut log, attempt as u64);
     }
     assert_eq!(delays, [5, 60, 120, 240, 480]);
     wait(&mut log, 7_200);
-    let abandoned = WatcherEffect::GivenUp { instance: instance_name(1) };
+    let abandoned = WatcherEffect::Abandoned { instance: instance_name(1) };
     assert_eq!(watcher.step(&log.state, &down(), log.now), [abandoned]);
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "reported only once");
     // The guest has been up for a long time, so the earlier attempts no longer count.
-    die(&mut log, 9);
-    assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
+    crash_guest(&mut log, 9);
+    assert!(start_job(poll_after_grace_period(&mut Watcher::default(), &mut log)).is_some());
 }
 
 // covers: S175 S178 S180
@@ -133,25 +133,26 @@ fn nothing_is_started_during_a_pause() {
     let mut log = cluster();
     let pause = |log: &mut Log, time: Millis| {
         let change = ClusterChange { watcher_pause: Some(time), ..ClusterChange::default() };
-        log.config(vec![ConfigDelta::ClusterChange { expected: None, change }]);
+        log.apply_config(vec![ConfigDelta::ClusterChange { expected: None, change }]);
     };
     let until = Timestamp(log.now.0 + 100 * SECOND);
     pause(&mut log, Millis(100_000));
-    assert_eq!(look(&mut Watcher::default(), &mut log), []);
+    assert_eq!(poll_after_grace_period(&mut Watcher::default(), &mut log), []);
     assert_eq!(log.state.watcher_pause(log.now), Some(until));
     pause(&mut log, Millis(0));
     assert_eq!(log.state.watcher_pause(log.now), None);
-    assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
+    assert!(start_job(poll_after_grace_period(&mut Watcher::default(), &mut log)).is_some());
 }
 
 #[test]
 fn manual_start_resets_the_attempt_count() {
     let mut log = cluster();
-    let mut job = the_job(look(&mut Watcher::default(), &mut log)).expect("it is started");
+    let mut job = start_job(poll_after_grace_period(&mut Watcher::default(), &mut log))
+        .expect("it is started");
     for (epoch, is_counted) in [(1, true), (2, false)] {
         let id = log.submit(job.clone());
-        end(&mut log, id);
-        die(&mut log, epoch);
+        end_job(&mut log, id);
+        crash_guest(&mut log, epoch);
         let message = log.state.restart_attempts(&instance(1));
         assert_eq!(message.is_some_and(|text| text.contains("1 of 5")), is_counted);
         job.ops[0].common.reason.clear();

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 20;
 /// `WrongState` if fewer than three nodes are in use or no node has an `oob_program`.
 pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
-    if state.others_in_use().count() < 2 {
+    if state.other_online_nodes().count() < 2 {
         return refuse(
             "auto_failover needs three nodes in use: with two, Gantry cannot tell which one is \
              cut off",
@@ -30,7 +30,7 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
         );
     }
     let obstacle = |instance: &std::sync::Arc<gantry_model::config::Instance>| {
-        Some((instance.name.clone(), state.why_it_stays(instance)?))
+        Some((instance.name.clone(), state.failover_blocker(instance)?))
     };
     let unprotected: Vec<_> = state.instances.values().filter_map(obstacle).collect();
     let line = |(name, reason)| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_engine::jobs::Next;
+use gantry_engine::jobs::NextStep;
 use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -20,7 +20,7 @@ fn run_without(fixture: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUui
     let mut journal: Vec<StepRecord> = Vec::new();
     loop {
         assert_eq!(crate::replay(&op, &plan, &journal), Ok(()));
-        let Next::Step(step) = crate::next(&op, &plan, &journal).expect("can be read") else {
+        let NextStep::Step(step) = crate::next(&op, &plan, &journal).expect("can be read") else {
             return;
         };
         let fails = matches!(&step.act, Act::Call { node, .. } if unreachable.contains(node));

@@ -159,7 +159,7 @@ fn plan_force(
 
 #[cfg(test)]
 mod tests {
-    use gantry_engine::state::Reconnecting;
+    use gantry_engine::state::ReconnectScheduler;
     use gantry_model::config::ReplicaTrouble;
     use gantry_model::units::Timestamp;
 
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn watcher_reconnects_immediately_and_then_backs_off() {
         let fixture = with_drbd();
-        let mut watcher = Reconnecting::default();
+        let mut watcher = ReconnectScheduler::default();
         let disconnected = [fixture.instance().uuid].into();
         let submits = |minute: &u64| {
             !watcher.step(&fixture.state, &disconnected, Timestamp(minute * 61_000_000)).is_empty()

@@ -98,7 +98,7 @@ pub(super) fn check(
     })?;
     let used = movable.report.memory;
     let required =
-        if op.allow_runtime_changes { memory::least(state, instance).min(used) } else { used };
+        if op.allow_runtime_changes { memory::min_memory(state, instance).min(used) } else { used };
     let free =
         guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), required)?;
     let shrinks_to = free.filter(|free| *free < used);

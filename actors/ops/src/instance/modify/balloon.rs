@@ -30,7 +30,7 @@ pub(super) fn change(
         ))
     })?;
     let spec = guest::spec(state, &plan.new, plan.new.run_epoch)?;
-    let minmem = memory::least(state, &plan.new);
+    let minmem = memory::min_memory(state, &plan.new);
     let maxmem = spec.memory;
     if requested.0 == 0 || requested > maxmem || (requested < minmem && !op.force) {
         return Err(wrong_input(format!(
@@ -64,7 +64,7 @@ pub(super) fn below_minimum(
     let new = guest::spec(state, &plan.new, plan.new.run_epoch).ok()?;
     let ballooned = old.memory.0.saturating_sub(plan.running_memory.0);
     let remaining = new.memory.0.saturating_sub(ballooned);
-    let minmem = memory::least(state, &plan.new);
+    let minmem = memory::min_memory(state, &plan.new);
     let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
     (matters && ballooned > 0 && remaining < minmem.0).then(|| {
         format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", minmem.0)

@@ -1,6 +1,6 @@
 //! Tests of OP_INSTANCE_SET_PARAMS and OP_INSTANCE_RENAME.
 
-use gantry_engine::jobs::Next;
+use gantry_engine::jobs::NextStep;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::steps::{StepRecord, StepResult};
@@ -192,7 +192,7 @@ fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
     let results = [StepResult::Done(Default::default()), StepResult::Failed(wrong_state("kept"))];
     let record = |(step, result)| StepRecord { step, result: Some(result), undone: None };
     let done: Vec<_> = steps.into_iter().zip(results).map(record).collect();
-    let Ok(Next::Finish(result)) = crate::next(&op, &plan, &done) else {
+    let Ok(NextStep::Finish(result)) = crate::next(&op, &plan, &done) else {
         panic!("the job has not finished")
     };
     assert_eq!(result[1], json!(["needs_restart", "nic/0"]));

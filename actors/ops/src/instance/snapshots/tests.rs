@@ -81,7 +81,7 @@ fn a_snapshot_that_fails_is_forgotten_and_its_job_fails() {
     let mut journal: Vec<StepRecord> = Vec::new();
     let fault = loop {
         match crate::next(&op, &plan, &journal) {
-            Ok(gantry_engine::jobs::Next::Step(step)) => {
+            Ok(gantry_engine::jobs::NextStep::Step(step)) => {
                 fixture.act(&step.act).expect("done");
                 let failed = step.may_fail.then(|| StepResult::Failed(full.clone()));
                 let record = done(*step);

@@ -52,7 +52,7 @@ impl Case<'_> {
         }
         if node.master_candidate && might_demote(op) && !op.auto_promote {
             let rest = state.pool_without(&BTreeSet::from([node.uuid]));
-            if rest.now < rest.wanted {
+            if rest.current < rest.desired {
                 let text = "Not enough master candidates, please pass auto promote option to \
                             allow promotion (--auto-promote or RAPI auto_promote=True)";
                 return refuse(FaultCode::WrongState, text.into());
@@ -118,7 +118,7 @@ impl Case<'_> {
             && offline != Some(true)
             && (drained == Some(false) || !node.drained)
             && (offline == Some(false) || !node.offline);
-        if comes_back && is_eligible && candidate.is_none() && state.pool_has_room() {
+        if comes_back && is_eligible && candidate.is_none() && state.pool_needs_candidate() {
             candidate = Some(true);
             lines.push(" - INFO: Auto-promoting node to master candidate".into());
         }

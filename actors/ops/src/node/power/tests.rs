@@ -1,6 +1,6 @@
 //! Tests of OP_OOB_COMMAND.
 
-use gantry_engine::jobs::Next;
+use gantry_engine::jobs::NextStep;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::{Act, StepRecord, StepResult};
 use gantry_model::oob::{OobAction, OobAnswer};
@@ -36,7 +36,7 @@ fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Res
     let mut answers = answers.iter();
     let result = loop {
         match crate::next(op, &plan, &journal) {
-            Ok(Next::Step(step)) => {
+            Ok(NextStep::Step(step)) => {
                 let mut record = done(*step);
                 if matches!(record.step.act, Act::Call { .. })
                     && let Some(answer) = answers.next()
@@ -45,7 +45,7 @@ fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Res
                 }
                 journal.push(record);
             }
-            Ok(Next::Finish(answer)) => break Ok(answer),
+            Ok(NextStep::Finish(answer)) => break Ok(answer),
             Err(fault) => break Err(fault),
         }
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_engine::memory::Promises;
+use gantry_engine::memory::MemoryReservations;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{
     AdminState, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup,
@@ -36,7 +36,7 @@ pub(super) fn describe<'a>(
     let group = |group: &&Arc<NodeGroup>| described_group(group, &policy(Some(group)));
     let mut instances: Vec<&Arc<Instance>> = state.instances.values().collect();
     instances.sort_by(|a, b| a.name.cmp(&b.name));
-    let promises = Promises::new(state);
+    let promises = MemoryReservations::new(state);
     let node = |node: &&Arc<Node>| match info_of(node.uuid) {
         Some(info) if takes_instances(node) => {
             let pool = info.disk_pool(cluster);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_engine::memory::Promises;
+use gantry_engine::memory::MemoryReservations;
 use gantry_model::config::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::opcodes::{InstanceCreate, IpChoice};
@@ -54,7 +54,7 @@ pub(super) fn document(request: &Choice<'_>) -> Value {
 struct Promised<'a> {
     choice: &'a Choice<'a>,
     /// The memory committed to instances whose admin state is up.
-    up: Promises,
+    up: MemoryReservations,
     /// The total `maxmem` of each node's primary instances.
     all_mib: BTreeMap<NodeUuid, u64>,
 }
@@ -67,7 +67,7 @@ impl<'a> Promised<'a> {
             let memory = instance.beparams.over(&cluster.beparams).maxmem;
             *all_mib.entry(instance.primary).or_default() += u64::from(memory);
         }
-        Self { choice, up: Promises::new(state), all_mib }
+        Self { choice, up: MemoryReservations::new(state), all_mib }
     }
 
     fn node(&self, node: &Node) -> Value {

@@ -124,8 +124,8 @@ fn interrupted_wait_is_the_last_step() {
     let Some(StepResult::Done(outcome)) = &mut steps[1].result else { panic!("it is done") };
     outcome.answer = Some(CallAnswer::Interrupted(true));
     match crate::next(&op, &plan, &steps).expect("the plan can be read") {
-        gantry_engine::jobs::Next::Finish(end) => assert_eq!(end, answer),
-        gantry_engine::jobs::Next::Step(step) => panic!("{step:?}"),
+        gantry_engine::jobs::NextStep::Finish(end) => assert_eq!(end, answer),
+        gantry_engine::jobs::NextStep::Step(step) => panic!("{step:?}"),
     }
     assert_eq!(crate::replay(&op, &plan, &steps), Ok(()));
 }

@@ -6,29 +6,31 @@ use gantry_model::jobs::steps::StepId;
 use stateright::Property;
 
 use super::guards::Guard;
-use super::{JobEffect, N_JOBS, Walk, World, id};
+use super::{JobEffect, JobModel, ModelState, N_JOBS, id};
 use crate::locking::LockEvent;
 use crate::state::JobFact;
 
 /// A message from the old leader that is still in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Late {
+pub(super) enum LateMessage {
     Call(StepId),
     Entry { job: usize, attempt: JobAttempt, facts: Vec<JobFact> },
     Locks { job: usize, attempt: JobAttempt, changes: Vec<(LockName, LockChange)> },
 }
 
-impl World {
+impl ModelState {
     /// Returns the next message of `sender` or, with `None`, the calls of all jobs. Other paths of
     /// the model cover the case that they arrive before the takeover.
-    pub(super) fn on_the_way(&self, sender: Option<usize>) -> Vec<Late> {
+    pub(super) fn in_flight_messages(&self, sender: Option<usize>) -> Vec<LateMessage> {
         let next_message = |job: usize| {
             let attempt = self.attempt(job);
-            match self.actors[job].to_send.front().cloned()? {
-                JobEffect::Call { step, .. } => Some(Late::Call(step)),
+            match self.actors[job].outbox.front().cloned()? {
+                JobEffect::Call { step, .. } => Some(LateMessage::Call(step)),
                 _ if sender.is_none() => None,
-                JobEffect::Commit(facts) => Some(Late::Entry { job, attempt, facts }),
-                JobEffect::Acquire { changes, .. } => Some(Late::Locks { job, attempt, changes }),
+                JobEffect::Commit(facts) => Some(LateMessage::Entry { job, attempt, facts }),
+                JobEffect::Acquire { changes, .. } => {
+                    Some(LateMessage::Locks { job, attempt, changes })
+                }
                 _ => None,
             }
         };
@@ -39,31 +41,33 @@ impl World {
     }
 
     /// Delivers a message from the old leader. The answer is dropped.
-    pub(super) fn arrive(&mut self, late: Late) {
+    pub(super) fn deliver_late(&mut self, late: LateMessage) {
         match late {
-            Late::Call(step) => {
+            LateMessage::Call(step) => {
                 if !self.fenced {
-                    let _ignored = self.act(step);
+                    let _ignored = self.execute_call(step);
                 }
             }
-            Late::Entry { job, attempt, facts } => {
+            LateMessage::Entry { job, attempt, facts } => {
                 // Without the guard, the entry is treated as one from the current actor.
-                let (reign, attempt) = match self.without {
-                    Some(Guard::TokensInTheLog) => (self.log.reign, self.attempt(job)),
-                    _ => (self.first_reign, attempt),
+                let (reign, attempt) = match self.disabled_guard {
+                    Some(Guard::LogFencing) => (self.log.reign, self.attempt(job)),
+                    _ => (self.first_term, attempt),
                 };
                 let is_accepted = self.commit(job, reign, attempt, facts).is_ok();
-                if is_accepted && self.without.is_none() {
-                    self.note(format!("an entry of the old leader counts for job {job}"));
+                if is_accepted && self.disabled_guard.is_none() {
+                    self.record_violation(format!(
+                        "an entry of the old leader counts for job {job}"
+                    ));
                 }
             }
-            Late::Locks { job, attempt, changes } => {
-                let is_current = self.log.check_placement(id(job), attempt).is_ok();
-                if is_current || self.without == Some(Guard::TokensAtTheLocks) {
+            LateMessage::Locks { job, attempt, changes } => {
+                let is_current = self.log.check_attempt(id(job), attempt).is_ok();
+                if is_current || self.disabled_guard == Some(Guard::LockFencing) {
                     let request =
                         LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
                     let effects = self.table.step(request);
-                    self.hear_of_locks(effects, Some(job));
+                    self.queue_lock_answers(effects, Some(job));
                 }
             }
         }
@@ -71,17 +75,20 @@ impl World {
 }
 
 /// The situations that a check with late messages must reach.
-pub(super) fn properties() -> Vec<Property<Walk>> {
+pub(super) fn properties() -> Vec<Property<JobModel>> {
     vec![
-        Property::sometimes("an entry of the old leader is late", |_, world: &World| {
-            world.late.iter().any(|late| matches!(late, Late::Entry { .. }))
+        Property::sometimes("an entry of the old leader is late", |_, world: &ModelState| {
+            world.late.iter().any(|late| matches!(late, LateMessage::Entry { .. }))
         }),
-        Property::sometimes("a request of a job that has ended is late", |_, world: &World| {
-            let has_ended = |late: &Late| match late {
-                Late::Locks { job, .. } => world.has_ended(*job),
-                Late::Call(_) | Late::Entry { .. } => false,
-            };
-            world.late.iter().any(has_ended)
-        }),
+        Property::sometimes(
+            "a request of a job that has ended is late",
+            |_, world: &ModelState| {
+                let has_ended = |late: &LateMessage| match late {
+                    LateMessage::Locks { job, .. } => world.has_ended(*job),
+                    LateMessage::Call(_) | LateMessage::Entry { .. } => false,
+                };
+                world.late.iter().any(has_ended)
+            },
+        ),
     ]
 }

@@ -127,7 +127,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
     let plan = fixture.check(&op).expect("not refused");
     let mut journal = Vec::new();
     let mut wiped = Vec::new();
-    while let crate::Next::Step(step) =
+    while let crate::NextStep::Step(step) =
         crate::next(&op, &plan, &journal).expect("the plan can be read")
     {
         let mut record = done(*step);
