@@ -362,7 +362,7 @@ fn allow_hyphen_values(command: Command) -> Command {
 
 /// Parses the command line. The first argument is the program name.
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, EarlyExit> {
-    let called = args.first().map_or(Program::Gantry, |path| Program::of_path(path));
+    let called = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
     if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
         return Err(EarlyExit::Help(completions(&build_command(called))));
     }
@@ -477,9 +477,9 @@ fn early_exit(
     let rendered = error.render();
     let text = |coloured: bool| {
         if coloured {
-            program.in_words_of(&rendered.ansi().to_string())
+            program.rewrite_command_names(&rendered.ansi().to_string())
         } else {
-            program.in_words_of(&rendered.to_string())
+            program.rewrite_command_names(&rendered.to_string())
         }
     };
     match error.kind() {

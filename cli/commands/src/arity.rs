@@ -10,8 +10,8 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{ArgAction, Command};
-use gantry_framework::error::text::{fault_text, wrong_input, wrong_name};
-use gantry_framework::parse::{NoticedBy, ParseError};
+use gantry_framework::error::text::{fault_text, wrong_input_text, wrong_name_text};
+use gantry_framework::parse::{ParseError, ParseErrorClass};
 use gantry_model::errors::{Fault, FaultCode};
 
 /// Returns Ganeti's message if `error` is one that the command would report, or `None` if it is an
@@ -80,11 +80,11 @@ fn option_value_error(
 ) -> Option<String> {
     let cause = error.source()?.downcast_ref::<ParseError>()?;
     let option = as_typed(command, args, option.split(' ').next().unwrap_or(option));
-    let text = match cause.noticed_by {
-        NoticedBy::OptionParser => return None,
-        NoticedBy::Keys => wrong_name(&format!("{cause} in option {option}")),
-        NoticedBy::Types => format!("Parameter Error: {cause}"),
-        NoticedBy::Command => wrong_input(&format!("option {option}: {cause}")),
+    let text = match cause.class {
+        ParseErrorClass::Usage => return None,
+        ParseErrorClass::DuplicateKey => wrong_name_text(&format!("{cause} in option {option}")),
+        ParseErrorClass::UnknownKey => format!("Parameter Error: {cause}"),
+        ParseErrorClass::Prerequisite => wrong_input_text(&format!("option {option}: {cause}")),
     };
     Some(format!("{text}\n"))
 }

@@ -51,7 +51,7 @@ pub(crate) async fn ask(
     description: &str,
     query: (u8, Value),
 ) -> Result<Value, CommandError> {
-    let answer = ctx.machine.ask_confd(confd, query).await?;
+    let answer = ctx.machine.query_confd(confd, query).await?;
     answer.map_err(|failure| {
         CommandError::failure(format!(
             "confd has no answer to {description}: {}",

@@ -37,7 +37,9 @@ mod top;
 mod usage_list;
 
 pub use app::build_command;
-pub use gantry_framework::context::{ByStateDir, Connect, DEFAULT_STATE_DIR, STATE_DIR_VARIABLE};
+pub use gantry_framework::context::{
+    Connect, DEFAULT_STATE_DIR, STATE_DIR_VARIABLE, StateDirConnector,
+};
 pub use gantry_framework::exit_code::ExitCode;
 pub use gantry_framework::io::Io;
 pub use gantry_framework::program::{GANTRY, LINKS, Program};

@@ -30,9 +30,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<()
         let text = ErrorChain(&error).to_string();
         match error {
             OvfError::Usage { .. } => CommandError::argument(text),
-            _ => CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)),
+            _ => CommandError::new(CommandErrorKind::Failed, Failure::Message(text)),
         }
     })?;
     ctx.set_document(json!({ "path": path.display().to_string() }));
-    ctx.say(&path.display().to_string())
+    ctx.print_line(&path.display().to_string())
 }

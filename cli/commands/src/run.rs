@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use gantry_framework::command_log::CommandLog;
-use gantry_framework::context::{Connect, Context, GOODBYE_GRACE};
-use gantry_framework::error::text::{error_lines, failure_lines, shortened};
+use gantry_framework::context::{CLIENT_CLOSE_TIMEOUT, Connect, Context};
+use gantry_framework::error::text::{elide_long_words, error_lines, failure_lines};
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::exit_code::ExitCode;
 use gantry_framework::io::Io;
@@ -53,7 +53,7 @@ pub async fn run(
             Err(CommandError::new(CommandErrorKind::Interrupted, Failure::Interrupted))
         }
     };
-    let program = args.first().map_or(Program::Gantry, |path| Program::of_path(path));
+    let program = args.first().map_or(Program::Gantry, |path| Program::from_path(path));
     let code = finish(&mut ctx, program, result).await;
     if let Some(log) = log {
         log.end(&ctx, code);
@@ -72,17 +72,17 @@ async fn finish(
             error.hints.extend(ctx.hint_if_interrupted.take());
             Err(error)
         }
-        Err(error) => Err(suggest_names(ctx.open_client(), ctx.typed_names(), error).await),
+        Err(error) => Err(suggest_names(ctx.connected_client(), ctx.typed_names(), error).await),
     };
     let state_dir = ctx.globals.state_dir.clone();
     for hint in result.as_mut().err().iter_mut().flat_map(|error| &mut error.hints) {
-        *hint = program.in_words_of(hint);
+        *hint = program.rewrite_command_names(hint);
         if let Some(state_dir) = &state_dir {
             *hint = add_state_dir_to_hint(hint, state_dir);
         }
     }
-    if let Some(client) = ctx.open_client() {
-        client.close(GOODBYE_GRACE).await;
+    if let Some(client) = ctx.connected_client() {
+        client.close(CLIENT_CLOSE_TIMEOUT).await;
     }
     let printed = print_document(ctx, result.as_ref().err());
     match result.and(printed) {
@@ -157,7 +157,7 @@ fn print_no_command(io: &mut Io, no_command: EarlyExit) -> ExitCode {
         EarlyExit::Arguments(text) => (empty, text, ExitCode::from(CommandErrorKind::Failed)),
         EarlyExit::Usage(text) => (empty, text, ExitCode::from(CommandErrorKind::Usage)),
     };
-    for (out, text) in [(&mut io.stderr, shortened(&stderr)), (&mut io.stdout, stdout)] {
+    for (out, text) in [(&mut io.stderr, elide_long_words(&stderr)), (&mut io.stdout, stdout)] {
         if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
             return ExitCode::FAILURE;
         }

@@ -32,30 +32,30 @@ pub struct CommandLog {
     command_line: String,
     /// Whether the first line was written. There is no log yet when a command that creates the
     /// cluster starts.
-    is_begun: bool,
+    is_start_logged: bool,
 }
 
 impl CommandLog {
     /// Logs the command line.
     pub fn begin(ctx: &Context<'_>, args: &[OsString]) -> Self {
-        let command_line = format!("Command line: {}", shown(args));
-        let is_begun = write(ctx, "INFO", &command_line);
-        Self { command_line, is_begun }
+        let command_line = format!("Command line: {}", format_command_line(args));
+        let is_start_logged = write_line(ctx, "INFO", &command_line);
+        Self { command_line, is_start_logged }
     }
 
     /// Logs the exit code, preceded by the command line if that could not be logged at the start.
     pub fn end(self, ctx: &Context<'_>, code: ExitCode) {
-        if !self.is_begun && !write(ctx, "INFO", &self.command_line) {
+        if !self.is_start_logged && !write_line(ctx, "INFO", &self.command_line) {
             return;
         }
         let level = if code == ExitCode::SUCCESS { "INFO" } else { "ERROR" };
-        let trace = ctx.open_client().map(|client| format!(", trace {}", client.trace()));
-        write(ctx, level, &format!("Exit code {}{}", code.0, trace.unwrap_or_default()));
+        let trace = ctx.connected_client().map(|client| format!(", trace {}", client.trace()));
+        write_line(ctx, level, &format!("Exit code {}{}", code.0, trace.unwrap_or_default()));
     }
 }
 
 /// Appends a line to the log. Returns `false` if there is no cluster or the write failed.
-fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
+fn write_line(ctx: &Context<'_>, level: &str, text: &str) -> bool {
     let time = format_command_time((ctx.io.now)(), &(ctx.io.time_zone)());
     let line = format!("{time}: {} pid={} {level} {text}\n", ctx.command_name(), ctx.io.pid);
     match ctx.machine.log_command(&ctx.state_dir(), &line) {
@@ -69,7 +69,7 @@ fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
 }
 
 /// Formats a command line as a single shell-quoted line with secrets redacted.
-fn shown(args: &[OsString]) -> String {
+fn format_command_line(args: &[OsString]) -> String {
     let mut line = String::new();
     let mut is_secret = false;
     let mut follows_secret = false;
@@ -86,7 +86,7 @@ fn shown(args: &[OsString]) -> String {
         } else if is_secret || arg.starts_with(TOKEN_PREFIX) {
             REDACTED.to_owned()
         } else {
-            quoted(&without_secrets(arg))
+            shell_quote(&without_secrets(arg))
         };
         is_secret = takes_secret(&arg);
         if index > 0 {
@@ -108,7 +108,7 @@ fn takes_secret(option: &str) -> bool {
 }
 
 /// Quotes a word for the shell and escapes control characters.
-fn quoted(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_@%+=:,./-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     fn line(args: &[&str]) -> String {
-        shown(&args.iter().map(OsString::from).collect::<Vec<_>>())
+        format_command_line(&args.iter().map(OsString::from).collect::<Vec<_>>())
     }
 
     #[test]

@@ -10,7 +10,7 @@ const ANSWER_BYTES_MAX: usize = 256;
 
 /// How many times a prompt is shown if the answers are invalid. A higher limit would loop for a
 /// long time on typed-ahead input.
-const QUESTIONS_MAX: u32 = 5;
+const PROMPTS_MAX: u32 = 5;
 
 /// Asks a yes/no question. `yes` is the help text that describes what "y" does.
 ///
@@ -26,7 +26,11 @@ pub async fn confirm(
 }
 
 /// Asks a yes/no question and fails with [`Failure::Declined`] unless the answer is yes.
-pub async fn ask(ctx: &mut Context<'_>, question: &str, yes: &str) -> Result<(), CommandError> {
+pub async fn confirm_or_abort(
+    ctx: &mut Context<'_>,
+    question: &str,
+    yes: &str,
+) -> Result<(), CommandError> {
     if confirm(ctx, question, yes).await? {
         Ok(())
     } else {
@@ -43,9 +47,9 @@ pub async fn select(
 ) -> Result<Option<String>, CommandError> {
     let list: String =
         entries.iter().enumerate().map(|(index, entry)| format!("{index}: {entry}\n")).collect();
-    for _ in 0..QUESTIONS_MAX {
+    for _ in 0..PROMPTS_MAX {
         ctx.prompt(&format!("{list}{question}"))?;
-        let typed = answer(ctx).await.filter(|line| !matches!(line.as_str(), "" | "x"));
+        let typed = read_answer(ctx).await.filter(|line| !matches!(line.as_str(), "" | "x"));
         let Some(typed) = typed else { break };
         if let Some(selected) = typed.parse().ok().and_then(|index: usize| entries.get(index)) {
             return Ok(Some(selected.clone()));
@@ -59,7 +63,7 @@ pub async fn select(
 ///
 /// # Errors
 /// [`Failure::Stream`] if the prompt cannot be written.
-pub async fn confirm_typed(
+pub async fn confirm_by_name(
     ctx: &mut Context<'_>,
     risk: &str,
     object_kind: &str,
@@ -71,7 +75,7 @@ pub async fn confirm_typed(
         return Ok(false);
     }
     ctx.prompt(&format!("Type the name of the {object_kind} to continue: "))?;
-    let typed = answer(ctx).await;
+    let typed = read_answer(ctx).await;
     if typed.as_deref() == Some(name) {
         return Ok(true);
     }
@@ -94,9 +98,9 @@ async fn choose(
     let Some(((default, _), others)) = choices.split_last() else { return Ok(None) };
     let mut keys: String = others.iter().map(|(key, _)| format!("{key}/")).collect();
     keys.push_str(&format!("[{default}]/?: "));
-    for _ in 0..QUESTIONS_MAX {
+    for _ in 0..PROMPTS_MAX {
         ctx.prompt(&format!("{question}\n{keys}"))?;
-        let Some(typed) = answer(ctx).await else { return Ok(Some(*default)) };
+        let Some(typed) = read_answer(ctx).await else { return Ok(Some(*default)) };
         let typed = typed.to_lowercase();
         if typed.is_empty() {
             return Ok(Some(*default));
@@ -126,7 +130,7 @@ const LISTED_MAX: usize = 20;
 ///
 /// # Errors
 /// [`Failure::Stream`] if the prompt cannot be written.
-pub async fn confirm_listed(
+pub async fn confirm_multiple(
     ctx: &mut Context<'_>,
     verb: &str,
     object_kind: &str,
@@ -157,7 +161,7 @@ pub async fn confirm_listed(
 ///
 /// # Errors
 /// [`Failure::Stream`] if the prompt cannot be written.
-pub async fn typed_name(
+pub async fn prompt_for_name(
     ctx: &mut Context<'_>,
     question: &str,
     name: &str,
@@ -167,12 +171,12 @@ pub async fn typed_name(
         return Ok(false);
     }
     ctx.prompt(question)?;
-    Ok(answer(ctx).await.is_some_and(|typed| typed == name))
+    Ok(read_answer(ctx).await.is_some_and(|typed| typed == name))
 }
 
 /// Reads one trimmed line. Returns `None` at the end of the input, on a read error, or if the line
 /// is too long or not UTF-8.
-pub async fn answer(ctx: &mut Context<'_>) -> Option<String> {
+pub async fn read_answer(ctx: &mut Context<'_>) -> Option<String> {
     let mut line = Vec::new();
     loop {
         match ctx.io.stdin.read_u8().await {

@@ -22,7 +22,7 @@ use crate::options::{GlobalArgs, OpOptions};
 
 /// Timeout for closing the connection to the daemon. Without a clean close, the daemon keeps the
 /// connection until its idle timeout. A higher value delays the exit when the daemon is down.
-pub const GOODBYE_GRACE: Duration = Duration::from_millis(200);
+pub const CLIENT_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Maximum length of the status line. A longer line would wrap on an 80-column terminal, and a
 /// wrapped line cannot be cleared.
@@ -46,9 +46,9 @@ pub trait Connect: Send + Sync {
 
 /// Finds the daemon through the socket and the files in its state directory.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ByStateDir;
+pub struct StateDirConnector;
 
-impl Connect for ByStateDir {
+impl Connect for StateDirConnector {
     fn connect(
         &self,
         state_dir: PathBuf,
@@ -60,20 +60,20 @@ impl Connect for ByStateDir {
 
 /// The connection settings of a second cluster. While [`Context::swap_cluster`] is in effect, it
 /// holds those of the first cluster instead.
-pub struct Destination {
+pub struct OtherCluster {
     state_dir: Option<PathBuf>,
     endpoint: Option<String>,
     client: Option<Client>,
 }
 
-impl Destination {
+impl OtherCluster {
     pub fn new(state_dir: PathBuf, endpoint: Option<String>) -> Self {
         Self { state_dir: Some(state_dir), endpoint, client: None }
     }
 
     pub async fn close(self) {
         if let Some(client) = self.client {
-            client.close(GOODBYE_GRACE).await;
+            client.close(CLIENT_CLOSE_TIMEOUT).await;
         }
     }
 }
@@ -163,7 +163,7 @@ impl<'a> Context<'a> {
     }
 
     /// Directs all requests to the `other` cluster. A second call switches back.
-    pub fn swap_cluster(&mut self, other: &mut Destination) {
+    pub fn swap_cluster(&mut self, other: &mut OtherCluster) {
         std::mem::swap(&mut self.globals.state_dir, &mut other.state_dir);
         std::mem::swap(&mut self.globals.endpoint, &mut other.endpoint);
         std::mem::swap(&mut self.client, &mut other.client);
@@ -173,7 +173,7 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// As for [`Self::client`].
-    pub async fn client_of(&mut self, other: &mut Destination) -> Result<Client, CommandError> {
+    pub async fn client_for(&mut self, other: &mut OtherCluster) -> Result<Client, CommandError> {
         self.swap_cluster(other);
         let client = self.client().await;
         self.swap_cluster(other);
@@ -184,7 +184,7 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// As for [`Self::client`].
-    pub async fn look_back(&mut self, revision: Revision) -> Result<Client, CommandError> {
+    pub async fn rewind_to(&mut self, revision: Revision) -> Result<Client, CommandError> {
         let client = self.client().await?.at(Some(revision));
         Ok(self.client.insert(client).clone())
     }
@@ -197,12 +197,12 @@ impl<'a> Context<'a> {
     }
 
     /// The client, if the command has connected.
-    pub fn open_client(&self) -> Option<Client> {
+    pub fn connected_client(&self) -> Option<Client> {
         self.client.clone()
     }
 
     /// Records the names that the user typed, for "did you mean" suggestions.
-    pub fn typed(&mut self, resource: Resource, names: &[String]) {
+    pub fn record_typed_names(&mut self, resource: Resource, names: &[String]) {
         self.typed_names = Some((resource, names.to_vec()));
     }
 
@@ -261,7 +261,7 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// `Failure::Stream` if the write fails.
-    pub fn say(&mut self, line: &str) -> Result<(), CommandError> {
+    pub fn print_line(&mut self, line: &str) -> Result<(), CommandError> {
         if self.json() {
             return self.warn(line);
         }

@@ -13,7 +13,7 @@ use crate::error::CommandError;
 /// Rewords an unknown-instance error as `Instance 'NAME' <suffix>`, because Ganeti's commands on a
 /// single instance use another message than its lists. With several names it is unclear which one
 /// is unknown, so the error stays unchanged.
-pub fn in_words(error: ClientError, typed: &[String], suffix: &str) -> CommandError {
+pub fn reword_unknown_instance(error: ClientError, typed: &[String], suffix: &str) -> CommandError {
     let is_unknown = error.fault().is_some_and(|fault| fault.code == FaultCode::UnknownEntity);
     match typed {
         [name] if is_unknown => {
@@ -27,13 +27,13 @@ pub fn in_words(error: ClientError, typed: &[String], suffix: &str) -> CommandEr
 ///
 /// # Errors
 /// If a name is unknown (`UnknownEntity`) or ambiguous, or the cluster cannot be reached.
-pub async fn instances(
+pub async fn expand_instances(
     ctx: &mut Context<'_>,
     typed: &[InstanceName],
 ) -> Result<Vec<InstanceName>, CommandError> {
     let typed: Vec<String> = typed.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Instance, &typed);
+    ctx.record_typed_names(Resource::Instance, &typed);
     let client = ctx.client().await?;
     let names = client.column(Resource::Instance, "name", &typed).await;
-    names.map_err(|error| in_words(error, &typed, "not known"))
+    names.map_err(|error| reword_unknown_instance(error, &typed, "not known"))
 }

@@ -25,7 +25,7 @@ impl AtArgs {
     /// revision themselves.
     pub async fn apply(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self.at {
-            Some(revision) => ctx.look_back(Revision(revision)).await.map(drop),
+            Some(revision) => ctx.rewind_to(Revision(revision)).await.map(drop),
             None => Ok(()),
         }
     }
@@ -33,7 +33,7 @@ impl AtArgs {
     /// Applies `--at` and prints a note about the change and its author. For `info` commands.
     pub async fn announce(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let Some(revision) = self.at else { return Ok(()) };
-        let client = ctx.look_back(Revision(revision)).await?;
+        let client = ctx.rewind_to(Revision(revision)).await?;
         let caveat = client.query(Resource::Group, &["name"], &[]).await?.caveat;
         if let Some(caveat) = caveat {
             ctx.warn(&format!("Note: {caveat}."))?;
@@ -51,7 +51,7 @@ pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
             std::iter::once(format!("{at} change {revision}: {author}")).chain(details).collect()
         }
         Happening::Guest { instance, node, cause, signal } => {
-            vec![format!("{at} guest {instance}: {}", guest_event(*cause, *signal, node))]
+            vec![format!("{at} guest {instance}: {}", describe_guest_event(*cause, *signal, node))]
         }
         Happening::Job { author, status, error } => {
             let word = if *status == JobStatus::Queued { "submitted" } else { status.as_str() };
@@ -62,7 +62,7 @@ pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
 }
 
 /// Describes a guest's state transition and names the node.
-pub fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
+pub fn describe_guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
     let description = match cause {
         TransitionCause::Stopped if signal.is_some() => "stopped by force",
         TransitionCause::Started => "started",

@@ -19,7 +19,7 @@ use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::params::hypervisor;
 
 /// Parameter values as text, by name.
-pub type Plain = BTreeMap<String, String>;
+pub type ParamTexts = BTreeMap<String, String>;
 /// Numeric state values, by hypervisor or storage name and then by key.
 pub use gantry_model::config::States;
 
@@ -38,7 +38,7 @@ pub fn replication_address(text: &str) -> Result<IpAddr, CommandError> {
 ///
 /// # Errors
 /// [`Failure::Argument`] for `-name`, because a new object has no value to remove.
-pub fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandError> {
+pub fn value_text(name: &str, value: &KeyValue) -> Result<String, CommandError> {
     match value {
         KeyValue::Text(text) => Ok(text.clone()),
         KeyValue::True => Ok("True".into()),
@@ -59,11 +59,11 @@ pub fn cluster_node_parameters(
     args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
     let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
-    let values = read_all("node parameter", NodeParams::SPECS, pairs)?;
+    let values = parse_parameters("node parameter", NodeParams::SPECS, pairs)?;
     node_overrides(&without_defaults(NodeParams::SPECS, values))
 }
 
-fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
+fn node_overrides(texts: &ParamTexts) -> Result<NodeOverrides, CommandError> {
     let mut overrides = NodeOverrides::default();
     overrides.apply(texts).map_err(|error| parameter_error(&error.to_string()))?;
     Ok(overrides)
@@ -74,21 +74,21 @@ fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
 ///
 /// # Errors
 /// If a parameter is unknown or cluster-wide, or its value is invalid.
-pub fn own_node_parameters(
+pub fn single_node_parameters(
     args: Option<&KeyValuesArgument>,
 ) -> Result<NodeOverrides, CommandError> {
     let Some(KeyValuesArgument(pairs)) = args else { return Ok(NodeOverrides::default()) };
-    let values = read_all("node parameter", NodeParams::SPECS, pairs)?;
-    node_overrides(&of_one_node(values)?)
+    let values = parse_parameters("node parameter", NodeParams::SPECS, pairs)?;
+    node_overrides(&reject_global_parameters(values)?)
 }
 
-/// Parses changes to the parameters of one node. Unlike [`own_node_parameters`], it keeps the value
+/// Parses changes to the parameters of one node. Unlike [`single_node_parameters`], it keeps the value
 /// `default`, which resets a parameter to the inherited value.
 ///
 /// # Errors
-/// As for [`own_node_parameters`].
-pub fn changed_node_parameters(args: &KeyValuesArgument) -> Result<Plain, CommandError> {
-    of_one_node(read_changes("node parameter", NodeParams::SPECS, &args.0)?)
+/// As for [`single_node_parameters`].
+pub fn node_parameter_changes(args: &KeyValuesArgument) -> Result<ParamTexts, CommandError> {
+    reject_global_parameters(parse_changes("node parameter", NodeParams::SPECS, &args.0)?)
 }
 
 /// Changes of what the nodes and disks of the cluster or of a group inherit.
@@ -110,16 +110,16 @@ pub struct InheritedArgs {
 }
 
 impl InheritedArgs {
-    pub fn ndparams(&self) -> Result<Option<Plain>, CommandError> {
+    pub fn ndparams(&self) -> Result<Option<ParamTexts>, CommandError> {
         let args = self.node_parameters.as_ref();
-        args.map(|args| read_changes("node parameter", NodeParams::SPECS, &args.0)).transpose()
+        args.map(|args| parse_changes("node parameter", NodeParams::SPECS, &args.0)).transpose()
     }
 
-    pub fn diskparams(&self) -> Result<Option<BTreeMap<String, Plain>>, CommandError> {
-        let mut by_template: BTreeMap<String, Plain> = BTreeMap::new();
+    pub fn diskparams(&self) -> Result<Option<BTreeMap<String, ParamTexts>>, CommandError> {
+        let mut by_template: BTreeMap<String, ParamTexts> = BTreeMap::new();
         for (template, pairs) in &self.disk_parameters {
             let label = format!("parameter of disk template {template}");
-            let values = read_changes(&label, parameters_of(template)?, pairs)?;
+            let values = parse_changes(&label, template_specs(template)?, pairs)?;
             by_template.entry(template.clone()).or_default().extend(values);
         }
         Ok(Some(by_template).filter(|by_template| !by_template.is_empty()))
@@ -134,7 +134,7 @@ impl InheritedArgs {
     }
 }
 
-fn parameters_of(template: &str) -> Result<&'static [InheritedSpec], CommandError> {
+fn template_specs(template: &str) -> Result<&'static [InheritedSpec], CommandError> {
     disk_parameters_of(template).ok_or_else(|| {
         let names: Vec<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).collect();
         let names = names.join(", ");
@@ -144,25 +144,25 @@ fn parameters_of(template: &str) -> Result<&'static [InheritedSpec], CommandErro
     })
 }
 
-fn read_changes(
+fn parse_changes(
     label: &str,
     known: &[InheritedSpec],
     pairs: &KeyValues,
-) -> Result<Plain, CommandError> {
-    let mut values = Plain::new();
+) -> Result<ParamTexts, CommandError> {
+    let mut values = ParamTexts::new();
     for (name, value) in pairs {
         let value = match value {
             KeyValue::Removed => KeyValue::Text(PARAMETER_DEFAULT.to_owned()),
             other => other.clone(),
         };
-        let parsed = read_all(label, known, &vec![(name.clone(), value)])?;
+        let parsed = parse_parameters(label, known, &vec![(name.clone(), value)])?;
         let value = parsed.get(name).map_or(PARAMETER_DEFAULT, String::as_str);
         values.insert(name.clone(), value.to_owned());
     }
     Ok(values)
 }
 
-fn of_one_node(values: Plain) -> Result<Plain, CommandError> {
+fn reject_global_parameters(values: ParamTexts) -> Result<ParamTexts, CommandError> {
     let global: Vec<&str> =
         CLUSTER_NODE_PARAMETERS.into_iter().filter(|name| values.contains_key(*name)).collect();
     if global.is_empty() {
@@ -184,10 +184,11 @@ pub fn disk_parameters(
     args: &[(String, KeyValues)],
     vg_name: Option<&str>,
 ) -> Result<DiskOverrides, CommandError> {
-    let mut by_template: BTreeMap<String, Plain> = BTreeMap::new();
+    let mut by_template: BTreeMap<String, ParamTexts> = BTreeMap::new();
     for (template, pairs) in args {
-        let known = parameters_of(template)?;
-        let values = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
+        let known = template_specs(template)?;
+        let values =
+            parse_parameters(&format!("parameter of disk template {template}"), known, pairs)?;
         by_template.entry(template.clone()).or_default().extend(values);
     }
     // By default, DRBD metadata is in the same volume group as the data.
@@ -213,7 +214,7 @@ pub fn disk_parameters(
 /// # Errors
 /// If a hypervisor or key is unknown, or a value is not a whole number.
 pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
-    states(args, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
+    parse_states(args, &HV_STATE_KEYS, |name| Ok(hypervisor(name).map(drop)?))
 }
 
 /// Parses `--disk-state`: the node resources that each storage unit uses.
@@ -221,10 +222,10 @@ pub fn hypervisor_states(args: &[(String, KeyValues)]) -> Result<States, Command
 /// # Errors
 /// If a storage type or key is unknown, or a value is not a whole number.
 pub fn disk_states(args: &[(String, KeyValues)]) -> Result<States, CommandError> {
-    states(args, &DISK_STATE_KEYS, storage)
+    parse_states(args, &DISK_STATE_KEYS, check_storage_name)
 }
 
-fn without_defaults(known: &[InheritedSpec], mut values: Plain) -> Plain {
+fn without_defaults(known: &[InheritedSpec], mut values: ParamTexts) -> ParamTexts {
     values.retain(|name, value| {
         !known.iter().any(|spec| spec.name == name && (spec.default)() == *value)
     });
@@ -234,15 +235,15 @@ fn without_defaults(known: &[InheritedSpec], mut values: Plain) -> Plain {
 /// An error in Ganeti's `Parameter Error` class.
 fn parameter_error(text: &str) -> CommandError {
     let text = format!("Parameter Error: {text}");
-    CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
+    CommandError::new(CommandErrorKind::Failed, Failure::Message(text))
 }
 
-fn read_all(
+fn parse_parameters(
     label: &str,
     known: &[InheritedSpec],
     pairs: &KeyValues,
-) -> Result<Plain, CommandError> {
-    let mut values = Plain::new();
+) -> Result<ParamTexts, CommandError> {
+    let mut values = ParamTexts::new();
     for (name, value) in pairs {
         let Some(param) = known.iter().find(|param| param.name == name) else {
             let names: Vec<&str> = known.iter().map(|param| param.name).collect();
@@ -251,7 +252,7 @@ fn read_all(
                 "unknown {label} '{name}'; valid names: {names}"
             )));
         };
-        let text = text_of(name, value)?;
+        let text = value_text(name, value)?;
         if text == PARAMETER_DEFAULT {
             values.remove(name);
             continue;
@@ -265,7 +266,7 @@ fn read_all(
 }
 
 /// Parses `NAME:KEY=NUMBER,...` options. `check` validates the hypervisor or storage name.
-fn states(
+fn parse_states(
     args: &[(String, KeyValues)],
     known: &[&str],
     check: impl Fn(&str) -> Result<(), CommandError>,
@@ -279,7 +280,7 @@ fn states(
                 let text = format!("unknown state '{name}' of {owner}; valid names: {known}");
                 return Err(parameter_error(&text));
             }
-            let text = text_of(name, value)?;
+            let text = value_text(name, value)?;
             let number = text.parse().map_err(|_| {
                 let expected = "a whole number (0 or more)";
                 parameter_error(&format!("state {name} of {owner}: {text:?} is not {expected}"))
@@ -291,7 +292,7 @@ fn states(
 }
 
 /// Checks a `TYPE/NAME` storage name. As in Ganeti, only `plain` has a disk state.
-fn storage(name: &str) -> Result<(), CommandError> {
+fn check_storage_name(name: &str) -> Result<(), CommandError> {
     match name.split_once('/') {
         Some(("plain", name)) if !name.is_empty() => Ok(()),
         Some((kind, _)) => {
@@ -307,16 +308,17 @@ mod tests {
     use super::*;
     use crate::parse::keyval::{parse_key_values, parse_named_key_values};
 
-    fn given(text: &str) -> KeyValuesArgument {
+    fn argument(text: &str) -> KeyValuesArgument {
         KeyValuesArgument(parse_key_values(text).expect("parses"))
     }
 
     // covers: P12
     #[test]
     fn ganeti_defaults_are_kept_for_a_node_but_dropped_for_the_cluster() {
-        let own = own_node_parameters(Some(&given("ssh_port=22,ovs=default"))).expect("known");
-        assert_eq!(own.to_texts(), Plain::from([("ssh_port".to_owned(), "22".to_owned())]));
-        assert!(cluster_node_parameters(Some(&given("ssh_port=22"))).expect("known").is_empty());
+        let own =
+            single_node_parameters(Some(&argument("ssh_port=22,ovs=default"))).expect("known");
+        assert_eq!(own.to_texts(), ParamTexts::from([("ssh_port".to_owned(), "22".to_owned())]));
+        assert!(cluster_node_parameters(Some(&argument("ssh_port=22"))).expect("known").is_empty());
     }
 
     // covers: P15
@@ -325,7 +327,7 @@ mod tests {
         let options = ["drbd:c-min-rate=1,protocol=A", "drbd:c-min-rate=4096", "drbd:metavg=xenvg"];
         let options = options.map(|text| parse_named_key_values(text).expect("parses"));
         let overrides = disk_parameters(&options, Some("data")).expect("known");
-        let protocol = Plain::from([("protocol".to_owned(), "A".to_owned())]);
+        let protocol = ParamTexts::from([("protocol".to_owned(), "A".to_owned())]);
         assert_eq!(overrides.to_texts(), BTreeMap::from([("drbd".to_owned(), protocol)]));
         let overrides = disk_parameters(&[], Some("data")).expect("known");
         assert_eq!(overrides.drbd.metavg.as_deref(), Some("data"));

@@ -182,8 +182,8 @@ pub struct RomanArgs {
 impl RomanArgs {
     /// Converts the numbers in `info` to Roman numerals if `--roman` was given.
     #[must_use]
-    pub fn of(self, info: Info) -> Info {
-        if self.roman { info.in_roman() } else { info }
+    pub fn apply(self, info: Info) -> Info {
+        if self.roman { info.into_roman() } else { info }
     }
 }
 
@@ -277,7 +277,7 @@ pub enum Allocator {
 
 impl Allocator {
     /// The name for an opcode field. `None` selects the cluster's default.
-    pub fn named(self) -> Option<String> {
+    pub fn into_name(self) -> Option<String> {
         match self {
             Self::Default => None,
             Self::Named(name) => Some(name),

@@ -183,7 +183,7 @@ impl Program {
 
     /// Identifies the program by the file name in `path`. An unknown name means `gantry`.
     #[must_use]
-    pub fn of_path(path: &OsStr) -> Self {
+    pub fn from_path(path: &OsStr) -> Self {
         let name = Path::new(path).file_name();
         let found = Self::ALL.into_iter().find(|program| name == Some(OsStr::new(program.name())));
         found.unwrap_or(Self::Gantry)
@@ -191,7 +191,7 @@ impl Program {
 
     /// Rewrites `gantry <noun> <verb>` in a message to the symlink names, unless this is `gantry`.
     #[must_use]
-    pub fn in_words_of(self, text: &str) -> String {
+    pub fn rewrite_command_names(self, text: &str) -> String {
         let mut text = text.to_owned();
         if self == Self::Gantry {
             return text;
@@ -232,16 +232,16 @@ mod tests {
             ("gnt-unheard-of", Program::Gantry),
             ("", Program::Gantry),
         ] {
-            assert_eq!(Program::of_path(OsStr::new(path)), program, "{path}");
+            assert_eq!(Program::from_path(OsStr::new(path)), program, "{path}");
         }
     }
 
     #[test]
     fn messages_use_link_names_if_invoked_through_a_link() {
         let text = "see `gantry job info 7`, then `gantry daemon`; gantry instance-like";
-        assert_eq!(Program::Gantry.in_words_of(text), text);
+        assert_eq!(Program::Gantry.rewrite_command_names(text), text);
         let expected = "see `gnt-job info 7`, then `gantry daemon`; gantry instance-like";
-        assert_eq!(Program::Instance.in_words_of(text), expected);
+        assert_eq!(Program::Instance.rewrite_command_names(text), expected);
     }
 
     // covers: C224

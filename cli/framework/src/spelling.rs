@@ -11,21 +11,21 @@ const NAME_CHARS_MAX: usize = gantry_model::names::NAME_BYTES_MAX;
 pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
-        .flat_map(|candidate| beginnings(candidate).map(move |part| (part, *candidate)))
-        .map(|(part, candidate)| (distance(name, part), part, candidate))
+        .flat_map(|candidate| abbreviations(candidate).map(move |part| (part, *candidate)))
+        .map(|(part, candidate)| (edit_distance(name, part), part, candidate))
         .filter(|(distance, part, _)| *distance <= DISTANCE_MAX.min(part.len() / 3 + 1))
         .min_by_key(|(distance, _, _)| *distance)
         .map(|(_, _, candidate)| candidate)
 }
 
 /// The prefixes of a name that end before a dot, and the full name. Each is a valid abbreviation.
-fn beginnings(name: &str) -> impl Iterator<Item = &str> {
+fn abbreviations(name: &str) -> impl Iterator<Item = &str> {
     let dots = name.match_indices('.').map(|(at, _)| at);
     dots.chain(std::iter::once(name.len())).map(|end| &name[..end])
 }
 
 /// The Levenshtein distance: the number of substitutions, insertions and deletions.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(NAME_CHARS_MAX).collect();
     let b: Vec<char> = b.chars().take(NAME_CHARS_MAX).collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -54,8 +54,8 @@ mod tests {
             ("web", "web1", 1),
             ("", "ab", 2),
         ] {
-            assert_eq!(distance(a, b), expected, "{a} {b}");
-            assert_eq!(distance(b, a), expected, "{b} {a}");
+            assert_eq!(edit_distance(a, b), expected, "{a} {b}");
+            assert_eq!(edit_distance(b, a), expected, "{b} {a}");
         }
     }
 

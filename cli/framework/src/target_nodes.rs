@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// A selected node. It is never marked offline.
-pub struct Reached {
+pub struct TargetNode {
     pub uuid: NodeUuid,
     pub name: NodeName,
 }
@@ -30,7 +30,7 @@ pub struct NodesArgs {
 impl NodesArgs {
     /// Returns the selected online nodes with the master last, as in Ganeti. Warns about offline
     /// nodes.
-    pub async fn find(&self, ctx: &mut Context<'_>) -> Result<Vec<Reached>, CommandError> {
+    pub async fn resolve(&self, ctx: &mut Context<'_>) -> Result<Vec<TargetNode>, CommandError> {
         let client = ctx.client().await?;
         let mut group = None;
         if let Some(name) = &self.node_group {
@@ -38,7 +38,7 @@ impl NodesArgs {
             group = client.column::<GroupName>(Resource::Group, "name", &typed).await?.pop();
         }
         let names: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
-        ctx.typed(Resource::Node, &names);
+        ctx.record_typed_names(Resource::Node, &names);
         let mut nodes: Vec<NodeView> = client.list(&names).await?;
         if let Some(group) = &group {
             nodes.retain(|node| node.group == *group);
@@ -54,12 +54,12 @@ impl NodesArgs {
             return Err(CommandError::argument("no online node is selected"));
         }
         nodes.sort_by_key(|node| node.role == ListedRole::Master);
-        Ok(nodes.into_iter().map(|node| Reached { uuid: node.uuid, name: node.name }).collect())
+        Ok(nodes.into_iter().map(|node| TargetNode { uuid: node.uuid, name: node.name }).collect())
     }
 }
 
 /// The line between the outputs of two nodes.
-pub const RULE: &str = "------------------------------------------------";
+pub const NODE_SEPARATOR: &str = "------------------------------------------------";
 
 /// Prints a program's output from a node. `prefixed` puts the node's name before each line.
 pub fn show_output(
@@ -70,26 +70,26 @@ pub fn show_output(
 ) -> Result<(), CommandError> {
     let prefix = if prefixed { format!("{node}: ") } else { String::new() };
     if !prefixed {
-        ctx.say(&format!("node: {node}"))?;
+        ctx.print_line(&format!("node: {node}"))?;
     }
     for line in output.lines() {
-        ctx.say(&format!("{prefix}{line}"))?;
+        ctx.print_line(&format!("{prefix}{line}"))?;
     }
     Ok(())
 }
 
 /// Fails with `message` followed by the names of the `failed` nodes, unless there are none.
-pub fn all_done(failed: &[impl ToString], message: &str) -> Result<(), CommandError> {
+pub fn fail_if_any(failed: &[impl ToString], message: &str) -> Result<(), CommandError> {
     if failed.is_empty() {
         return Ok(());
     }
     let names: Vec<String> = failed.iter().map(ToString::to_string).collect();
     let text = format!("Failure: {message} {}", names.join(", "));
-    Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
+    Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)))
 }
 
 /// A one-line description of why a request to a node failed.
-pub fn why_not(error: &gantry_client::ClientError) -> String {
+pub fn failure_reason(error: &gantry_client::ClientError) -> String {
     match error {
         gantry_client::ClientError::Ask { source, .. } => source.reason(),
         _ => error.fault().map_or_else(|| error.to_string(), |fault| fault.one_line()),

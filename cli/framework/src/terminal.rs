@@ -19,7 +19,7 @@ pub trait Terminal: Send + Sync {
 pub struct RealTerminal;
 
 /// Restores the saved terminal settings when dropped.
-struct Restore(Termios);
+struct RawModeGuard(Termios);
 
 impl Terminal for RealTerminal {
     fn raw(&self) -> io::Result<Box<dyn Send>> {
@@ -28,11 +28,11 @@ impl Terminal for RealTerminal {
         let mut raw = saved.clone();
         cfmakeraw(&mut raw);
         tcsetattr(stdin.as_fd(), SetArg::TCSANOW, &raw)?;
-        Ok(Box::new(Restore(saved)))
+        Ok(Box::new(RawModeGuard(saved)))
     }
 }
 
-impl Drop for Restore {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         // The terminal may have been closed, in which case its settings no longer matter.
         if let Err(error) = tcsetattr(io::stdin().as_fd(), SetArg::TCSADRAIN, &self.0) {

@@ -109,7 +109,7 @@ fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Com
         Some(device) => command.args(["-m", device, "--"]),
         None => command.args(["-i", "--"]),
     };
-    match &args.what {
+    match &args.extraction {
         Extraction::FileSystems => command.args(["run", ":", "list-filesystems"]),
         Extraction::List { path } => mounted(command).args(["ll", path]),
         Extraction::Copy { path, as_tar, .. } => {
@@ -148,7 +148,7 @@ pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>)
         Ok((listener, Disk { shared: shared.clone(), index, length: *length }))
     };
     let disks = lengths.iter().enumerate().map(listen).collect::<Result<Vec<_>, _>>()?;
-    let output = match &args.what {
+    let output = match &args.extraction {
         Extraction::Copy { to, .. } => {
             let to = std::path::absolute(to).map_err(failed)?;
             Some((tempfile::NamedTempFile::new_in(to.parent().unwrap_or(&to)).map_err(failed)?, to))

@@ -18,8 +18,8 @@ use gantry_daemon::{
     StateDirError, init, join, service,
 };
 use gantry_framework::machine::{
-    DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
-    Initialised, JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind,
+    DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, ImportSummary, InitArgs,
+    InitSummary, JoinArgs, JoinSummary, LocalLogSummary, Machine, MachineError, MachineErrorKind,
 };
 use gantry_host::{Orphans, RealRunner};
 use gantry_link::identity::JoinToken;
@@ -64,15 +64,18 @@ impl Machine for LocalMachine {
         })
     }
 
-    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {
+    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<InitSummary, MachineError>> {
         Box::pin(async move { initialise(args).await.map_err(refused("create the cluster")) })
     }
 
-    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
+    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<JoinSummary, MachineError>> {
         Box::pin(async move { join_cluster(args).await.map_err(refused("join the cluster")) })
     }
 
-    fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>> {
+    fn local_log_summary(
+        &self,
+        state_dir: PathBuf,
+    ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>> {
         Box::pin(async move { kept(state_dir).map_err(refused("read the log of this node")) })
     }
 
@@ -94,7 +97,7 @@ impl Machine for LocalMachine {
         })
     }
 
-    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>> {
+    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<ImportSummary, MachineError>> {
         Box::pin(async move { import_here(args).await.map_err(refused("import the saved state")) })
     }
 
@@ -244,7 +247,7 @@ async fn end_with_machine(state_dir: &StateDir) -> Result<(), DaemonError> {
     Ok(())
 }
 
-async fn initialise(args: InitArgs) -> Result<Initialised, DaemonError> {
+async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let node_name = match args.node_name {
         Some(name) => name,
@@ -278,21 +281,21 @@ async fn initialise(args: InitArgs) -> Result<Initialised, DaemonError> {
     let file = init(&state_dir, options).await?;
     let NodeFile { cluster, name, address, .. } = file;
     let has_link = Path::new("/sys/class/net").join(&link).exists();
-    Ok(Initialised { cluster, node_name: name, address, master_ip: master_ip.ip, link, has_link })
+    Ok(InitSummary { cluster, node_name: name, address, master_ip: master_ip.ip, link, has_link })
 }
 
-fn kept(state_dir: PathBuf) -> Result<KeptState, DaemonError> {
+fn kept(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonError> {
     let state_dir = StateDir::new(absolute(state_dir)?);
     let (file, saved) = read_log(&state_dir)?;
     let mut voters: Vec<String> =
         saved.voters.iter().map(|node| saved.state.name_of_node(*node)).collect();
     voters.sort_unstable();
-    Ok(KeptState {
+    Ok(LocalLogSummary {
         cluster_name: file.cluster_name,
         node_name: file.name,
-        last: saved.last,
-        known: known_revision(&state_dir)?,
-        at: saved.at,
+        last_revision: saved.last,
+        journal_revision: known_revision(&state_dir)?,
+        last_entry_time: saved.at,
         voters,
         n_nodes: saved.state.nodes.len(),
         n_instances: saved.state.instances.len(),
@@ -301,7 +304,7 @@ fn kept(state_dir: PathBuf) -> Result<KeptState, DaemonError> {
     })
 }
 
-async fn import_here(args: ImportArgs) -> Result<Imported, DaemonError> {
+async fn import_here(args: ImportArgs) -> Result<ImportSummary, DaemonError> {
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let node_name = match args.node_name {
         Some(name) => name,
@@ -313,12 +316,12 @@ async fn import_here(args: ImportArgs) -> Result<Imported, DaemonError> {
         node_name,
         address: args.address,
     };
-    let (file, others) = import(&state_dir, &options).await?;
+    let (file, other_nodes) = import(&state_dir, &options).await?;
     let NodeFile { cluster_name, name, address, .. } = file;
-    Ok(Imported { cluster_name, node_name: name, address, others })
+    Ok(ImportSummary { cluster_name, node_name: name, address, other_nodes })
 }
 
-async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
+async fn join_cluster(args: JoinArgs) -> Result<JoinSummary, DaemonError> {
     let token: JoinToken = args.token.parse().map_err(DaemonError::context("read the token"))?;
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let (address, is_address_guessed) = match (args.address, state_dir.load_node()?) {
@@ -328,7 +331,7 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
         (Some(explicit), _) => (given_address(explicit).await?, false),
     };
     let file = join(&state_dir, &token, address, is_address_guessed).await?;
-    Ok(Joined {
+    Ok(JoinSummary {
         cluster: file.cluster,
         cluster_name: file.cluster_name,
         node_name: file.name,

@@ -15,7 +15,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use gantry_commands::{ByStateDir, Io, run};
+use gantry_commands::{Io, StateDirConnector, run};
 
 use crate::machine::LocalMachine;
 
@@ -34,8 +34,13 @@ fn main() -> ExitCode {
     };
     let code = runtime.block_on(async {
         let mut io = Io::real(Arc::new(log_at));
-        run(std::env::args_os().collect(), &mut io, Arc::new(LocalMachine), Arc::new(ByStateDir))
-            .await
+        run(
+            std::env::args_os().collect(),
+            &mut io,
+            Arc::new(LocalMachine),
+            Arc::new(StateDirConnector),
+        )
+        .await
     });
     // A thread may be blocked reading standard input, so do not wait for it.
     runtime.shutdown_background();

@@ -173,11 +173,11 @@ impl Tools for LocalMachine {
         gateway::key(requested).map_err(gateway::failed)
     }
 
-    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
+    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
         gateway::certificate(file).map(|(_, valid)| valid.end).map_err(gateway::failed)
     }
 
-    fn ask_confd<'a>(
+    fn query_confd<'a>(
         &'a self,
         confd: &'a Confd,
         query: (u8, Value),

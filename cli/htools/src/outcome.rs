@@ -5,7 +5,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 
 /// An error in the format of Ganeti's htools.
 pub(super) fn error(text: impl std::fmt::Display) -> CommandError {
-    let sentence = Failure::Sentence(format!("Error: {text}"));
+    let sentence = Failure::Message(format!("Error: {text}"));
     CommandError::new(CommandErrorKind::Failed, sentence)
 }
 
@@ -34,5 +34,5 @@ pub(super) fn show(ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError
 
 /// Prints one line, except with `--json`.
 pub(super) fn say(ctx: &mut Context<'_>, line: &str) -> Result<(), CommandError> {
-    if ctx.json() { Ok(()) } else { ctx.say(line) }
+    if ctx.json() { Ok(()) } else { ctx.print_line(line) }
 }

@@ -6,7 +6,7 @@ use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_query;
-use gantry_framework::listing::rows::{Column, column, show_usual_rows_in};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_defaults_and_units};
 use gantry_framework::options::{ListArgs, OpOptions, UnitsArgs};
 use gantry_model::config::backups::BackupInfo;
 use gantry_model::names::InstanceName;
@@ -67,7 +67,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let rows = run_query(ctx, op, &OpOptions::default()).await?;
     let default_fields =
         ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last_column];
-    show_usual_rows_in(ctx, COLUMNS, &default_fields, &rows, &args.list, args.units)?;
+    show_rows_with_defaults_and_units(
+        ctx,
+        COLUMNS,
+        &default_fields,
+        &rows,
+        &args.list,
+        args.units,
+    )?;
     if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }
 }
 

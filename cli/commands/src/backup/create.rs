@@ -34,7 +34,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut names = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let instance_name = names.pop().unwrap_or(args.instance_name);
     let op = BackupCreate { instance_name, repository: args.to.repository, full: args.full };
     let request = ctx.request(op, &args.job.op());

@@ -75,7 +75,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut names = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = names.pop().unwrap_or(args.instance_name);
     if args.remove_instance && !args.force && args.job.takes_effect() {
         let lost =
@@ -88,7 +88,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    ctx.typed(Resource::Node, &[args.node.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[args.node.to_string()]);
     let op = BackupExport {
         instance_name: name,
         target_node: args.node,

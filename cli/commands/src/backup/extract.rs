@@ -117,16 +117,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if ctx.io.stderr_is_terminal && !ctx.json() {
         ctx.show_status("Opening the file systems of the backup")?;
     }
-    let extract_args = ExtractArgs { repository, instance, id, file_system, what: request };
+    let extract_args = ExtractArgs { repository, instance, id, file_system, extraction: request };
     let result = ctx.machine.clone().extract(extract_args).await;
     ctx.clear_status()?;
     let (id, lines) = result?;
     ctx.set_document(json!({ "backup": id.to_string(), "listing": lines }));
     if let Some(output) = args.output {
-        return ctx.say(&format!("Wrote {} from backup {id}", output.display()));
+        return ctx.print_line(&format!("Wrote {} from backup {id}", output.display()));
     }
     for line in &lines {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `gantry backup forget`
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -39,7 +39,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             Some(name) => format!("all backups of instance {name}"),
             None => format!("{} backup(s)", args.backups.len()),
         };
-        ask(ctx, &format!("This will remove {selection}. Continue?"), "Remove the backups").await?;
+        confirm_or_abort(
+            ctx,
+            &format!("This will remove {selection}. Continue?"),
+            "Remove the backups",
+        )
+        .await?;
     }
     let backups = args.backups.iter().map(ToString::to_string).collect();
     let op = BackupPrune { repository: args.of.repository, instance_name: args.instance, backups };

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_query;
-use gantry_framework::listing::rows::{Column, column, show_rows_in};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_units};
 use gantry_framework::options::{ListArgs, OpOptions, UnitsArgs};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{BackupQuery, ExportEntry};
@@ -31,7 +31,10 @@ const COLUMNS: &[Column<ExportEntry>] = &[
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.typed(Resource::Node, &args.node.iter().map(ToString::to_string).collect::<Vec<_>>());
+    ctx.record_typed_names(
+        Resource::Node,
+        &args.node.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    );
     let rows = run_query(ctx, BackupQuery { nodes: args.node }, &OpOptions::default()).await?;
-    show_rows_in(ctx, COLUMNS, &rows, &args.list, args.units)
+    show_rows_with_units(ctx, COLUMNS, &rows, &args.list, args.units)
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use gantry_client::View;
-use gantry_framework::confirm::ask;
-use gantry_framework::context::{Context, Destination};
+use gantry_framework::confirm::confirm_or_abort;
+use gantry_framework::context::{Context, OtherCluster};
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
 use gantry_framework::jobs::{JobEnd, run_job};
@@ -159,7 +159,7 @@ async fn make_offer(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<MoveOf
 
 async fn run_on_destination(
     ctx: &mut Context<'_>,
-    destination: &mut Destination,
+    destination: &mut OtherCluster,
     op: impl Into<OpRequest>,
 ) -> Result<(), CommandError> {
     ctx.swap_cluster(destination);
@@ -188,7 +188,7 @@ fn build_create_op(
         start: false,
         pnode: args.dest_primary_node.clone(),
         snode: args.dest_secondary_node.clone(),
-        iallocator: args.iallocator.clone().and_then(Allocator::named),
+        iallocator: args.iallocator.clone().and_then(Allocator::into_name),
         nics: collect_nics(args.net.is_empty(), &args.net)?,
         hypervisor: hvparams.as_ref().map(HvOverrides::kind),
         hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
@@ -220,7 +220,7 @@ impl InstanceMove {
     async fn check(
         &self,
         ctx: &mut Context<'_>,
-        destination: &mut Destination,
+        destination: &mut OtherCluster,
     ) -> Result<(), CommandError> {
         let preview =
             |offer| vec![BackupPrepare { preview: true, ..self.prepare_op(offer) }.into()];
@@ -243,7 +243,7 @@ impl InstanceMove {
     async fn copy(
         &mut self,
         ctx: &mut Context<'_>,
-        destination: &mut Destination,
+        destination: &mut OtherCluster,
         timeout: Millis,
     ) -> Result<(), CommandError> {
         let secret = new_secret();
@@ -284,16 +284,16 @@ impl InstanceMove {
     async fn run(
         &mut self,
         ctx: &mut Context<'_>,
-        destination: &mut Destination,
+        destination: &mut OtherCluster,
         args: &Args,
     ) -> Result<(), CommandError> {
         let name = self.name.clone();
         let new_name = self.create.instance_name.clone();
-        ctx.say(&format!("Checking that the other cluster can take instance {name}"))?;
+        ctx.print_line(&format!("Checking that the other cluster can take instance {name}"))?;
         let untouched = format!("instance {name} was not touched");
         self.refresh(ctx).await?;
         self.check(ctx, destination).await.map_err(|error| error.hint(untouched))?;
-        ctx.say(&format!("Moving instance {name}"))?;
+        ctx.print_line(&format!("Moving instance {name}"))?;
         ctx.hint_if_interrupted = Some(format!(
             "if {name} is still here, cancel the job in the other cluster, remove {new_name} \
              there, and set {name} online here; otherwise start it there"
@@ -338,7 +338,7 @@ impl InstanceMove {
             run_on_destination(ctx, destination, op).await.map_err(|error| error.hint(hint))?;
         }
         ctx.hint_if_interrupted = None;
-        ctx.say(&format!("Instance {new_name} is in the other cluster"))
+        ctx.print_line(&format!("Instance {new_name} is in the other cluster"))
     }
 }
 
@@ -358,13 +358,13 @@ async fn query_destination(
 
 async fn move_all(
     ctx: &mut Context<'_>,
-    destination: &mut Destination,
+    destination: &mut OtherCluster,
     args: &Args,
 ) -> Result<(), CommandError> {
     let names: BTreeSet<_> =
-        full_names::instances(ctx, &args.instances).await?.into_iter().collect();
+        full_names::expand_instances(ctx, &args.instances).await?.into_iter().collect();
     let texts: Vec<_> = names.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Instance, &texts);
+    ctx.record_typed_names(Resource::Instance, &texts);
     let client = ctx.client().await?;
     let sources: Vec<SourceInstance> = client.list(&texts).await?;
     ctx.swap_cluster(destination);
@@ -408,7 +408,7 @@ async fn move_all(
             cluster.name,
             texts.join(", ")
         );
-        ask(ctx, &question, "Move the instances").await?;
+        confirm_or_abort(ctx, &question, "Move the instances").await?;
     }
     for instance_move in &mut moves {
         instance_move.run(ctx, destination, args).await?;
@@ -426,7 +426,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for name in &args.instances {
         build_create_op(&args, name, DiskTemplate::File)?;
     }
-    let mut destination = Destination::new(args.to.clone(), args.to_endpoint.clone());
+    let mut destination = OtherCluster::new(args.to.clone(), args.to_endpoint.clone());
     let moved = move_all(ctx, &mut destination, &args).await;
     destination.close().await;
     moved

@@ -1,6 +1,6 @@
 //! `gantry backup prune`
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -28,7 +28,12 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if !args.force && args.job.takes_effect() {
-        ask(ctx, "This will remove all expired backups. Continue?", "Prune the repository").await?;
+        confirm_or_abort(
+            ctx,
+            "This will remove all expired backups. Continue?",
+            "Prune the repository",
+        )
+        .await?;
     }
     let op =
         BackupPrune { repository: args.of.repository, instance_name: None, backups: Vec::new() };

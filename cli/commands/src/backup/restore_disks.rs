@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
@@ -43,7 +43,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut names = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut names = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let instance_name = names.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
         let disks = if args.disks.is_empty() {
@@ -57,7 +57,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "This will overwrite {disks} of instance {instance_name} with {backup} of {source}. \
              Continue?"
         );
-        ask(ctx, &question, "Restore the disks").await?;
+        confirm_or_abort(ctx, &question, "Restore the disks").await?;
     }
     let op = BackupRestoreDisks {
         instance_name,

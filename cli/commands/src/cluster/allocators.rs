@@ -1,7 +1,7 @@
 //! The allocator options of `cluster init` and `cluster modify`.
 
 use gantry_framework::error::CommandError;
-use gantry_framework::inherited_params::{Plain, text_of};
+use gantry_framework::inherited_params::{ParamTexts, value_text};
 use gantry_framework::options::{ALLOCATOR_NAME, is_allocator};
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
@@ -24,12 +24,12 @@ impl AllocatorArgs {
     }
 
     /// Returns the default allocator parameters, if given.
-    pub(super) fn parameters(&self) -> Result<Option<Plain>, CommandError> {
+    pub(super) fn parameters(&self) -> Result<Option<ParamTexts>, CommandError> {
         let Some(KeyValuesArgument(pairs)) = &self.default_iallocator_params else {
             return Ok(None);
         };
-        let params = pairs.iter().map(|(key, value)| Ok((key.clone(), text_of(key, value)?)));
-        params.collect::<Result<Plain, CommandError>>().map(Some)
+        let params = pairs.iter().map(|(key, value)| Ok((key.clone(), value_text(key, value)?)));
+        params.collect::<Result<ParamTexts, CommandError>>().map(Some)
     }
 }
 

@@ -4,7 +4,9 @@ use futures_util::StreamExt as _;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::parse::duration::parse_duration;
-use gantry_framework::target_nodes::{NodesArgs, RULE, all_done, show_output, why_not};
+use gantry_framework::target_nodes::{
+    NODE_SEPARATOR, NodesArgs, fail_if_any, failure_reason, show_output,
+};
 use gantry_model::messages::RunShell;
 use gantry_model::units::Millis;
 use serde_json::json;
@@ -39,7 +41,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let nodes = args.nodes.find(ctx).await?;
+    let nodes = args.nodes.resolve(ctx).await?;
     let client = ctx.client().await?;
     let request = RunShell { command: args.words.join(" "), timeout: args.timeout };
     let runs: Vec<_> = nodes.iter().map(|node| client.run_shell(node.uuid, &request)).collect();
@@ -55,18 +57,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
                 );
             }
             Some(Ok(result)) => {
-                ctx.say(RULE)?;
+                ctx.print_line(NODE_SEPARATOR)?;
                 show_output(ctx, node, &result.output, args.show_machine_names)?;
-                ctx.say(&format!("return code = {}", result.status))?;
+                ctx.print_line(&format!("return code = {}", result.status))?;
             }
             Some(Err(error)) => {
-                ctx.warn(&format!("{node}: {}", why_not(&error)))?;
-                documents.push(json!({ "node": node, "error": why_not(&error) }));
+                ctx.warn(&format!("{node}: {}", failure_reason(&error)))?;
+                documents.push(json!({ "node": node, "error": failure_reason(&error) }));
                 unknown.push(node);
             }
             None => break,
         }
     }
     ctx.set_document(json!({ "nodes": documents }));
-    all_done(&unknown, "the command has no result on")
+    fail_if_any(&unknown, "the command has no result on")
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::target_nodes::{NodesArgs, all_done, why_not};
+use gantry_framework::target_nodes::{NodesArgs, fail_if_any, failure_reason};
 use serde_json::json;
 
 /// The file is read into memory once, so that all nodes get the same content. A higher limit would
@@ -45,7 +45,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let (path, content, mode) = read_file(&args.file).map_err(|error| {
         CommandError::argument(format!("cannot read {}: {error}", args.file.display()))
     })?;
-    let nodes = args.nodes.find(ctx).await?;
+    let nodes = args.nodes.resolve(ctx).await?;
     let client = ctx.client().await?;
     let mut copied = Vec::new();
     let mut failed = Vec::new();
@@ -57,12 +57,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             Ok(()) => copied.push(&node.name),
             Err(error) => {
                 let name = &node.name;
-                let reason = why_not(&error);
+                let reason = failure_reason(&error);
                 ctx.warn(&format!("Copy of file {path} to node {name} failed: {reason}"))?;
                 failed.push(name);
             }
         }
     }
     ctx.set_document(json!({ "path": path, "copied": copied, "failed": failed }));
-    all_done(&failed, "the file was not copied to")
+    fail_if_any(&failed, "the file was not copied to")
 }

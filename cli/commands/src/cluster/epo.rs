@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gantry_client::{Client, View};
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{run_many, run_one, run_query};
@@ -172,7 +172,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "This {verb} the guests of {n_nodes} node(s) and switches {n_switched} machine(s) \
              {state}. Continue?"
         );
-        ask(ctx, &question, &format!("Switch them {state}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Switch them {state}")).await?;
     }
     if args.on {
         power_on(ctx, &client, &args, &nodes).await
@@ -194,12 +194,14 @@ async fn power_off(
     }
     if settings.watcher_pause.is_none_or(|pause| pause.time <= WATCHER_PAUSE) {
         client.pause_watcher(Some(WATCHER_PAUSE)).await?;
-        ctx.say("The watcher is now paused for a week, or until `gnt-cluster epo --on`.")?;
+        ctx.print_line("The watcher is now paused for a week, or until `gnt-cluster epo --on`.")?;
     }
     if settings.auto_failover {
         let op = ClusterSetParams { auto_failover: Some(false), ..ClusterSetParams::default() };
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
-        ctx.say("Automatic failover is now off; switch it on again with `gnt-cluster modify`.")?;
+        ctx.print_line(
+            "Automatic failover is now off; switch it on again with `gnt-cluster modify`.",
+        )?;
     }
     let stop = |instance_name| {
         let timeout = args.shutdown_timeout.into();
@@ -214,7 +216,7 @@ async fn power_off(
     let still_on: Vec<&str> = nodes.names.iter().filter(stays_on).map(String::as_str).collect();
     if !still_on.is_empty() {
         let names = still_on.join(", ");
-        ctx.say(&format!("These nodes vote or have no oob_program, and stay on: {names}"))?;
+        ctx.print_line(&format!("These nodes vote or have no oob_program, and stay on: {names}"))?;
     }
     switch_power(ctx, args, nodes, OobAction::PowerOff).await
 }
@@ -239,14 +241,14 @@ async fn power_on(
         started = started.and(run_per_instance(ctx, &up, Guest::is_down, start).await);
         if !waiting.is_empty() {
             if last_printed != waiting {
-                ctx.say(&format!("Waiting for {} ...", waiting.join(", ")))?;
+                ctx.print_line(&format!("Waiting for {} ...", waiting.join(", ")))?;
                 last_printed.clone_from(&waiting);
             }
             tokio::time::sleep(BOOT_POLL_INTERVAL).await;
         }
     }
     end_pause(ctx, client, nodes).await?;
-    let late = gantry_framework::target_nodes::all_done(&waiting, "no answer from");
+    let late = gantry_framework::target_nodes::fail_if_any(&waiting, "no answer from");
     switched.and(started).and(late)
 }
 
@@ -263,10 +265,11 @@ async fn end_pause(
     let guests: Vec<Guest> = client.list(&[]).await?;
     let others_are_down = guests.iter().any(|guest| !guest.is_on(&nodes.names) && guest.is_down());
     if pause.time != WATCHER_PAUSE || others_are_down {
-        return ctx.say("The watcher stays paused; `gnt-cluster watcher continue` ends that.");
+        return ctx
+            .print_line("The watcher stays paused; `gnt-cluster watcher continue` ends that.");
     }
     client.pause_watcher(None).await?;
-    ctx.say("The watcher is no longer paused.")
+    ctx.print_line("The watcher is no longer paused.")
 }
 
 /// Splits the nodes into those that have reported or are offline, and those still awaited.

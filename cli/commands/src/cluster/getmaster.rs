@@ -16,5 +16,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
         ctx.set_document(json!({"master": info.master.name}));
         return Ok(());
     }
-    ctx.say(info.master.name.as_str())
+    ctx.print_line(info.master.name.as_str())
 }

@@ -151,14 +151,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "master_ip": created.master_ip,
         "link": created.link,
     }));
-    ctx.say(&format!("Created cluster {cluster_name} with node {}", created.node_name))?;
+    ctx.print_line(&format!("Created cluster {cluster_name} with node {}", created.node_name))?;
     if let Some(ip) = created.master_ip {
-        ctx.say(&format!("Clients always reach the master at {ip}"))?;
+        ctx.print_line(&format!("Clients always reach the master at {ip}"))?;
     }
     let link = &created.link;
-    ctx.say(&format!("By default, guests are connected to {link}"))?;
+    ctx.print_line(&format!("By default, guests are connected to {link}"))?;
     if !created.has_link {
-        ctx.say(&format!(
+        ctx.print_line(&format!(
             "{link} does not exist on this node: create this bridge, or choose another one with \
              `gnt-cluster modify -N link=BRIDGE`"
         ))?;

@@ -58,8 +58,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "directory": out.display().to_string(),
         "endpoint": issued.endpoint,
     }));
-    ctx.say(&format!("certificate {} of role {role} is in {}", issued.id, out.display()))?;
-    ctx.say(&format!(
+    ctx.print_line(&format!("certificate {} of role {role} is in {}", issued.id, out.display()))?;
+    ctx.print_line(&format!(
         "  gantry --state-dir {} --endpoint {} node list",
         out.display(),
         issued.endpoint

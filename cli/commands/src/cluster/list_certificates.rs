@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::listing::rows::{Column, column, show_usual_rows};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_defaults};
 use gantry_framework::options::ListArgs;
 use gantry_model::messages::CertificateRow;
 use gantry_model::query::{Cell, FieldKind};
@@ -32,5 +32,5 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let rows = ctx.client().await?.certificates().await?;
-    show_usual_rows(ctx, COLUMNS, &DEFAULT_FIELDS, &rows, &args.list)
+    show_rows_with_defaults(ctx, COLUMNS, &DEFAULT_FIELDS, &rows, &args.list)
 }

@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let old = client.cluster().await?.master;
     let name = target_node(ctx, args.to)?;
-    ctx.typed(Resource::Node, &[name.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[name.to_string()]);
     let node = client.node_uuid(name.as_str()).await?;
     if node == old.uuid {
         let text = format!(
@@ -50,13 +50,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
              already the master",
             old.name
         );
-        let error = CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text));
+        let error = CommandError::new(CommandErrorKind::Failed, Failure::Message(text));
         return Err(error.hint("name another node with --to"));
     }
     client.fail_over_master(node).await?;
     let new = client.cluster().await?.master.name;
     ctx.set_document(json!({"master": new, "old_master": old.name}));
-    if ctx.json() { Ok(()) } else { ctx.say(&format!("{new} is now the master.")) }
+    if ctx.json() { Ok(()) } else { ctx.print_line(&format!("{new} is now the master.")) }
 }
 
 /// Returns the node given with `--to`, or else the local node.

@@ -147,7 +147,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     if op == ClusterSetParams::default() {
         let text = "Please give at least one of the parameters.".to_owned();
-        return Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)));
+        return Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)));
     }
     let has_follow_ups = op.instance_communication_network.is_some();
     let request = ctx.request(op, &args.job.op());

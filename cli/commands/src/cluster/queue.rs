@@ -40,5 +40,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let drained = client.cluster().await?.cluster.settings.queue_drained;
     ctx.set_document(json!({ "drained": drained }));
-    ctx.say(if drained { "The drain flag is set" } else { "The drain flag is unset" })
+    ctx.print_line(if drained { "The drain flag is set" } else { "The drain flag is unset" })
 }

@@ -28,7 +28,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let message = format!("Cluster renamed to '{}'", args.name);
     let request = ctx.request(ClusterRename { name: args.name }, &args.job.op());
     match run_one(ctx, request, args.job.submit).await? {
-        Some(_) if args.job.takes_effect() => ctx.say(&message),
+        Some(_) if args.job.takes_effect() => ctx.print_line(&message),
         _ => Ok(()),
     }
 }

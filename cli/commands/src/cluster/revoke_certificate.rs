@@ -20,5 +20,5 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.client().await?.revoke_certificate(args.id).await?;
     ctx.set_document(json!({ "id": args.id.to_string() }));
-    ctx.say(&format!("certificate {} is revoked", args.id))
+    ctx.print_line(&format!("certificate {} is revoked", args.id))
 }

@@ -29,7 +29,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(json!(hits));
     } else {
         for hit in &hits {
-            ctx.say(&format!("{} {}", hit.path, hit.tag))?;
+            ctx.print_line(&format!("{} {}", hit.path, hit.tag))?;
         }
     }
     if hits.is_empty() {

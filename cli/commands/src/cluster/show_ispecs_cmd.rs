@@ -34,5 +34,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let bounds = bounds_option(&cluster.policy.bounds);
     let command = format!("gnt-cluster init --ipolicy-std-specs {std}{bounds} {}", cluster.name);
     ctx.set_document(json!({ "command": command }));
-    ctx.say(&command)
+    ctx.print_line(&command)
 }

@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{Place, follow, run_one};
+use gantry_framework::jobs::{BatchPosition, follow, run_one};
 use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 use gantry_framework::output::time::format_log_time;
 use gantry_model::jobs::follow_ups;
@@ -72,13 +72,13 @@ pub(super) async fn run_for_groups<O: Operation>(
     let jobs: Vec<_> = end.iter().flat_map(|end| &end.results).flat_map(follow_ups).collect();
     if !jobs.is_empty() {
         let numbers: Vec<String> = jobs.iter().map(ToString::to_string).collect();
-        ctx.say(&format!("Submitted jobs {}", numbers.join(", ")))?;
+        ctx.print_line(&format!("Submitted jobs {}", numbers.join(", ")))?;
     }
     let client = ctx.client().await?;
     let mut ends = Vec::new();
     for job in jobs {
-        ctx.say(&format!("Waiting for job {job} ..."))?;
-        ends.push(follow(ctx, &client, job, Place::ALONE, false).await?);
+        ctx.print_line(&format!("Waiting for job {job} ..."))?;
+        ends.push(follow(ctx, &client, job, BatchPosition::SINGLE, false).await?);
     }
     ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.document()))}));
     let mut results = Vec::new();
@@ -136,7 +136,7 @@ async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), Co
     } else {
         let time = format_log_time(verdict.now, &(ctx.io.time_zone)());
         for line in verdict.parts.iter().flat_map(|part| wording.lines(part, verdict.now)) {
-            ctx.say(&format!("{time} {line}"))?;
+            ctx.print_line(&format!("{time} {line}"))?;
         }
     }
     exit_status(verdict.parts.iter().all(VerdictPart::is_good))

@@ -44,7 +44,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             lines.extend(volumes.iter().map(|lost| format!("\t{} {}", lost.node, lost.volume)));
         }
         for name in check.activatable() {
-            ctx.say(&format!("Activating disks for instance '{name}'"))?;
+            ctx.print_line(&format!("Activating disks for instance '{name}'"))?;
             let op = InstanceActivateDisks {
                 instance_name: name.clone(),
                 wait_for_sync: false,
@@ -54,15 +54,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
     }
     for line in &lines {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
     if !lines.is_empty() {
-        ctx.say("`gnt-cluster verify --live` says how to repair each of them.")?;
+        ctx.print_line("`gnt-cluster verify --live` says how to repair each of them.")?;
     }
     if !activations.is_empty() {
         run_many(ctx, activations, submit, true).await?;
     } else if lines.is_empty() {
-        ctx.say("No disks need to be activated.")?;
+        ctx.print_line("No disks need to be activated.")?;
     }
     exit_status(lines.is_empty())
 }

@@ -38,10 +38,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
         }));
         return Ok(());
     }
-    ctx.say(&format!("Software version: {}", info.software_version))?;
-    ctx.say(&format!("Internode protocol: {}", versions.protocol))?;
-    ctx.say(&format!("Configuration format: {}", versions.configuration))?;
-    ctx.say(&format!("OS api version: {}", versions.os_api))?;
-    ctx.say(&format!("Export interface: {}", versions.export))?;
-    ctx.say(&format!("VCS version: {vcs}"))
+    ctx.print_line(&format!("Software version: {}", info.software_version))?;
+    ctx.print_line(&format!("Internode protocol: {}", versions.protocol))?;
+    ctx.print_line(&format!("Configuration format: {}", versions.configuration))?;
+    ctx.print_line(&format!("OS api version: {}", versions.os_api))?;
+    ctx.print_line(&format!("Export interface: {}", versions.export))?;
+    ctx.print_line(&format!("VCS version: {vcs}"))
 }

@@ -57,9 +57,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     match (until, args.wanted) {
         (Some(until), _) => {
             let until = format_log_time(until, &zone);
-            ctx.say(&format!("The watcher is paused until {until}."))
+            ctx.print_line(&format!("The watcher is paused until {until}."))
         }
-        (None, WatcherAction::Continue) => ctx.say("The watcher is no longer paused."),
-        (None, _) => ctx.say("The watcher is not paused."),
+        (None, WatcherAction::Continue) => ctx.print_line("The watcher is no longer paused."),
+        (None, _) => ctx.print_line("The watcher is not paused."),
     }
 }

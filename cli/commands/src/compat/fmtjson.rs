@@ -23,7 +23,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     let mut document: Value = serde_json::from_slice(&text)
         .map_err(|error| CommandError::failure(format!("the input is not JSON: {error}")))?;
     document.sort_all_objects();
-    ctx.say(&format!("{document:#}"))?;
+    ctx.print_line(&format!("{document:#}"))?;
     ctx.set_document(document);
     Ok(())
 }

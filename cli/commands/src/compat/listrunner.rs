@@ -93,7 +93,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         if crate::state::save(&log, output.as_bytes()).is_err() {
             ctx.warn(&format!("Cannot write {}, so here is its text:\n{output}", log.display()))?;
         }
-        ctx.say(&format!("{host}: {status}, see {}", log.display()))?;
+        ctx.print_line(&format!("{host}: {status}, see {}", log.display()))?;
     }
     ctx.set_document(json!({ "hosts": hosts, "failed": failed }));
     if failed.is_empty() {

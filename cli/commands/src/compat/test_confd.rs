@@ -43,7 +43,7 @@ async fn check(
     let more = (items.len() > SHOWN_MAX).then(|| format!("and {} more", items.len() - SHOWN_MAX));
     let shown = Vec::from_iter(items.iter().take(SHOWN_MAX).map(python_str).chain(more));
     let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
-    ctx.say(&format!("{title}: OK ({shown})"))?;
+    ctx.print_line(&format!("{title}: OK ({shown})"))?;
     Ok(answer)
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ask(ctx, confd, name, (kind, Value::Null)).await?;
         }
         let mean_ms = started_at.elapsed().as_secs_f64() * 1e3 / f64::from(args.requests);
-        ctx.say(&format!("{mean_ms:.3} ms per {name}"))?;
+        ctx.print_line(&format!("{mean_ms:.3} ms per {name}"))?;
         document[key] = json!(mean_ms);
     }
     ctx.set_document(document);

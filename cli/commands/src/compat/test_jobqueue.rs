@@ -3,7 +3,7 @@
 use gantry_client::Client;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::{JobEnd, Place, follow};
+use gantry_framework::jobs::{BatchPosition, JobEnd, follow};
 use gantry_model::ids::JobId;
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpRequest, TestDelay, TestJqueue};
 use gantry_model::units::Millis;
@@ -33,7 +33,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     // Archive the jobs: several failed on purpose and would alarm an operator who lists them.
     test.client.archive(test.jobs).await?;
     test.ctx.set_document(json!({ "passed": test.passed }));
-    test.ctx.say("The job queue has passed all tests.")
+    test.ctx.print_line("The job queue has passed all tests.")
 }
 
 struct QueueTest<'a, 'b> {
@@ -71,7 +71,7 @@ impl QueueTest<'_, '_> {
     }
 
     async fn wait_for(&mut self, job: JobId) -> Result<JobEnd, CommandError> {
-        follow(self.ctx, &self.client, job, Place::ALONE, true).await
+        follow(self.ctx, &self.client, job, BatchPosition::SINGLE, true).await
     }
 
     async fn run(&mut self, ops: Vec<OpRequest>) -> Result<JobEnd, CommandError> {
@@ -90,7 +90,7 @@ impl QueueTest<'_, '_> {
                 .hint(format!("for details, run `gantry job info {job}`")));
         }
         self.passed.push(description);
-        self.ctx.say(&format!("ok  {description}"))
+        self.ctx.print_line(&format!("ok  {description}"))
     }
 
     async fn test_logs(&mut self) -> Result<(), CommandError> {

@@ -73,7 +73,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Function::Cleanuplocks => "nothing to do: the end of a job releases its locks".into(),
         Function::Flushconfig => "nothing to do: each change is on disk before it counts".into(),
     };
-    ctx.say(&format!(
+    ctx.print_line(&format!(
         "Answer: {}",
         answer.as_str().map_or_else(|| answer.to_string(), Into::into)
     ))?;

@@ -49,7 +49,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let node = match &args.node {
         Some(name) => {
-            ctx.typed(Resource::Node, std::slice::from_ref(name));
+            ctx.record_typed_names(Resource::Node, std::slice::from_ref(name));
             Some(client.node_uuid(name).await?)
         }
         None => None,

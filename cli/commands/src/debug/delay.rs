@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let nodes: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &nodes);
+    ctx.record_typed_names(Resource::Node, &nodes);
     let op = TestDelay {
         duration: args.duration.into(),
         on_master: !args.no_master,

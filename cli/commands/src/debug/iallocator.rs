@@ -99,7 +99,7 @@ fn parse_nic(text: &str) -> Result<NicRequest, CommandError> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     if !args.mode.contains("allocate") {
-        args.names = gantry_framework::full_names::instances(ctx, &args.names).await?;
+        args.names = gantry_framework::full_names::expand_instances(ctx, &args.names).await?;
     }
     let disk = |size| DiskRequest { size, ..DiskRequest::default() };
     let op = TestAllocator {
@@ -107,7 +107,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         mode: parse_option("--mode", json!(args.mode))?,
         name: parse_option("instance", json!(args.names.first()))?,
         instances: args.names,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         memory: Some(parse_option("--memory", json!(args.memory))?),
         vcpus: Some(args.vcpus),
         spindle_use: Some(args.spindle_use),
@@ -126,7 +126,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if let Some(text) = text
         && !ctx.json()
     {
-        ctx.say(text.trim_end())?;
+        ctx.print_line(text.trim_end())?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_framework::parse::duration::parse_duration;
-use gantry_framework::parse::filter::Wanted;
+use gantry_framework::parse::filter::RowSelection;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
@@ -32,8 +32,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     loop {
         let listing = Listing {
             resource: Resource::Lock,
-            wanted: Wanted::Names(Vec::new()),
-            only: None,
+            selection: RowSelection::Names(Vec::new()),
+            extra_filter: None,
             archived: false,
             default_fields: &DEFAULT_FIELDS,
             args: &args.list,
@@ -44,7 +44,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             // `--json` prints a single document, so it never repeats.
             Some(interval) if interval.0 > 0 && !ctx.json() => {
                 tokio::time::sleep(Duration::from(interval).max(INTERVAL_MIN)).await;
-                ctx.say("")?;
+                ctx.print_line("")?;
             }
             _ => return Ok(()),
         }

@@ -19,5 +19,5 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.client().await?.local_guests(false).await?;
     ctx.set_document(json!({ "answer": args.text }));
-    ctx.say(&format!("Answer: {}", args.text))
+    ctx.print_line(&format!("Answer: {}", args.text))
 }

@@ -26,7 +26,7 @@ pub(crate) async fn resolve_nodes(
     name: Option<&str>,
 ) -> Result<Vec<(String, NodeUuid)>, CommandError> {
     let names: Vec<String> = name.map(str::to_owned).into_iter().collect();
-    ctx.typed(Resource::Node, &names);
+    ctx.record_typed_names(Resource::Node, &names);
     let nodes: Vec<NamedNode> = ctx.client().await?.list(&names).await?;
     Ok(nodes.into_iter().map(|node| (node.name.to_string(), node.uuid)).collect())
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{Submitted, end_many};
+use gantry_framework::jobs::{NamedSubmissions, finish_batch};
 use gantry_framework::options::{DryRunArgs, OpOptions, Priority, SubmitArgs};
 use gantry_framework::parse::number::whole_number;
 use gantry_model::opcodes::{NewJob, OpRequest};
@@ -52,8 +52,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let print_stat =
-        |ctx: &mut Context<'_>, line: &str| if args.timing_stats { ctx.say(line) } else { Ok(()) };
+    let print_stat = |ctx: &mut Context<'_>, line: &str| {
+        if args.timing_stats { ctx.print_line(line) } else { Ok(()) }
+    };
     print_stat(ctx, "Loading...")?;
     let jobs = load(ctx, &args)?;
     let n_ops: usize = jobs.iter().map(|(_, job)| job.ops.len()).sum();
@@ -63,7 +64,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let submitted = submit(ctx, jobs, args.each).await?;
     let submitted_at = (ctx.io.now)();
     print_stat(ctx, "Executing...")?;
-    let result = end_many(ctx, submitted, SubmitArgs::default(), args.verbose).await;
+    let result = finish_batch(ctx, submitted, SubmitArgs::default(), args.verbose).await;
     let finished_at = (ctx.io.now)();
     for line in [
         format!("C:op     {n_ops:4}"),
@@ -147,7 +148,7 @@ async fn submit(
     ctx: &mut Context<'_>,
     jobs: Vec<(String, NewJob)>,
     one_by_one: bool,
-) -> Result<Submitted, CommandError> {
+) -> Result<NamedSubmissions, CommandError> {
     let client = ctx.client().await?;
     let (names, jobs): (Vec<String>, Vec<NewJob>) = jobs.into_iter().unzip();
     let mut results = Vec::with_capacity(jobs.len());

@@ -57,7 +57,7 @@ impl RuleArgs {
         };
         ctx.client().await?.change_queue(&ChangeQueue::SetFilter(Box::new(filter))).await?;
         ctx.set_document(json!({ "uuid": uuid }));
-        ctx.say(&uuid.to_string())
+        ctx.print_line(&uuid.to_string())
     }
 }
 

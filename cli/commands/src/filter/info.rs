@@ -4,7 +4,7 @@ use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::output::json::table_document;
-use gantry_framework::output::values::leaf;
+use gantry_framework::output::values::leaf_text;
 use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::query::Resource;
 use serde::Deserialize;
@@ -43,12 +43,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     for filter in FilterDetails::from_table(&table)? {
-        ctx.say(&format!("UUID: {}", filter.uuid))?;
-        ctx.say(&format!("  Watermark: {}", filter.watermark))?;
-        ctx.say(&format!("  Priority: {}", filter.priority))?;
-        ctx.say(&format!("  Predicates: {}", filter.predicates))?;
-        ctx.say(&format!("  Action: {}", leaf(&filter.action)))?;
-        ctx.say(&format!("  Reason trail: {}", filter.reason_trail))?;
+        ctx.print_line(&format!("UUID: {}", filter.uuid))?;
+        ctx.print_line(&format!("  Watermark: {}", filter.watermark))?;
+        ctx.print_line(&format!("  Priority: {}", filter.priority))?;
+        ctx.print_line(&format!("  Predicates: {}", filter.predicates))?;
+        ctx.print_line(&format!("  Action: {}", leaf_text(&filter.action)))?;
+        ctx.print_line(&format!("  Reason trail: {}", filter.reason_trail))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{ListArgs, UnitsArgs};
-use gantry_framework::parse::filter::Wanted;
+use gantry_framework::parse::filter::RowSelection;
 use gantry_model::query::Resource;
 
 pub(super) const DEFAULT_FIELDS: [&str; 6] =
@@ -26,11 +26,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let wanted = Wanted::Names(args.names);
+    let selection = RowSelection::Names(args.names);
     let listing = Listing {
         resource: Resource::Filter,
-        wanted,
-        only: None,
+        selection,
+        extra_filter: None,
         archived: false,
         default_fields: &DEFAULT_FIELDS,
         args: &args.list,

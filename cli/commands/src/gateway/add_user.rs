@@ -99,5 +99,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     ctx.set_document(json!({ "name": name, "rights": rights, "is_replaced": existed }));
     let verb = if existed { "Replaced" } else { "Added" };
-    ctx.say(&format!("{verb} the user {name}, with the rights {rights}."))
+    ctx.print_line(&format!("{verb} the user {name}, with the rights {rights}."))
 }

@@ -7,7 +7,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::GatewayKey;
 use gantry_framework::parse::words::shell_word;
-use gantry_framework::target_nodes::{NodesArgs, Reached, all_done, why_not};
+use gantry_framework::target_nodes::{NodesArgs, TargetNode, fail_if_any, failure_reason};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::query::Resource;
@@ -51,7 +51,7 @@ pub(crate) struct KeyArgs {
 pub(crate) struct Renewal {
     directory: String,
     files: Vec<(&'static str, Vec<u8>)>,
-    nodes: Vec<Reached>,
+    nodes: Vec<TargetNode>,
     /// The master candidates at the time when the nodes were selected.
     candidates: Vec<NodeName>,
     left_out: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) struct Renewal {
 enum NodeError {
     #[error("it does not answer")]
     Timeout,
-    #[error("{}", why_not(.0))]
+    #[error("{}", failure_reason(.0))]
     Request(Box<ClientError>),
     /// The command exited with a non-zero status.
     #[error("{output}")]
@@ -90,7 +90,7 @@ async fn query_candidates(client: &Client) -> Result<Vec<NodeName>, CommandError
     Ok(nodes.into_iter().filter(|node| node.master_candidate).map(|node| node.name).collect())
 }
 
-async fn run_shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
+async fn run_shell(client: &Client, node: &TargetNode, command: String) -> Result<Ran, NodeError> {
     let request = RunShell { command, timeout: COMMAND_TIMEOUT };
     let result =
         tokio::time::timeout(COMMAND_TIMEOUT.into(), client.run_shell(node.uuid, &request)).await;
@@ -114,12 +114,12 @@ impl KeyArgs {
         ctx: &mut Context<'_>,
         directory: &str,
         candidates: &[NodeName],
-    ) -> Result<Vec<Reached>, CommandError> {
+    ) -> Result<Vec<TargetNode>, CommandError> {
         let client = ctx.client().await?;
         let mut nodes = candidates.to_vec();
         nodes.extend_from_slice(&self.gateway_node);
         let mut selected = Vec::new();
-        for node in (NodesArgs { nodes, node_group: None }).find(ctx).await? {
+        for node in (NodesArgs { nodes, node_group: None }).resolve(ctx).await? {
             let result =
                 run_shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
             let result = result.map_err(|error| {
@@ -178,7 +178,7 @@ impl KeyArgs {
 impl Renewal {
     /// Installs the files on `node`. They are written and chowned in a staging directory, because
     /// the gateway's account could plant symlinks in its own directory.
-    async fn install(&self, client: &Client, node: &Reached) -> Result<(), NodeError> {
+    async fn install(&self, client: &Client, node: &TargetNode) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
         let stage = checked_output(
             run_shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?,
@@ -217,7 +217,7 @@ impl Renewal {
             }
             match self.install(&client, node).await {
                 Ok(()) => {
-                    ctx.say(&format!("Replaced {} on {}.", names.join(" and "), node.name))?;
+                    ctx.print_line(&format!("Replaced {} on {}.", names.join(" and "), node.name))?;
                     done.push(&node.name);
                 }
                 Err(error) => {
@@ -232,6 +232,6 @@ impl Renewal {
         document["gateways"] =
             json!({ "files": names, "replaced": done, "failed": failed, "left_out": left_out });
         ctx.set_document(document);
-        all_done(&failed, "run the command again; the old keys may still be in use on")
+        fail_if_any(&failed, "run the command again; the old keys may still be in use on")
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut values = Vec::new();
     let mut unknown = Vec::new();
     for path in &args.paths {
-        match ctx.machine.ask_confd(&confd, (CONFIGURATION, json!(path))).await? {
+        match ctx.machine.query_confd(&confd, (CONFIGURATION, json!(path))).await? {
             Ok(value) => values.push((path, value)),
             Err(answer) => unknown.push(format!("{path} ({})", describe_failure(&answer))),
         }
@@ -35,7 +35,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let width = args.paths.iter().map(|path| path.chars().count()).max().unwrap_or_default();
     for (path, value) in &values {
         let text = python_str(value);
-        ctx.say(&format!("{path:width$}\t{text}"))?;
+        ctx.print_line(&format!("{path:width$}\t{text}"))?;
     }
     ctx.set_document(values.into_iter().collect());
     if unknown.is_empty() {

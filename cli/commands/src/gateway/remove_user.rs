@@ -29,10 +29,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(error.hint("`gantry gateway list-users` shows the users"));
     }
     if !force {
-        gantry_framework::confirm::ask(ctx, &format!("Remove the user {name}?"), "Remove the user")
-            .await?;
+        gantry_framework::confirm::confirm_or_abort(
+            ctx,
+            &format!("Remove the user {name}?"),
+            "Remove the user",
+        )
+        .await?;
     }
     ctx.machine.change_gateway_user(&directory, &name, None)?;
     ctx.set_document(json!({ "removed": name }));
-    ctx.say(&format!("Removed the user {name}."))
+    ctx.print_line(&format!("Removed the user {name}."))
 }

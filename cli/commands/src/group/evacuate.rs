@@ -40,7 +40,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let op = GroupEvacuate {
         group_name: args.group_name,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
         sequential: args.sequential,
         force_failover: args.force_failover,

@@ -6,7 +6,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
 use gantry_framework::output::info::{Info, parameters};
-use gantry_framework::output::values::leaf;
+use gantry_framework::output::values::leaf_text;
 use gantry_model::config::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::InheritedOverrides;
@@ -34,7 +34,7 @@ pub(super) async fn query_groups(
     ctx: &mut Context<'_>,
     names: &[String],
 ) -> Result<(Cluster, Vec<NodeGroup>), CommandError> {
-    ctx.typed(Resource::Group, names);
+    ctx.record_typed_names(Resource::Group, names);
     let mut info = ctx.client().await?.cluster().await?;
     if names.is_empty() {
         info.groups.sort_by(|a, b| a.name.cmp(&b.name));
@@ -65,7 +65,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn effective_parameters(values: &Value, overrides: Option<&BTreeMap<String, String>>) -> Info {
     let entries = values.as_object().into_iter().flatten();
-    let rows: Vec<_> = entries.map(|(name, value)| (name.clone(), leaf(value))).collect();
+    let rows: Vec<_> = entries.map(|(name, value)| (name.clone(), leaf_text(value))).collect();
     if rows.is_empty() {
         Info::text("")
     } else {

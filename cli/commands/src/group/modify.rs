@@ -58,7 +58,7 @@ impl SettingsArgs {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let name = args.group_name.to_string();
-    ctx.typed(Resource::Group, std::slice::from_ref(&name));
+    ctx.record_typed_names(Resource::Group, std::slice::from_ref(&name));
     let request = ctx.request(args.settings.opcode(args.group_name)?, &args.job.op());
     run_modify(ctx, &format!("node group {name}"), request, args.job.submit).await
 }

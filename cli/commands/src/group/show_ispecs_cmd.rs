@@ -30,7 +30,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let commands: Vec<String> = commands.collect();
     ctx.set_document(json!({ "commands": commands }));
     for command in &commands {
-        ctx.say(command)?;
+        ctx.print_line(command)?;
     }
     Ok(())
 }

@@ -64,7 +64,10 @@ fn make_absolute(location: String) -> String {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.typed(Resource::Node, &Vec::from_iter(args.node.as_ref().map(ToString::to_string)));
+    ctx.record_typed_names(
+        Resource::Node,
+        &Vec::from_iter(args.node.as_ref().map(ToString::to_string)),
+    );
     let strip_algorithm =
         |sum: String| sum.trim_start_matches("sha256:").trim_start_matches("sha512:").into();
     let op = ImageAdd {

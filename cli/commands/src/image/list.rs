@@ -3,7 +3,7 @@
 use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::listing::rows::{Column, column, show_usual_rows_in};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_defaults_and_units};
 use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_model::config::images::Image;
 use gantry_model::ids::NodeUuid;
@@ -57,5 +57,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let rows: Vec<_> = images.into_iter().map(with_nodes).collect();
     let default_fields = ["name", "size", "nodes", "source"];
-    show_usual_rows_in(ctx, COLUMNS, &default_fields, &rows, &args.list, args.units)
+    show_rows_with_defaults_and_units(ctx, COLUMNS, &default_fields, &rows, &args.list, args.units)
 }

@@ -1,6 +1,6 @@
 //! The `gantry image remove` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -29,7 +29,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if !args.force && args.job.takes_effect() {
         let question =
             format!("This will remove image {} from all nodes. Continue?", args.image_name);
-        ask(ctx, &question, "Remove the image").await?;
+        confirm_or_abort(ctx, &question, "Remove the image").await?;
     }
     let request = ctx.request(ImageRemove { image_name: args.image_name }, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)

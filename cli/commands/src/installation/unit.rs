@@ -56,7 +56,7 @@ pub(crate) fn print_start_hint(
     } else {
         format!("gantry daemon --state-dir {}", state_dir.display())
     };
-    ctx.say(&format!("Start its daemon with: {command}"))
+    ctx.print_line(&format!("Start its daemon with: {command}"))
 }
 
 /// Returns the text of the daemon's unit.

@@ -1,6 +1,6 @@
 //! The `gantry instance activate-disks` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_op;
@@ -41,12 +41,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let question = format!(
             "Instance {instance_name} loses the writes that only its secondary node has. Continue?"
         );
-        ask(ctx, &question, &format!("Use the outdated disks of instance {instance_name}")).await?;
+        confirm_or_abort(
+            ctx,
+            &question,
+            &format!("Use the outdated disks of instance {instance_name}"),
+        )
+        .await?;
     }
     let op = InstanceActivateDisks { instance_name, wait_for_sync, ignore_consistency };
     let disks = run_op(ctx, op, &job.op(), job.submit).await?.filter(|_| !ctx.json());
     for ActivatedDisk { node, disk, device } in disks.unwrap_or_default() {
-        ctx.say(&format!("{node}:{disk}:{}", device.as_deref().unwrap_or("None")))?;
+        ctx.print_line(&format!("{node}:{disk}:{}", device.as_deref().unwrap_or("None")))?;
     }
     Ok(())
 }

@@ -380,7 +380,7 @@ impl NewInstanceArgs {
             snode: pair
                 .and_then(|pair| pair.secondary.clone())
                 .filter(|_| disk_template.is_mirrored()),
-            iallocator: self.iallocator.clone().and_then(Allocator::named),
+            iallocator: self.iallocator.clone().and_then(Allocator::into_name),
             hypervisor: hvparams.as_ref().map(HvOverrides::kind),
             hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
             beparams,
@@ -413,13 +413,13 @@ impl NewInstanceArgs {
     ) -> Result<(), CommandError> {
         // The instance is new, so a "not found" error can only be about a node.
         let nodes = op.pnode.iter().chain(&op.src_node);
-        ctx.typed(Resource::Node, &nodes.map(ToString::to_string).collect::<Vec<_>>());
+        ctx.record_typed_names(Resource::Node, &nodes.map(ToString::to_string).collect::<Vec<_>>());
         let names_secondary = self.node.as_ref().is_some_and(|pair| pair.secondary.is_some());
         if names_secondary && !op.disk_template.is_mirrored() {
             let time = format_log_time((ctx.io.now)(), &(ctx.io.time_zone)());
             let text = "Secondary node will be ignored on non-mirrored disk template";
             // Ganeti prints this from the job, so it is formatted as a line of the job's log.
-            ctx.say(&format!("{time}  - WARNING: {text}"))?;
+            ctx.print_line(&format!("{time}  - WARNING: {text}"))?;
         }
         let download = image.map(|image| ctx.request(image, &self.job.op()));
         let ops = download.into_iter().chain([ctx.request(op, &self.job.op())]).collect();

@@ -76,7 +76,7 @@ fn convert_sizes(value: &mut Value) {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let mut instances = json!(read_json(&args.file)?);
-    let iallocator = args.iallocator.and_then(Allocator::named);
+    let iallocator = args.iallocator.and_then(Allocator::into_name);
     convert_sizes(&mut instances);
     let fields = json!({
         "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,
@@ -92,5 +92,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     let text = format!("Failure: there is no place for {}", failed.join(", "));
-    Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
+    Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)))
 }

@@ -34,7 +34,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let op = InstanceChangeGroup {
         instance_name: args.instance_name,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         target_groups: args.to,
     };
     let request = ctx.request(op, &args.job.op());

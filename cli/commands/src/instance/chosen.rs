@@ -9,7 +9,7 @@ use gantry_client::{ClientError, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::text::NOTHING_SELECTED;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::parse::filter::{NamedBy, Wanted, wanted};
+use gantry_framework::parse::filter::{RowKey, RowSelection, parse_row_selection};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::HypervisorKind;
@@ -223,7 +223,7 @@ impl InstanceSelectionArgs {
                 select_matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?
             }
             Mode::Nodes(role) => {
-                ctx.typed(Resource::Node, &self.names);
+                ctx.record_typed_names(Resource::Node, &self.names);
                 let client = ctx.client().await?;
                 let nodes = client.column::<NodeName>(Resource::Node, "name", &self.names).await;
                 let nodes = nodes.map_err(|error| selection_error(error, &self.names))?;
@@ -249,7 +249,7 @@ async fn select_by_name(
     ctx: &mut Context<'_>,
     names: &[String],
 ) -> Result<Vec<Target>, CommandError> {
-    ctx.typed(Resource::Instance, names);
+    ctx.record_typed_names(Resource::Instance, names);
     let answer = ctx.client().await?.list::<Target>(names).await;
     let mut targets = answer.map_err(|error| selection_error(error, names))?;
     let mut seen = BTreeSet::new();
@@ -261,11 +261,11 @@ async fn select_by_filter(
     ctx: &mut Context<'_>,
     words: &[String],
 ) -> Result<Vec<Target>, CommandError> {
-    let selection = wanted(words, true, NamedBy::Name)?;
+    let selection = parse_row_selection(words, true, RowKey::Name)?;
     let client = ctx.client().await?;
     Ok(match selection {
-        Wanted::Filter(filter) => client.list_matching(filter).await?,
-        Wanted::Names(names) => client.list(&names).await?,
+        RowSelection::Filter(filter) => client.list_matching(filter).await?,
+        RowSelection::Names(names) => client.list(&names).await?,
     })
 }
 

@@ -3,7 +3,7 @@
 use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::full_names::in_words;
+use gantry_framework::full_names::reword_unknown_instance;
 use gantry_framework::output::values::Parameters;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
@@ -64,12 +64,12 @@ impl ConsoleView {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let name = args.instance_name;
-    ctx.typed(Resource::Instance, &[name.to_string()]);
+    ctx.record_typed_names(Resource::Instance, &[name.to_string()]);
     if args.show_cmd {
         find_instance(ctx, &name).await?;
         let command = command_line(ctx, &name);
         ctx.set_document(json!({"command": command}));
-        return if ctx.json() { Ok(()) } else { ctx.say(&command.join(" ")) };
+        return if ctx.json() { Ok(()) } else { ctx.print_line(&command.join(" ")) };
     }
     if ctx.json() && !args.graphical {
         let text = "--json can only be used with --show-cmd or --graphical";
@@ -80,7 +80,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if matches!(guest.status, Some(InstanceStatus::NodeDown | InstanceStatus::NodeOffline)) {
         let text = format!("node {} of instance {name} is down or offline", guest.primary);
         let fault = Fault::new(FaultCode::WrongState, text);
-        return Err(CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault)));
+        return Err(CommandError::new(CommandErrorKind::Failed, Failure::Rejected(fault)));
     }
     let has_serial = guest.hvparams.get("serial_console") != Some(&Value::Bool(false));
     let has_display =
@@ -102,13 +102,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn not_running_error(name: &InstanceName, start_command: &str) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} is not running"));
-    let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
+    let error = CommandError::new(CommandErrorKind::Failed, Failure::Rejected(fault));
     error.hint(format!("start it with `{start_command}`"))
 }
 
 fn no_display_error(name: &InstanceName) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
-    let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
+    let error = CommandError::new(CommandErrorKind::Failed, Failure::Rejected(fault));
     error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
 }
 
@@ -136,13 +136,13 @@ async fn print_display(
         return Ok(());
     }
     let restriction = display.only_from().map(|node| format!(" (only from node {node})"));
-    ctx.say(&format!("Display: {}{}", display.url(), restriction.unwrap_or_default()))?;
+    ctx.print_line(&format!("Display: {}{}", display.url(), restriction.unwrap_or_default()))?;
     match (password.zip(seconds), &display.password_file) {
         (Some((password, seconds)), _) => {
-            ctx.say(&format!("Password: {password} (for one connection within {seconds} s)"))
+            ctx.print_line(&format!("Password: {password} (for one connection within {seconds} s)"))
         }
-        (None, Some(file)) => ctx.say(&format!("Password: see {file} on the node")),
-        (None, None) => ctx.say("Password: none"),
+        (None, Some(file)) => ctx.print_line(&format!("Password: see {file} on the node")),
+        (None, None) => ctx.print_line("Password: none"),
     }
 }
 
@@ -179,7 +179,7 @@ async fn find_instance(
     name: &InstanceName,
 ) -> Result<InstanceUuid, CommandError> {
     let uuid = ctx.client().await?.instance_uuid(name.as_str()).await;
-    uuid.map_err(|error| in_words(error, &[name.to_string()], "does not exist"))
+    uuid.map_err(|error| reword_unknown_instance(error, &[name.to_string()], "does not exist"))
 }
 
 /// Returns the shell-quoted words of the command that connects to this console.

@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
@@ -59,7 +59,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "--cleanup does not apply to failovers: they leave nothing to clean up";
         return Err(CommandError::argument(text).hint("gnt-instance migrate --cleanup"));
     }
-    let mut resolved = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
         let mut questions = vec![format!(
@@ -73,7 +73,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ));
         }
         for question in questions {
-            ask(ctx, &question, &format!("Fail instance {name} over")).await?;
+            confirm_or_abort(ctx, &question, &format!("Fail instance {name} over")).await?;
         }
     }
     let op = InstanceFailover {
@@ -82,7 +82,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ignore_consistency: args.ignore_consistency,
         unattended: false,
         target_node: args.target_node,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         ignore_ipolicy: args.ignore_ipolicy,
     };
     let request = ctx.request(op, &args.job.op());

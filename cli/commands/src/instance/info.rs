@@ -4,14 +4,14 @@ use futures_util::StreamExt;
 use gantry_client::{Client, ClientError, View as _};
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::full_names::in_words;
-use gantry_framework::history::{AtArgs, guest_event};
+use gantry_framework::full_names::reword_unknown_instance;
+use gantry_framework::history::{AtArgs, describe_guest_event};
 use gantry_framework::options::RomanArgs;
 use gantry_framework::output::info::Info;
 use gantry_framework::output::json::table_document;
-use gantry_framework::output::python::python;
+use gantry_framework::output::python::python_repr;
 use gantry_framework::output::time::format_time;
-use gantry_framework::output::values::{filled, or_none};
+use gantry_framework::output::values::{effective_parameters, or_none};
 use gantry_framework::parse::size::{Unit, format_size};
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
@@ -49,20 +49,20 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
     check_selection(ctx, &args)?;
-    ctx.typed(Resource::Instance, &args.names);
+    ctx.record_typed_names(Resource::Instance, &args.names);
     let client = ctx.client().await?;
     let mut fields = Configuration::fields().to_vec();
     if !args.is_static {
         fields.extend_from_slice(LiveState::fields());
     }
     let table = client.query(Resource::Instance, &fields, &args.names).await;
-    let table = table.map_err(|error| in_words(error, &args.names, "not known"))?;
+    let table = table.map_err(|error| reword_unknown_instance(error, &args.names, "not known"))?;
     if ctx.json() {
         ctx.set_document(table_document(&table));
         return Ok(());
     }
     if table.rows.is_empty() {
-        ctx.say("No instances.")?;
+        ctx.print_line("No instances.")?;
         return Err(silent_error());
     }
     let zone = (ctx.io.time_zone)();
@@ -78,7 +78,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (index, (instance, addresses)) in instances.iter().zip(answers).enumerate() {
         trees.push(instance_info(instance, states.get(index), addresses, &zone));
     }
-    ctx.print(&args.roman.of(Info::List(trees)).to_text())
+    ctx.print(&args.roman.apply(Info::List(trees)).to_text())
 }
 
 /// How many guest agents are queried concurrently. A missing agent takes two seconds to time out.
@@ -157,7 +157,10 @@ fn instance_info(
     entries.extend([
         ("Nodes", nodes_info(instance)),
         ("Operating system", Info::text(instance.os.as_deref().unwrap_or_default())),
-        ("Operating system parameters", filled(&instance.osparams, &instance.custom_osparams)),
+        (
+            "Operating system parameters",
+            effective_parameters(&instance.osparams, &instance.custom_osparams),
+        ),
         ("Allocated network port", Info::text(or_none(instance.network_port))),
         ("Hypervisor", Info::text(instance.hypervisor.as_str())),
     ]);
@@ -222,7 +225,7 @@ fn describe_local_action(action: &LastLocalAction, zone: &TimeZone) -> String {
 fn event_line(event: &GuestEvent, zone: &TimeZone) -> Info {
     let node = event.node.as_ref().map_or("a node that was removed", NodeName::as_str);
     let description = match TransitionCause::deserialize(&event.cause) {
-        Ok(cause) => guest_event(cause, event.signal, node),
+        Ok(cause) => describe_guest_event(cause, event.signal, node),
         Err(_) => format!("{} on {node}", event.cause),
     };
     Info::text(format!("{} {description}", format_time(event.at, zone)))
@@ -257,7 +260,7 @@ fn nodes_info(instance: &Configuration) -> Info {
 fn hypervisor_parameters(instance: &Configuration) -> Info {
     let mut parameters = instance.hvparams.clone();
     parameters.retain(|name, _| !CLUSTER_ONLY_PARAMETERS.contains(&name.as_str()));
-    filled(&parameters, &instance.custom_hvparams)
+    effective_parameters(&parameters, &instance.custom_hvparams)
 }
 
 /// Hypervisor parameters that only exist at cluster level. As in Ganeti, instances omit them.
@@ -270,7 +273,7 @@ fn backend_parameters(instance: &Configuration) -> Info {
     if let Some(memory) = instance.beparams.get("maxmem") {
         parameters.insert("memory".to_owned(), memory.clone());
     }
-    filled(&parameters, &instance.custom_beparams)
+    effective_parameters(&parameters, &instance.custom_beparams)
 }
 
 /// Returns the item at `index` if it exists and is set.
@@ -310,7 +313,7 @@ fn disk_info(instance: &Configuration, live: Option<&LiveState>, index: usize) -
     }
     rows.push(("access mode", or_none(instance.disk_modes.get(index).map(|mode| mode.as_str()))));
     if let Some(id) = item(&instance.disk_logical_ids, index) {
-        rows.push(("logical_id", python(&json!(id))));
+        rows.push(("logical_id", python_repr(&json!(id))));
         let drbd_field =
             |position: usize| id.get(position).filter(|_| template == DiskTemplate::Drbd);
         if let Some(port) = drbd_field(DRBD_PORT_INDEX) {

@@ -73,7 +73,7 @@ pub(super) async fn fetch_definition(
     ctx: &mut Context<'_>,
     name: &InstanceName,
 ) -> Result<Definition, CommandError> {
-    ctx.typed(Resource::Instance, &[name.to_string()]);
+    ctx.record_typed_names(Resource::Instance, &[name.to_string()]);
     let original: Original = ctx.client().await?.get(name.as_str()).await?;
     original
         .definition()

@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::history::AtArgs;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
-use gantry_framework::parse::filter::{NamedBy, wanted};
+use gantry_framework::parse::filter::{RowKey, parse_row_selection};
 use gantry_model::query::Resource;
 
 const DEFAULT_FIELDS: [&str; 6] = ["name", "hypervisor", "os", "pnode", "status", "oper_ram"];
@@ -33,11 +33,11 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.apply(ctx).await?;
-    let wanted = wanted(&args.names, args.filter.force_filter, NamedBy::Name)?;
+    let selection = parse_row_selection(&args.names, args.filter.force_filter, RowKey::Name)?;
     let listing = Listing {
         resource: Resource::Instance,
-        wanted,
-        only: None,
+        selection,
+        extra_filter: None,
         archived: false,
         default_fields: &DEFAULT_FIELDS,
         args: &args.list,

@@ -40,7 +40,7 @@ impl View for InstanceSnapshots {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names: Vec<_> = args.instance_names.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Instance, &names);
+    ctx.record_typed_names(Resource::Instance, &names);
     let instances: Vec<InstanceSnapshots> = ctx.client().await?.list(&names).await?;
     let mut documents = Vec::new();
     for instance in &instances {
@@ -67,7 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let separator = args.headers.separator.as_deref();
     let rows: Vec<_> = documents.iter().map(row).collect();
     for line in &format_table(&columns, &rows, headers, separator) {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
     Ok(())
 }

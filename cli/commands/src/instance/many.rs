@@ -1,6 +1,6 @@
 //! Runs a command on several instances: asks for confirmation, then submits one job per instance.
 
-use gantry_framework::confirm::confirm_listed;
+use gantry_framework::confirm::confirm_multiple;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::run_many;
@@ -19,7 +19,7 @@ pub(crate) async fn submit_for_each(
 ) -> Result<(), CommandError> {
     let selected = instances.select(ctx).await?;
     if selected.targets.is_empty() && selected.is_all {
-        return ctx.say(&format!("Cluster is empty, no instances to {verb}"));
+        return ctx.print_line(&format!("Cluster is empty, no instances to {verb}"));
     }
     // Build the opcodes first, so that invalid options are reported before the prompt.
     let ops = selected.targets.iter().map(op).collect::<Result<Vec<_>, _>>()?;
@@ -38,7 +38,7 @@ pub(super) async fn confirm_all(
 ) -> Result<(), CommandError> {
     let names: Vec<String> =
         selected.targets.iter().map(|target| target.name.to_string()).collect();
-    if confirm_listed(ctx, verb, "instances", &names, extra).await? {
+    if confirm_multiple(ctx, verb, "instances", &names, extra).await? {
         return Ok(());
     }
     let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);

@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::full_names;
@@ -69,7 +69,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "Only one of the --non-live and --migration-mode options can be passed";
         return Err(CommandError::argument(text));
     }
-    let mut resolved = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
         let introduction = if args.cleanup {
@@ -84,7 +84,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "{introduction} might impact the instance if anything goes wrong (e.g. due to bugs \
              in the hypervisor). Continue?"
         );
-        ask(ctx, &question, &format!("Migrate instance {name}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Migrate instance {name}")).await?;
     }
     let op = InstanceMigrate {
         mode: if args.non_live {
@@ -94,7 +94,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         },
         cleanup: args.cleanup,
         target_node: args.target_node,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         allow_failover: args.allow_failover,
         ignore_ipolicy: args.ignore_ipolicy,
         ignore_hvversions: args.ignore_hvversions,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_modify;
@@ -187,13 +187,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let instance_name =
         InstanceName::new(&name).map_err(|error| CommandError::argument(error.to_string()));
     let op = opcode(instance_name?)?;
-    ctx.typed(Resource::Instance, std::slice::from_ref(&name));
+    ctx.record_typed_names(Resource::Instance, std::slice::from_ref(&name));
     let removes_disk = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
     // Only ask at a terminal: Ganeti does not ask, so existing scripts do not pass --force.
     if removes_disk && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
         let question =
             format!("This deletes a disk of instance {name} with all its data. Continue?");
-        ask(ctx, &question, "Delete the disk").await?;
+        confirm_or_abort(ctx, &question, "Delete the disk").await?;
     }
     let request = ctx.request(op, &job.op());
     run_modify(ctx, &format!("instance {name}"), request, job.submit).await

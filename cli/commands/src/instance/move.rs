@@ -1,6 +1,6 @@
 //! The `gantry instance move` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{run_one, run_with_follow_ups};
@@ -66,7 +66,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "This requires a shutdown of the instance"
         };
         let question = format!("Instance {instance_name} will be moved. {consequence}. Continue?");
-        ask(ctx, &question, &format!("Move instance {instance_name}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Move instance {instance_name}")).await?;
     }
     if let Some(snode) = snode {
         let op = InstanceRelocate { instance_name, pnode: target_node, snode };

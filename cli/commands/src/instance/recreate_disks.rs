@@ -35,7 +35,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, disks, nodes, iallocator, job } = args;
     let iallocator =
-        iallocator.map(|allocator| allocator.named().unwrap_or_else(|| ".".to_owned()));
+        iallocator.map(|allocator| allocator.into_name().unwrap_or_else(|| ".".to_owned()));
     let op = InstanceRecreateDisks { instance_name, disks, nodes, iallocator };
     let request = ctx.request(op, &job.op());
     run_one(ctx, request, job.submit).await.map(drop)

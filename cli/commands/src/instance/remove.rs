@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let mut resolved = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let mut resolved = full_names::expand_instances(ctx, from_ref(&args.instance_name)).await?;
     let name = resolved.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
         let question = format!(

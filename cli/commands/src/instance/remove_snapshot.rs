@@ -1,6 +1,6 @@
 //! The `gantry instance remove-snapshot` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -37,7 +37,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let question = format!(
             "Snapshot {snapshot_name} of instance {instance_name} will be removed. Continue?"
         );
-        ask(ctx, &question, &format!("Remove snapshot {snapshot_name}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Remove snapshot {snapshot_name}")).await?;
     }
     let op = InstanceRemoveSnapshot { instance_name, snapshot_name, ignore_failures };
     let request = ctx.request(op, &job.op());

@@ -34,12 +34,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { instance_name, new_name, job, checks } = args;
     checks.warn_deprecated(ctx)?;
     let NameCheckArgs { name_check, ip_check, .. } = checks;
-    ctx.typed(Resource::Instance, &[instance_name.to_string()]);
+    ctx.record_typed_names(Resource::Instance, &[instance_name.to_string()]);
     let message = format!("Instance '{instance_name}' renamed to '{new_name}'");
     let request =
         ctx.request(InstanceRename { instance_name, new_name, name_check, ip_check }, &job.op());
     match run_one(ctx, request, job.submit).await? {
-        Some(_) if job.takes_effect() => ctx.say(&message),
+        Some(_) if job.takes_effect() => ctx.print_line(&message),
         _ => Ok(()),
     }
 }

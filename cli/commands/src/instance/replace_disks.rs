@@ -68,7 +68,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         mode,
         disks: args.disks,
         remote_node: args.new_secondary,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         early_release: args.early_release,
         ignore_ipolicy: args.ignore_ipolicy,
     };

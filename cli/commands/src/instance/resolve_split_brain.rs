@@ -1,6 +1,6 @@
 //! The `gantry instance resolve-split-brain` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -36,7 +36,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let question = format!(
             "Instance {instance_name} loses all writes that node {keep_node} lacks. Continue?"
         );
-        ask(ctx, &question, &format!("Discard one replica of instance {instance_name}")).await?;
+        confirm_or_abort(
+            ctx,
+            &question,
+            &format!("Discard one replica of instance {instance_name}"),
+        )
+        .await?;
     }
     let request = ctx.request(InstanceResolveSplitBrain { instance_name, keep_node }, &job.op());
     run_one(ctx, request, job.submit).await?;

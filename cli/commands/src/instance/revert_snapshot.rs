@@ -1,6 +1,6 @@
 //! The `gantry instance revert-snapshot` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -37,11 +37,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "Instance {instance_name} will lose all that it has written since snapshot \
              {snapshot_name}. Continue?"
         );
-        ask(ctx, &question, &format!("Revert instance {instance_name}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Revert instance {instance_name}")).await?;
     }
     let message = format!("Instance {instance_name} was reverted to snapshot {snapshot_name}");
     let request = ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op());
     let takes_effect = job.takes_effect();
     let end = run_one(ctx, request, job.submit).await?;
-    if end.is_some() && takes_effect { ctx.say(&message) } else { Ok(()) }
+    if end.is_some() && takes_effect { ctx.print_line(&message) } else { Ok(()) }
 }

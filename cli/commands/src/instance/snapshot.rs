@@ -34,7 +34,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let Args { instance_name, snapshot_name, job } = args;
     let op = InstanceTakeSnapshot { instance_name, snapshot_name };
     match run_op(ctx, op, &job.op(), job.submit).await? {
-        Some(name) => ctx.say(&format!("Snapshot {name} was taken")),
+        Some(name) => ctx.print_line(&format!("Snapshot {name} was taken")),
         None => Ok(()),
     }
 }

@@ -42,5 +42,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), Comman
         ctx.set_document(json!({ "archived": result.archived, "left": result.left }));
         return Ok(());
     }
-    ctx.say(&format!("Archived {} jobs, {} unchecked left", result.archived, result.left))
+    ctx.print_line(&format!("Archived {} jobs, {} unchecked left", result.archived, result.left))
 }

@@ -7,7 +7,7 @@ use gantry_framework::confirm::confirm;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::options::{ListArgs, UnitsArgs};
-use gantry_framework::output::cells::format_answer;
+use gantry_framework::output::cells::format_query_table;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::messages::Canceled;
@@ -92,8 +92,8 @@ impl JobSelectionArgs {
         }
         if !self.force {
             let style = ListArgs::default().style(UnitsArgs::default(), ctx.io);
-            for line in format_answer(&table, &style) {
-                ctx.say(&line)?;
+            for line in format_query_table(&table, &style) {
+                ctx.print_line(&line)?;
             }
             if !confirm(ctx, question, "Do it for all of them").await? {
                 let kind = CommandErrorKind::ConfirmationNeeded;
@@ -128,7 +128,7 @@ pub(super) async fn apply_to_selected(
             outcome => outcome?,
         };
         n_failed += usize::from(!success);
-        ctx.say(&text)?;
+        ctx.print_line(&text)?;
         documents.push(json!({"job": job, "success": success, "text": text}));
         ctx.set_document(json!({"jobs": documents}));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gantry_client::{Client, ClientError};
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::progress::blocker;
+use gantry_framework::jobs::progress::find_blocker;
 use gantry_framework::output::info::Info;
 use gantry_framework::output::json::{fault_document, log_document};
 use gantry_framework::output::time::format_time_exact;
@@ -43,7 +43,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
     let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
     let trees = jobs.iter().map(|lookup| match lookup {
-        Ok(job) => job_info(job, blocker(&locks, job.id), &zone),
+        Ok(job) => job_info(job, find_blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
     });
     ctx.print(&Info::List(trees.collect()).to_text())

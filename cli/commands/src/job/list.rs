@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
-use gantry_framework::parse::filter::{NamedBy, wanted};
+use gantry_framework::parse::filter::{RowKey, parse_row_selection};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Filter, FilterValue, Resource};
 
@@ -69,11 +69,11 @@ impl StatusArgs {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let wanted = wanted(&args.jobs, args.filter.force_filter, NamedBy::JobId)?;
+    let selection = parse_row_selection(&args.jobs, args.filter.force_filter, RowKey::JobId)?;
     let listing = Listing {
         resource: Resource::Job,
-        wanted,
-        only: args.status.filter(),
+        selection,
+        extra_filter: args.status.filter(),
         archived: args.archived,
         default_fields: &DEFAULT_FIELDS,
         args: &args.list,

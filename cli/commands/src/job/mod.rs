@@ -14,7 +14,7 @@ mod watch;
 use gantry_client::ClientError;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{JobEnd, Place, failure_of, follow, is_success};
+use gantry_framework::jobs::{BatchPosition, JobEnd, follow, is_success, job_error_message};
 use gantry_framework::parse::ParseError;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
@@ -64,7 +64,7 @@ fn is_unknown(error: &ClientError) -> bool {
 async fn follow_to_end(ctx: &mut Context<'_>, job: JobId, quiet: bool) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let is_unknown = |fault: &Fault| fault.code == FaultCode::UnknownEntity;
-    match follow(ctx, &client, job, Place::ALONE, quiet).await {
+    match follow(ctx, &client, job, BatchPosition::SINGLE, quiet).await {
         Ok(end) => report_end(ctx, end),
         Err(error) if error.fault().is_some_and(is_unknown) => {
             // This is Ganeti's message. Ganeti stores each job in a file.
@@ -87,6 +87,6 @@ fn report_end(ctx: &mut Context<'_>, end: JobEnd) -> Result<(), CommandError> {
         return Ok(());
     }
     let job = end.job;
-    ctx.warn(&format!("Job {job} failed: {}", failure_of(end)))?;
+    ctx.warn(&format!("Job {job} failed: {}", job_error_message(end)))?;
     Err(job_failed_error())
 }

@@ -20,7 +20,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let title = format!("Output from job {} follows", args.job);
-    ctx.say(&title)?;
-    ctx.say(&"-".repeat(title.len()))?;
+    ctx.print_line(&title)?;
+    ctx.print_line(&"-".repeat(title.len()))?;
     follow_to_end(ctx, args.job, false).await
 }

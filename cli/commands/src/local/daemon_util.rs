@@ -67,7 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Action::Check => "is-active",
         Action::Start => "start",
         Action::Stop => "stop",
-        Action::ListStartDaemons => return ctx.say(DAEMON_UNIT),
+        Action::ListStartDaemons => return ctx.print_line(DAEMON_UNIT),
         Action::IsDaemonName if args.daemon.is_none() => {
             return Err(CommandError::argument("is-daemon-name needs a name"));
         }

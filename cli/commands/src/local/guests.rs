@@ -77,7 +77,7 @@ pub(super) fn check_no_master(
 }
 
 pub(super) fn fault_error(code: FaultCode, text: String) -> CommandError {
-    CommandError::new(CommandErrorKind::Failed, Failure::Refused(Fault::new(code, text)))
+    CommandError::new(CommandErrorKind::Failed, Failure::Rejected(Fault::new(code, text)))
 }
 
 /// The note that is printed after an action without the master.

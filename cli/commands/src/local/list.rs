@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::listing::rows::{Column, column, show_usual_rows};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_defaults};
 use gantry_framework::options::ListArgs;
 use gantry_model::messages::{LocalGuest, MasterSeen};
 use gantry_model::query::{Cell, FieldKind};
@@ -45,7 +45,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(json!(local));
         return Ok(());
     }
-    show_usual_rows(ctx, COLUMNS, &DEFAULT_COLUMNS, &local.guests, &args.list)?;
+    show_rows_with_defaults(ctx, COLUMNS, &DEFAULT_COLUMNS, &local.guests, &args.list)?;
     let node = &local.node;
     let master = &local.master;
     ctx.warn(&match master {

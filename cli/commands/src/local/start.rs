@@ -1,6 +1,6 @@
 //! The `gantry local start` command.
 
-use gantry_framework::confirm::confirm_typed;
+use gantry_framework::confirm::confirm_by_name;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::output::time::format_time;
@@ -47,7 +47,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     if !args.yes_do_it {
         let warning = risk_warning(ctx, &local, &guest);
-        if !confirm_typed(ctx, &warning, "instance", guest.name.as_str()).await? {
+        if !confirm_by_name(ctx, &warning, "instance", guest.name.as_str()).await? {
             return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
         }
     }
@@ -56,8 +56,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for note in &notes {
         ctx.warn(note)?;
     }
-    ctx.say(&format!("Instance {} was started on {}.", guest.name, local.node))?;
-    ctx.say(MASTER_INFORMED_LATER)
+    ctx.print_line(&format!("Instance {} was started on {}.", guest.name, local.node))?;
+    ctx.print_line(MASTER_INFORMED_LATER)
 }
 
 fn risk_warning(ctx: &Context<'_>, local: &LocalGuests, guest: &LocalGuest) -> String {

@@ -48,6 +48,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for note in &notes {
         ctx.warn(note)?;
     }
-    ctx.say(&format!("Instance {} was stopped on {}.", guest.name, local.node))?;
-    ctx.say(MASTER_INFORMED_LATER)
+    ctx.print_line(&format!("Instance {} was stopped on {}.", guest.name, local.node))?;
+    ctx.print_line(MASTER_INFORMED_LATER)
 }

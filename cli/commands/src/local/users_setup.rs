@@ -34,19 +34,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for group in LOCAL_GROUPS {
         if machine.create_group(group).await? {
             created.push(group);
-            ctx.say(&format!("Created the group {group}."))?;
+            ctx.print_line(&format!("Created the group {group}."))?;
         } else {
-            ctx.say(&format!("The group {group} exists already."))?;
+            ctx.print_line(&format!("The group {group} exists already."))?;
         }
     }
     if machine.create_user(USER, LOCAL_GROUPS[0]).await? {
         created.push(USER);
-        ctx.say(&format!("Created the user {USER}."))?;
+        ctx.print_line(&format!("Created the user {USER}."))?;
     }
     ctx.set_document(json!({ "created": created }));
     if created.is_empty() {
         Ok(())
     } else {
-        ctx.say("Add users with `gpasswd -a USER GROUP`, and restart the daemon.")
+        ctx.print_line("Add users with `gpasswd -a USER GROUP`, and restart the daemon.")
     }
 }

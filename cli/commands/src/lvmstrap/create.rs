@@ -106,7 +106,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let paths: Vec<String> = disks.into_iter().map(|disk| disk.path).collect();
     machine.create_volume_group(args.vg_name.clone(), paths.clone()).await?;
-    ctx.say(&format!("Created volume group {} on {}", args.vg_name, paths.join(", ")))
+    ctx.print_line(&format!("Created volume group {} on {}", args.vg_name, paths.join(", ")))
 }
 
 #[cfg(test)]

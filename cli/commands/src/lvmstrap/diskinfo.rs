@@ -2,7 +2,7 @@
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::listing::rows::{Column, column, show_rows_in};
+use gantry_framework::listing::rows::{Column, column, show_rows_with_units};
 use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::storage_units::{DiskUse, MachineDisk};
@@ -41,5 +41,5 @@ const COLUMNS: &[Column<MachineDisk>] = &[
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let machine = ctx.machine.clone();
     let disks = machine.disks().await?;
-    show_rows_in(ctx, COLUMNS, &disks, &args.list, args.units)
+    show_rows_with_units(ctx, COLUMNS, &disks, &args.list, args.units)
 }

@@ -81,7 +81,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
-    ctx.typed(Resource::Network, &args.names);
+    ctx.record_typed_names(Resource::Network, &args.names);
     let client = ctx.client().await?;
     // Only the JSON document has the plain list of instances.
     let fields = [NetworkDetails::fields(), &["inst_list"]].concat();
@@ -97,7 +97,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             [address_lines(&network), group_lines(&network), instance_lines(&network, &instances)]
                 .concat();
         for line in &lines {
-            ctx.say(line)?;
+            ctx.print_line(line)?;
         }
     }
     Ok(())

@@ -48,7 +48,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.typed(Resource::Network, &[args.network_name.to_string()]);
+    ctx.record_typed_names(Resource::Network, &[args.network_name.to_string()]);
     let op = NetworkSetParams {
         network_name: args.network_name,
         gateway: args.gateway,

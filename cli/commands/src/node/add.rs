@@ -5,7 +5,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::inherited_params::{
-    disk_states, hypervisor_states, own_node_parameters, replication_address,
+    disk_states, hypervisor_states, replication_address, single_node_parameters,
 };
 use gantry_framework::options::{Choice, Priority};
 use gantry_framework::output::time::format_time;
@@ -133,26 +133,26 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     if issued.replaces {
-        ctx.say(&format!("The earlier token for node {name} is no longer valid."))?;
+        ctx.print_line(&format!("The earlier token for node {name} is no longer valid."))?;
     }
     let expires = format_time(issued.expires, &(ctx.io.time_zone)());
-    ctx.say(&format!("Token for node {name}, valid until {expires}:"))?;
-    ctx.say(&format!("\n  {}\n", issued.token))?;
+    ctx.print_line(&format!("Token for node {name}, valid until {expires}:"))?;
+    ctx.print_line(&format!("\n  {}\n", issued.token))?;
     if args.readd {
-        ctx.say(&format!("Run on {name}, as root, while no daemon runs there:"))?
+        ctx.print_line(&format!("Run on {name}, as root, while no daemon runs there:"))?
     } else {
-        ctx.say(&format!("Run on {name}, as root:"))?
+        ctx.print_line(&format!("Run on {name}, as root:"))?
     }
-    ctx.say(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
-    ctx.say("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;
+    ctx.print_line(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
+    ctx.print_line("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;
     if args.readd {
-        ctx.say("If this is a new machine, the old one must never be started again.")?;
+        ctx.print_line("If this is a new machine, the old one must never be started again.")?;
     }
     Ok(())
 }
 
 fn message_error(text: String) -> CommandError {
-    CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
+    CommandError::new(CommandErrorKind::Failed, Failure::Message(text))
 }
 
 /// Returns Ganeti's error for a node that is already in the cluster.
@@ -177,7 +177,7 @@ async fn readd_options(
         ctx.warn("Note: a node that joins again keeps its secondary IP.")?;
     }
     let is_yes = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-    let ndparams = own_node_parameters(args.node_parameters.as_ref())?;
+    let ndparams = single_node_parameters(args.node_parameters.as_ref())?;
     let hv_state = hypervisor_states(&args.hypervisor_state)?;
     let disk_state = disk_states(&args.disk_state)?;
     let change = NodeChange {
@@ -201,7 +201,7 @@ async fn join_options(ctx: &mut Context<'_>, args: &Args) -> Result<NodeTerms, C
         vm_capable: is_capable(args.vm_capable),
         witness: args.witness,
         secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
-        ndparams: own_node_parameters(args.node_parameters.as_ref())?,
+        ndparams: single_node_parameters(args.node_parameters.as_ref())?,
         hv_state: hypervisor_states(&args.hypervisor_state)?,
         disk_state: disk_states(&args.disk_state)?,
     };

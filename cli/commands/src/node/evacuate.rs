@@ -1,7 +1,7 @@
 //! The `gantry node evacuate` command.
 
 use gantry_client::View;
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_with_follow_ups;
@@ -75,7 +75,7 @@ async fn instances_to_evacuate(
     node: &NodeName,
     mode: EvacuationMode,
 ) -> Result<Vec<String>, CommandError> {
-    ctx.typed(Resource::Node, &[node.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[node.to_string()]);
     let NodeInstances { primary, secondary } =
         ctx.client().await?.get::<NodeInstances>(node.as_str()).await?;
     Ok(match mode {
@@ -97,14 +97,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let names = instances_to_evacuate(ctx, node, mode).await?;
     if !args.force && args.job.takes_effect() && !names.is_empty() {
         let question = format!("Relocate instance(s) {} from node {node}?", names.join(", "));
-        ask(ctx, &question, &format!("Evacuate node {node}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Evacuate node {node}")).await?;
     }
     let op = NodeEvacuate {
         node_name: args.node_name,
         mode,
         remote_node: args.new_secondary,
         early_release: args.early_release,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         ignore_soft_errors: args.ignore_soft_errors,
     };
     let request = ctx.request(op, &args.job.op());

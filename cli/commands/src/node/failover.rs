@@ -1,6 +1,6 @@
 //! The `gantry node failover` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_many;
@@ -44,7 +44,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     if !args.force && args.job.takes_effect() {
         let question = format!("Fail over instance(s) {}?", names.join(", "));
-        ask(ctx, &question, &format!("Fail over the instances of node {node}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Fail over the instances of node {node}"))
+            .await?;
     }
     let request = |instance_name: InstanceName| {
         let name = instance_name.to_string();
@@ -54,7 +55,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ignore_consistency: args.ignore_consistency,
             unattended: false,
             target_node: None,
-            iallocator: args.iallocator.clone().and_then(Allocator::named),
+            iallocator: args.iallocator.clone().and_then(Allocator::into_name),
             ignore_ipolicy: false,
         };
         (name, ctx.request(op, &args.job.op()))

@@ -35,7 +35,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names: Vec<String> = args.names.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &names);
+    ctx.record_typed_names(Resource::Node, &names);
     let op = OobCommand {
         timeout: args.oob_timeout.into(),
         ..OobCommand::new(OobAction::Health, args.names)

@@ -7,7 +7,7 @@ use gantry_framework::history::AtArgs;
 use gantry_framework::options::RomanArgs;
 use gantry_framework::output::info::Info;
 use gantry_framework::output::json::table_document;
-use gantry_framework::output::values::{Parameters, filled};
+use gantry_framework::output::values::{Parameters, effective_parameters};
 use gantry_model::config::NodeGroup;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::params::InheritedOverrides;
@@ -59,7 +59,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.at.announce(ctx).await?;
-    ctx.typed(Resource::Node, &args.names);
+    ctx.record_typed_names(Resource::Node, &args.names);
     let client = ctx.client().await?;
     let table = client.query(Resource::Node, NodeDetails::fields(), &args.names).await?;
     if ctx.json() {
@@ -72,13 +72,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let group = groups.iter().find(|group| group.name == node.group);
         nodes.push(node_info(&node, group));
     }
-    ctx.print(&args.roman.of(Info::List(nodes)).to_text())
+    ctx.print(&args.roman.apply(Info::List(nodes)).to_text())
 }
 
 /// Returns the node parameters. Values inherited from the group are marked as such; all other
 /// defaults come from the cluster.
 fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
-    let mut parameters = filled(&node.ndparams, &node.custom_ndparams);
+    let mut parameters = effective_parameters(&node.ndparams, &node.custom_ndparams);
     if let (Info::Map(entries), Some(group)) = (&mut parameters, group) {
         for (_, value) in entries
             .iter_mut()

@@ -49,7 +49,7 @@ impl View for InstanceDisks {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names = [args.node_name.to_string()];
     let client = ctx.client().await?;
-    ctx.typed(Resource::Node, &names);
+    ctx.record_typed_names(Resource::Node, &names);
     let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &names).await?;
     let node = full_names.first().unwrap_or(&args.node_name);
     let instances: Vec<InstanceDisks> = client.list(&[]).await?;
@@ -95,7 +95,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let headers = !args.headers.no_headers;
     let separator = args.headers.separator.as_deref();
     for line in &format_table(&columns, &rows, headers, separator) {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
     Ok(())
 }

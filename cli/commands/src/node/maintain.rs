@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, View};
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::{end_many, run_one};
+use gantry_framework::jobs::{finish_batch, run_one};
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_framework::output::table::{Column, format_table};
 use gantry_model::config::AdminState;
@@ -82,7 +82,7 @@ impl View for InstanceSummary {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    ctx.typed(Resource::Node, &[args.node_name.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[args.node_name.to_string()]);
     let view: NodeView = client.get(args.node_name.as_str()).await?;
     let is_master = view.role == ListedRole::Master;
     let node = view.name;
@@ -112,10 +112,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     print_moves(ctx, &moves, &instances)?;
     if args.plan {
-        return ctx.say("Nothing was submitted.");
+        return ctx.print_line("Nothing was submitted.");
     }
     if !args.force && !moves.is_empty() {
-        ask(ctx, &format!("Move {} instance(s)?", moves.len()), "Move them").await?;
+        confirm_or_abort(ctx, &format!("Move {} instance(s)?", moves.len()), "Move them").await?;
     }
     if !is_master {
         let drained = Some(!args.revert);
@@ -129,13 +129,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         .map(|planned_move| move_job(ctx, planned_move, &instances, &node, args.revert))
         .collect();
     let answers = if names.is_empty() { Vec::new() } else { client.submit(jobs).await? };
-    end_many(ctx, names.into_iter().zip(answers).collect(), SubmitArgs::default(), true).await?;
+    finish_batch(ctx, names.into_iter().zip(answers).collect(), SubmitArgs::default(), true)
+        .await?;
     if args.revert {
-        return ctx.say(&format!("Node {node} is in service again."));
+        return ctx.print_line(&format!("Node {node} is in service again."));
     }
     // An instance may have been created there before the node was drained.
     match super::evacuate::primary_instances(ctx, &node).await? {
-        remaining if remaining.is_empty() => ctx.say(&format!(
+        remaining if remaining.is_empty() => ctx.print_line(&format!(
             "Node {node} runs no instances. Afterwards, run `gnt-node maintain --revert {node}`."
         )),
         remaining => {
@@ -255,14 +256,14 @@ fn print_moves(
     }
     ctx.set_document(json!({ "moves": documents, "seconds": total }));
     if moves.is_empty() {
-        return ctx.say("There are no instances to move.");
+        return ctx.print_line("There are no instances to move.");
     }
     let columns =
         [Column::left("Instance"), Column::left("To"), Column::left("How"), Column::right("Time")];
     for line in &format_table(&columns, &rows, true, None) {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
-    ctx.say(&format!(
+    ctx.print_line(&format!(
         "This takes about {} min {} s: less for guests with unused memory, more for busy ones.",
         total / 60,
         total % 60

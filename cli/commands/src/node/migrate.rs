@@ -1,6 +1,6 @@
 //! The `gantry node migrate` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_with_follow_ups;
@@ -51,10 +51,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let node = &args.node_name;
     let names = primary_instances(ctx, &args.node_name).await?;
     if names.is_empty() {
-        ctx.say(&format!("No primary instances on node {node}, exiting."))?;
+        ctx.print_line(&format!("No primary instances on node {node}, exiting."))?;
     } else if !args.force && args.job.takes_effect() {
         let question = format!("Migrate instance(s) {}?", names.join(", "));
-        ask(ctx, &question, &format!("Migrate the instances of node {node}")).await?;
+        confirm_or_abort(ctx, &question, &format!("Migrate the instances of node {node}")).await?;
     }
     let op = NodeMigrate {
         node_name: args.node_name,
@@ -65,7 +65,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         },
         live: None,
         target_node: args.target_node,
-        iallocator: args.iallocator.and_then(Allocator::named),
+        iallocator: args.iallocator.and_then(Allocator::into_name),
         ignore_ipolicy: args.ignore_ipolicy,
         allow_runtime_changes: !args.no_runtime_changes,
     };

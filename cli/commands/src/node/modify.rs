@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::inherited_params::{
-    changed_node_parameters, disk_states, hypervisor_states, replication_address,
+    disk_states, hypervisor_states, node_parameter_changes, replication_address,
 };
 use gantry_framework::jobs::run_modify;
 use gantry_framework::options::{Choice, JobArgs};
@@ -82,10 +82,10 @@ pub(crate) struct Args {
 const NO_CHANGES_MESSAGE: &str = "Please give at least one of the parameters.";
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.typed(Resource::Node, &[args.node_name.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[args.node_name.to_string()]);
     let op = opcode(&args)?;
     if op.changes_nothing() {
-        let failure = Failure::Sentence(NO_CHANGES_MESSAGE.to_owned());
+        let failure = Failure::Message(NO_CHANGES_MESSAGE.to_owned());
         return Err(CommandError::new(CommandErrorKind::Failed, failure));
     }
     let subject = format!("node {}", op.node_name);
@@ -107,7 +107,7 @@ fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
         master_capable: is_yes(args.master_capable),
         vm_capable: is_yes(args.vm_capable),
         secondary_ip: args.secondary_ip.as_deref().map(replication_address).transpose()?,
-        ndparams: args.node_parameters.as_ref().map(changed_node_parameters).transpose()?,
+        ndparams: args.node_parameters.as_ref().map(node_parameter_changes).transpose()?,
         powered: is_yes(args.node_powered),
         hv_state: non_empty(hypervisor_states(&args.hypervisor_state)?),
         disk_state: non_empty(disk_states(&args.disk_state)?),

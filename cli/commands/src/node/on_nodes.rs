@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_query;
-use gantry_framework::listing::rows::{Column, show_rows_in};
+use gantry_framework::listing::rows::{Column, show_rows_with_units};
 use gantry_framework::options::{ListArgs, OpOptions, PriorityArgs, UnitsArgs};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{Operation, Rows};
@@ -34,9 +34,9 @@ pub(super) async fn list_on_nodes<O: Operation<Output = Rows>>(
     op: impl FnOnce(Vec<String>, Vec<NodeName>) -> O,
 ) -> Result<(), CommandError> {
     let names: Vec<String> = args.names.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &names);
+    ctx.record_typed_names(Resource::Node, &names);
     let fields = columns.iter().map(|column| column.name.to_owned()).collect();
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let rows = run_query(ctx, op(fields, args.names), &options).await?;
-    show_rows_in(ctx, columns, &rows, &args.list, args.units)
+    show_rows_with_units(ctx, columns, &rows, &args.list, args.units)
 }

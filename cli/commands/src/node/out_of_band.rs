@@ -33,7 +33,7 @@ pub(crate) fn print_reports(
         let columns = ["Node", "Status"].map(Column::left);
         let separator = headers.separator.as_deref();
         for line in format_table(&columns, &rows, !headers.no_headers, separator) {
-            ctx.say(&line)?;
+            ctx.print_line(&line)?;
         }
     }
     if reports.iter().all(|report| matches!(report.outcome, OobOutcome::Done(_))) {

@@ -1,6 +1,6 @@
 //! The `gantry node power` command.
 
-use gantry_framework::confirm::confirm_listed;
+use gantry_framework::confirm::confirm_multiple;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::run_job;
@@ -73,7 +73,7 @@ pub(crate) fn delay_argument(text: &str) -> Result<Millis, ParseError> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names: Vec<String> = args.names.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &names);
+    ctx.record_typed_names(Resource::Node, &names);
     let command = match args.power {
         Power::On => OobAction::PowerOn,
         Power::Off => OobAction::PowerOff,
@@ -83,11 +83,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if command.ends_guests() {
         if names.is_empty() {
             let text = "Please provide at least one node for this command".to_owned();
-            return Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)));
+            return Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text)));
         }
         let verb = if args.power == Power::Off { "power off" } else { "power cycle" };
         let needs_confirmation = !args.force && !args.submit.plan;
-        if needs_confirmation && !confirm_listed(ctx, verb, "nodes", &names, "").await? {
+        if needs_confirmation && !confirm_multiple(ctx, verb, "nodes", &names, "").await? {
             let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
             return Err(declined.hint("use --force to skip the question"));
         }

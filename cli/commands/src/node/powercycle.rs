@@ -1,6 +1,6 @@
 //! The `gantry node powercycle` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_op;
@@ -33,10 +33,11 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { node_name, force, yes, job } = args;
-    ctx.typed(Resource::Node, &[node_name.to_string()]);
+    ctx.record_typed_names(Resource::Node, &[node_name.to_string()]);
     if !yes && !force && job.takes_effect() {
         let question = format!("Are you sure you want to hard powercycle node {node_name}?");
-        let confirmation = ask(ctx, &question, &format!("Reset node {node_name}")).await;
+        let confirmation =
+            confirm_or_abort(ctx, &question, &format!("Reset node {node_name}")).await;
         confirmation.map_err(|error| CommandError {
             hints: vec!["use --yes to skip the question".into()],
             ..error

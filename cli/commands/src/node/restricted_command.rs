@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::{OpOptions, PriorityArgs, SubmitArgs};
-use gantry_framework::target_nodes::{NodesArgs, RULE, all_done, show_output};
+use gantry_framework::target_nodes::{NODE_SEPARATOR, NodesArgs, fail_if_any, show_output};
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let targets = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
+    let targets = NodesArgs { nodes: args.nodes, node_group: args.node_group }.resolve(ctx).await?;
     let nodes: Vec<NodeName> = targets.into_iter().map(|node| node.name).collect();
     let op =
         RestrictedCommand { nodes: nodes.clone(), command: args.command, use_locking: args.sync };
@@ -58,12 +58,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             failed.push(node);
         }
         if !ctx.json() {
-            ctx.say(RULE)?;
+            ctx.print_line(NODE_SEPARATOR)?;
             show_output(ctx, node, &output, args.show_machine_names)?;
         }
     }
     if let Some(end) = &end {
         ctx.set_document(json!({ "job": end.job, "nodes": documents }));
     }
-    all_done(&failed, "the command failed on")
+    fail_if_any(&failed, "the command failed on")
 }

@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::options::PriorityArgs;
-use gantry_framework::output::values::{entries, items, leaf};
+use gantry_framework::output::values::{entries, items, leaf_text};
 use gantry_model::config::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
 use serde_json::Value;
 
@@ -23,7 +23,11 @@ pub(crate) struct Args {
 /// Describes whether an OS directory is valid. `directory` is a list of: path, validity, error
 /// message, variants, parameters, API versions, and whether the OS is trusted.
 fn describe_validity(directory: &Value) -> String {
-    if directory[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&directory[2])) }
+    if directory[1] == true {
+        "valid".into()
+    } else {
+        format!("invalid - {}", leaf_text(&directory[2]))
+    }
 }
 
 fn describe_directory(directory: &Value) -> String {
@@ -36,7 +40,7 @@ fn describe_directory(directory: &Value) -> String {
     };
     let supports =
         |version: u32| items(&directory[5]).iter().any(|api| api.as_u64() >= Some(version.into()));
-    let mut text = format!("{} (path: {})", describe_validity(directory), leaf(&directory[0]));
+    let mut text = format!("{} (path: {})", describe_validity(directory), leaf_text(&directory[0]));
     text += &list("API versions", strings(&directory[5]));
     if supports(API_WITH_VARIANTS) {
         text += &list("variants", strings(&directory[3]));
@@ -44,7 +48,7 @@ fn describe_directory(directory: &Value) -> String {
     if supports(API_WITH_PARAMETERS) {
         text += &list(
             "parameters",
-            items(&directory[4]).iter().map(|parameter| leaf(&parameter[0])).collect(),
+            items(&directory[4]).iter().map(|parameter| leaf_text(&parameter[0])).collect(),
         );
     }
     text + if directory[6] == true { " [trusted]" } else { " [untrusted]" }
@@ -62,7 +66,8 @@ fn diagnosis_lines(os: &Value) -> Vec<String> {
     };
     let marks = ["hidden", "blacklisted"].into_iter().filter(|mark| os[mark] == true);
     let marks = marks.map(|mark| format!(" [{mark}]")).collect::<Vec<_>>().concat();
-    let mut lines = vec![format!("OS: {} [global status: {global}]{marks}", leaf(&os["name"]))];
+    let mut lines =
+        vec![format!("OS: {} [global status: {global}]{marks}", leaf_text(&os["name"]))];
     let variants = strings(&os["variants"]);
     if !variants.is_empty() {
         lines.push(format!("  Variants: [{}]", variants.join(", ")));
@@ -73,7 +78,7 @@ fn diagnosis_lines(os: &Value) -> Vec<String> {
         for shadowed in items(directories).iter().skip(1) {
             lines.push(format!(
                 "    [hidden] path: {}, status: {}",
-                leaf(&shadowed[0]),
+                leaf_text(&shadowed[0]),
                 describe_validity(shadowed)
             ));
         }

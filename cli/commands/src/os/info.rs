@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::PriorityArgs;
-use gantry_framework::output::values::{entries, items, leaf};
+use gantry_framework::output::values::{entries, items, leaf_text};
 use gantry_model::config::os::split_variant;
 use serde_json::Value;
 
@@ -36,21 +36,22 @@ pub(crate) struct Args {
 fn description_lines(os: &Value) -> Vec<String> {
     let flag =
         |name: &str| format!("  - {name}: {}", if os[name] == true { "True" } else { "False" });
-    let mut lines = vec![format!("{}:", leaf(&os["name"]))];
+    let mut lines = vec![format!("{}:", leaf_text(&os["name"]))];
     lines.extend(["valid", "hidden", "blacklisted"].map(flag));
     let mut list = |title: &str, values: Vec<String>| {
         lines.push(format!("  - {title}:"));
         lines.extend(values.iter().map(|entry| format!("    - {entry}")));
     };
     if os["valid"] == true {
-        let parameter =
-            |parameter: &Value| format!("{}: {}", leaf(&parameter[0]), leaf(&parameter[1]));
+        let parameter = |parameter: &Value| {
+            format!("{}: {}", leaf_text(&parameter[0]), leaf_text(&parameter[1]))
+        };
         list("API versions", strings(&os["api_versions"]));
         list("variants", strings(&os["variants"]));
         list("parameters", items(&os["parameters"]).iter().map(parameter).collect());
     }
     for (name, defaults) in entries(&os["osparams"]) {
-        let values = entries(defaults).map(|(key, value)| format!("{key}: {}", leaf(value)));
+        let values = entries(defaults).map(|(key, value)| format!("{key}: {}", leaf_text(value)));
         list(&format!("defaults of {name}"), values.collect());
     }
     lines.push(flag("trusted"));

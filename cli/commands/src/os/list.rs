@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::PriorityArgs;
-use gantry_framework::output::values::leaf;
+use gantry_framework::output::values::leaf_text;
 use gantry_model::config::images::IMAGE_OS;
 
 use super::{query_definitions, strings};
@@ -29,7 +29,7 @@ pub(crate) async fn names(
 ) -> Result<Vec<String>, CommandError> {
     let mut names = Vec::new();
     for os in query_definitions(ctx, &["name", "variants"], priority).await? {
-        let name = leaf(&os["name"]);
+        let name = leaf_text(&os["name"]);
         let variants = strings(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         if variants.is_empty() {
@@ -55,10 +55,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     if !args.no_headers {
-        ctx.say("Name")?;
+        ctx.print_line("Name")?;
     }
     for name in &names {
-        ctx.say(name)?;
+        ctx.print_line(name)?;
     }
     Ok(())
 }

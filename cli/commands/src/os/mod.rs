@@ -11,7 +11,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_query;
 use gantry_framework::options::{OpOptions, PriorityArgs};
-use gantry_framework::output::values::{items, leaf};
+use gantry_framework::output::values::{items, leaf_text};
 use gantry_model::opcodes::OsDiagnose;
 pub(crate) use list::names;
 use serde_json::Value;
@@ -37,7 +37,7 @@ impl OsCommand {
 }
 
 fn strings(value: &Value) -> Vec<String> {
-    items(value).iter().map(leaf).collect()
+    items(value).iter().map(leaf_text).collect()
 }
 
 /// Queries the OS definitions, and returns a JSON object with `fields` for each one.
@@ -67,7 +67,7 @@ fn print_definitions(
         return ctx.warn("No node has an OS definition; `gnt-cluster info` shows the search path.");
     }
     for os in systems {
-        ctx.say(&format!("{}\n", lines(os).join("\n")))?;
+        ctx.print_line(&format!("{}\n", lines(os).join("\n")))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::inherited_params::text_of;
+use gantry_framework::inherited_params::value_text;
 use gantry_framework::jobs::run_one;
 use gantry_framework::options::{Choice, JobArgs};
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
@@ -54,7 +54,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let parameter = |(name, value): &(String, KeyValue)| match value {
         KeyValue::Removed => Ok((name.clone(), PARAMETER_DEFAULT.to_owned())),
-        value => text_of(name, value).map(|text| (name.clone(), text)),
+        value => value_text(name, value).map(|text| (name.clone(), text)),
     };
     let given = args.os_parameters.iter().flat_map(|pairs| &pairs.0);
     let mut parameters: BTreeMap<_, _> = given.map(parameter).collect::<Result<_, _>>()?;

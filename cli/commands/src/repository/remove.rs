@@ -1,6 +1,6 @@
 //! The `gantry repository remove` command.
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_one;
@@ -28,7 +28,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let name = &args.name;
         let question =
             format!("Only your key file can open repository {name} afterwards. Continue?");
-        ask(ctx, &question, "Remove the repository").await?;
+        confirm_or_abort(ctx, &question, "Remove the repository").await?;
     }
     let request = ctx.request(RepositoryRemove { name: args.name }, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)

@@ -52,13 +52,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "bytes": document.len(),
         "about": about,
     }));
-    ctx.say(&about)?;
-    ctx.say(&format!("Wrote {} bytes to {}", document.len(), args.file.display()))?;
+    ctx.print_line(&about)?;
+    ctx.print_line(&format!("Wrote {} bytes to {}", document.len(), args.file.display()))?;
     match args.cluster_key {
-        Some(key_file) => ctx.say(&format!("Wrote its key to {}", key_file.display())),
-        None => {
-            ctx.say("Its key is in the file cluster.key of the master candidates: save it, too")
-        }
+        Some(key_file) => ctx.print_line(&format!("Wrote its key to {}", key_file.display())),
+        None => ctx.print_line(
+            "Its key is in the file cluster.key of the master candidates: save it, too",
+        ),
     }
 }
 
@@ -68,7 +68,7 @@ async fn export_with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u
     let read = || {
         std::fs::read(&file).map_err(|error| {
             let text = format!("Cannot read {}: {error}", file.display());
-            CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
+            CommandError::new(CommandErrorKind::Failed, Failure::Message(text))
                 .hint("run this as root on a master candidate, or leave out --cluster-key")
         })
     };
@@ -82,7 +82,7 @@ async fn export_with_key(ctx: &mut Context<'_>, key_file: &Path) -> Result<Vec<u
         }
     }
     let text = "the cluster key keeps changing: see the master's log";
-    Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text.to_owned())))
+    Err(CommandError::new(CommandErrorKind::Failed, Failure::Message(text.to_owned())))
 }
 
 /// Returns the configuration without its secrets, from an exported file or from the cluster.
@@ -125,7 +125,7 @@ async fn read_state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
 pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     write_atomically(path, bytes).map_err(|error| {
         let text = format!("Cannot write {}: {error}", path.display());
-        CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
+        CommandError::new(CommandErrorKind::Failed, Failure::Message(text))
     })
 }
 

@@ -50,18 +50,18 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "cluster_name": imported.cluster_name,
         "node_name": imported.node_name,
         "address": imported.address,
-        "other_nodes": imported.others,
+        "other_nodes": imported.other_nodes,
     }));
-    ctx.say(&format!(
+    ctx.print_line(&format!(
         "This machine is now node {} of cluster {}, and its only voting node",
         imported.node_name, imported.cluster_name
     ))?;
     print_start_hint(ctx, &state_dir)?;
-    ctx.say(CHECK_INSTANCES_NOTE)?;
-    ctx.say(NEW_KEY_NOTE)?;
-    if !imported.others.is_empty() {
-        let names: Vec<&str> = imported.others.iter().map(NodeName::as_str).collect();
-        ctx.say(&format!(
+    ctx.print_line(CHECK_INSTANCES_NOTE)?;
+    ctx.print_line(NEW_KEY_NOTE)?;
+    if !imported.other_nodes.is_empty() {
+        let names: Vec<&str> = imported.other_nodes.iter().map(NodeName::as_str).collect();
+        ctx.print_line(&format!(
             "Other nodes: {}. Those that do not reconnect automatically need \
              `gantry node add --readd NAME`.",
             names.join(", ")
@@ -70,7 +70,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             "Warning: if these nodes still run the cluster, this state replaces theirs as soon as \
              they reach this daemon, and all changes since the export are lost.",
         )?;
-        ctx.say(super::MORE_CANDIDATES_NOTE)?;
+        ctx.print_line(super::MORE_CANDIDATES_NOTE)?;
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! The `gantry state recover` command.
 
-use gantry_framework::confirm::typed_name;
+use gantry_framework::confirm::prompt_for_name;
 use gantry_framework::context::Context;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::machine::KeptState;
+use gantry_framework::machine::LocalLogSummary;
 use gantry_framework::output::time::format_time;
 use serde_json::json;
 
@@ -34,12 +34,12 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();
     let machine = ctx.machine.clone();
-    let local = machine.kept_state(state_dir.clone()).await?;
+    let local = machine.local_log_summary(state_dir.clone()).await?;
     for line in summary_lines(ctx, &local) {
-        ctx.say(&line)?;
+        ctx.print_line(&line)?;
     }
     let question = "To accept this loss, type the name of the cluster: ";
-    if !args.yes_do_it && !typed_name(ctx, question, local.cluster_name.as_str()).await? {
+    if !args.yes_do_it && !prompt_for_name(ctx, question, local.cluster_name.as_str()).await? {
         ctx.warn("Nothing was changed.")?;
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
@@ -47,21 +47,21 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.set_document(json!({
         "cluster_name": local.cluster_name,
         "node_name": local.node_name,
-        "last_entry": local.last,
-        "last_time_us": local.at.0,
+        "last_entry": local.last_revision,
+        "last_time_us": local.last_entry_time.0,
         "voters": local.voters,
         "old_log": old_log,
     }));
-    ctx.say(&format!("Node {} is now the only voting node.", local.node_name))?;
-    ctx.say(&format!("Its old log was moved to {}", old_log.display()))?;
+    ctx.print_line(&format!("Node {} is now the only voting node.", local.node_name))?;
+    ctx.print_line(&format!("Its old log was moved to {}", old_log.display()))?;
     print_start_hint(ctx, &state_dir)?;
-    ctx.say(CHECK_INSTANCES_NOTE)?;
-    ctx.say(NEW_KEY_NOTE)?;
-    ctx.say(super::MORE_CANDIDATES_NOTE)
+    ctx.print_line(CHECK_INSTANCES_NOTE)?;
+    ctx.print_line(NEW_KEY_NOTE)?;
+    ctx.print_line(super::MORE_CANDIDATES_NOTE)
 }
 
-fn summary_lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
-    let at = format_time(local.at, &(ctx.io.time_zone)());
+fn summary_lines(ctx: &Context<'_>, local: &LocalLogSummary) -> Vec<String> {
+    let at = format_time(local.last_entry_time, &(ctx.io.time_zone)());
     let others: Vec<&str> = local
         .voters
         .iter()
@@ -71,7 +71,7 @@ fn summary_lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
     let mut lines = vec![
         format!(
             "Node {} has the log of cluster {} up to entry {} of {at}:",
-            local.node_name, local.cluster_name, local.last.0
+            local.node_name, local.cluster_name, local.last_revision.0
         ),
         format!(
             "Nodes: {}, instances: {}, unfinished jobs: {}.",
@@ -83,8 +83,8 @@ fn summary_lines(ctx: &Context<'_>, local: &KeptState) -> Vec<String> {
         },
         "Everything recorded after that entry will be lost: jobs, new instances, changes.".into(),
     ];
-    match local.known {
-        Some(known) if known > local.last => lines
+    match local.journal_revision {
+        Some(known) if known > local.last_revision => lines
             .push(format!("Entries are missing: this node has already acted on entry {known}.",)),
         Some(_) => {}
         None => lines.push(

@@ -67,7 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(config);
         return Ok(());
     }
-    ctx.say(&format!("{config:#}"))
+    ctx.print_line(&format!("{config:#}"))
 }
 
 fn sanitize(mut config: Value, args: &Args) -> Value {

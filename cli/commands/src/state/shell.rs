@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_framework::confirm::{answer, confirm};
+use gantry_framework::confirm::{confirm, read_answer};
 use gantry_framework::context::Context;
 use gantry_framework::error::text::error_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
@@ -53,7 +53,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         if ctx.io.stdin_is_terminal {
             ctx.prompt(&format!("(/{}) ", shell.current_dir.join("/")))?;
         }
-        let Some(line) = answer(ctx).await else { break };
+        let Some(line) = read_answer(ctx).await else { break };
         let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
         if matches!(verb, "quit" | "exit") {
             break;
@@ -104,16 +104,19 @@ impl Shell {
         let is_directory = |value: &Value| value.is_object() || value.is_array();
         match verb {
             "" => Ok(()),
-            "help" | "?" => ctx.say(HELP),
-            "pwd" => ctx.say(&format!("/{}", self.current_dir.join("/"))),
-            "cat" => ctx.say(&format!("{:#}", self.resolve(path)?.1)),
+            "help" | "?" => ctx.print_line(HELP),
+            "pwd" => ctx.print_line(&format!("/{}", self.current_dir.join("/"))),
+            "cat" => ctx.print_line(&format!("{:#}", self.resolve(path)?.1)),
             "ls" => {
                 let (_, directory) = self.resolve(path)?;
                 let numbered = directory.as_array().into_iter().flatten().enumerate();
                 let named = entries(directory).map(|(name, value)| (name.clone(), value));
                 let numbered = numbered.map(|(index, value)| (index.to_string(), value));
                 for (name, value) in named.chain(numbered) {
-                    ctx.say(&format!("{name}{}", if is_directory(value) { "/" } else { "" }))?;
+                    ctx.print_line(&format!(
+                        "{name}{}",
+                        if is_directory(value) { "/" } else { "" }
+                    ))?;
                 }
                 Ok(())
             }
@@ -128,7 +131,7 @@ impl Shell {
                 *self = Self::load(ctx, Some(Path::new(path)).filter(|_| !path.is_empty())).await?;
                 Ok(())
             }
-            "save" => ctx.say("There is nothing to save: a change takes effect at once."),
+            "save" => ctx.print_line("There is nothing to save: a change takes effect at once."),
             "verify" | "rm" if self.is_file => {
                 let error =
                     CommandError::argument(format!("{verb} works on the cluster, not a file"));
@@ -176,11 +179,11 @@ async fn verify(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let problems: Vec<_> =
         parts.flat_map(|part| &part.findings).map(|finding| &finding.problem).collect();
     for problem in &problems {
-        ctx.say(&format!("{}; {}", problem.text, problem.fix))?;
+        ctx.print_line(&format!("{}; {}", problem.text, problem.fix))?;
     }
     if problems.iter().any(|problem| problem.is_error) {
         Err(CommandError::failure("the configuration has errors"))
     } else {
-        ctx.say("The configuration has no errors.")
+        ctx.print_line("The configuration has no errors.")
     }
 }

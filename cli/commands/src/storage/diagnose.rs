@@ -3,7 +3,7 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::options::PriorityArgs;
-use gantry_framework::output::values::leaf;
+use gantry_framework::output::values::leaf_text;
 use serde_json::Value;
 
 use super::{entries, items, show_providers};
@@ -19,7 +19,8 @@ pub(crate) struct Args {
 
 /// Describes a provider directory, which is a list of: path, validity, error message, parameters.
 fn describe_directory(directory: &Value) -> String {
-    let names: Vec<_> = items(&directory[3]).iter().map(|parameter| leaf(&parameter[0])).collect();
+    let names: Vec<_> =
+        items(&directory[3]).iter().map(|parameter| leaf_text(&parameter[0])).collect();
     let parameters = if names.is_empty() {
         "no parameters".to_owned()
     } else {
@@ -28,13 +29,13 @@ fn describe_directory(directory: &Value) -> String {
     let state = if directory[1] == true {
         "valid".into()
     } else {
-        format!("invalid - {}", leaf(&directory[2]))
+        format!("invalid - {}", leaf_text(&directory[2]))
     };
-    format!("{state} (path: {}) [{parameters}]", leaf(&directory[0]))
+    format!("{state} (path: {}) [{parameters}]", leaf_text(&directory[0]))
 }
 
 fn diagnosis_lines(row: &Value) -> Vec<String> {
-    let mut lines = vec![format!("Provider: {}", leaf(&row[0])), "---".to_owned()];
+    let mut lines = vec![format!("Provider: {}", leaf_text(&row[0])), "---".to_owned()];
     for (node, directories) in entries(&row[1]) {
         let status = items(directories)
             .first()

@@ -53,10 +53,10 @@ async fn show_providers(
     let mut blocks: Vec<_> = rows.iter().map(show).collect();
     blocks.extend(missing.map(|name| vec![format!("{name}: Not Found")]));
     if blocks.is_empty() {
-        return ctx.say("No node has an external storage provider");
+        return ctx.print_line("No node has an external storage provider");
     }
     for lines in &blocks {
-        ctx.say(&format!("{}\n", lines.join("\n")))?;
+        ctx.print_line(&format!("{}\n", lines.join("\n")))?;
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<()
         return Ok(());
     }
     for tag in &tags {
-        ctx.say(tag)?;
+        ctx.print_line(tag)?;
     }
     Ok(())
 }

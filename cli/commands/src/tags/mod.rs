@@ -77,10 +77,12 @@ async fn read_list(ctx: &mut Context<'_>, path: &Path) -> Result<Vec<String>, Co
 /// Records the object's name, so that an error can suggest similar names if it does not exist.
 fn record_typed_name(ctx: &mut Context<'_>, object: &TagObject) {
     match object {
-        TagObject::Node(name) => ctx.typed(Resource::Node, &[name.to_string()]),
-        TagObject::Instance(name) => ctx.typed(Resource::Instance, &[name.to_string()]),
-        TagObject::Nodegroup(name) => ctx.typed(Resource::Group, &[name.to_string()]),
-        TagObject::Network(name) => ctx.typed(Resource::Network, &[name.to_string()]),
+        TagObject::Node(name) => ctx.record_typed_names(Resource::Node, &[name.to_string()]),
+        TagObject::Instance(name) => {
+            ctx.record_typed_names(Resource::Instance, &[name.to_string()])
+        }
+        TagObject::Nodegroup(name) => ctx.record_typed_names(Resource::Group, &[name.to_string()]),
+        TagObject::Network(name) => ctx.record_typed_names(Resource::Network, &[name.to_string()]),
         TagObject::Cluster => {}
     }
 }

@@ -65,7 +65,7 @@ pub(crate) async fn run(
         Some((current, previous)) => (previous, current.as_str()),
         None => (words, ""),
     };
-    let program = Program::of_path(program.as_ref());
+    let program = Program::from_path(program.as_ref());
     let expected = find_completions(program, command_of(program), previous, current);
     let mut candidates = expected.words;
     if let Some(objects) = &expected.objects {
@@ -276,7 +276,7 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (program, words) = words.split_first().expect("a program");
         let (current, previous) = words.split_last().expect("a word, perhaps empty");
-        let program = Program::of_path(program.as_ref());
+        let program = Program::from_path(program.as_ref());
         find_completions(program, build_command(program), previous, current)
     }
 

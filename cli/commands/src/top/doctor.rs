@@ -48,7 +48,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             json!({
                 "check": finding.check,
                 "verdict": finding.verdict.as_str(),
-                "found": finding.found,
+                "found": finding.detail,
                 "advice": finding.advice,
             })
         })
@@ -56,7 +56,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.set_document(json!({"failed": n_failed, "warnings": n_warnings, "checks": rows}));
     if !json {
         let n_checks = findings.len();
-        ctx.say(&format!("{n_checks} checks: {n_failed} failed, {n_warnings} warnings"))?;
+        ctx.print_line(&format!("{n_checks} checks: {n_failed} failed, {n_warnings} warnings"))?;
     }
     match n_failed {
         0 => Ok(()),
@@ -76,7 +76,7 @@ fn write_finding(
         (true, Verdict::Warning) => word.yellow().to_string(),
         (true, Verdict::Failed) => word.red().to_string(),
     };
-    writeln!(out, "{word}  {:<16}  {}", finding.check, finding.found)?;
+    writeln!(out, "{word}  {:<16}  {}", finding.check, finding.detail)?;
     match &finding.advice {
         Some(advice) => writeln!(out, "{:27}{advice}", ""),
         None => Ok(()),

@@ -42,7 +42,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let zone = (ctx.io.time_zone)();
     for event in &events {
         for line in event_lines(event, &zone) {
-            ctx.say(&line)?;
+            ctx.print_line(&line)?;
         }
     }
     Ok(())

@@ -64,7 +64,7 @@ pub(crate) fn run(
     let paths: Vec<String> = new.files.iter().map(|path| path.display().to_string()).collect();
     ctx.set_document(json!({"upgraded": is_upgrade, "files": paths}));
     for line in summary_lines(&layout, is_upgrade) {
-        ctx.say(&line)?;
+        ctx.print_line(&line)?;
     }
     Ok(())
 }

@@ -57,6 +57,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let cluster = &joined.cluster_name;
     let name = &joined.node_name;
     let address = &joined.address;
-    ctx.say(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
+    ctx.print_line(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
     print_start_hint(ctx, &state_dir)
 }

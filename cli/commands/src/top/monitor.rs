@@ -69,7 +69,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             let lines =
                 if as_json { vec![json!(event).to_string()] } else { event_lines(event, &zone) };
             for line in &lines {
-                ctx.say(line)?;
+                ctx.print_line(line)?;
             }
         }
         cursor = batch.cursor;

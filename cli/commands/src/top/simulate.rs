@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::output::listed;
+use gantry_framework::output::join_names;
 use gantry_framework::output::table::{Column, format_table};
 use gantry_framework::target_nodes::NodesArgs;
 use gantry_htools::complete_info;
@@ -67,7 +67,8 @@ impl InstanceHealth {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let selected = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
+    let selected =
+        NodesArgs { nodes: args.nodes, node_group: args.node_group }.resolve(ctx).await?;
     let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
     let client = ctx.client().await?;
     let mut free_memory = BTreeMap::new();
@@ -101,9 +102,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     let verb = if failing.len() == 1 { "fails" } else { "fail" };
-    ctx.say(&format!("If {} {verb} now:", listed(failing.iter().map(NodeName::as_str))))?;
+    ctx.print_line(&format!(
+        "If {} {verb} now:",
+        join_names(failing.iter().map(NodeName::as_str))
+    ))?;
     for line in &format_report(&forecast) {
-        ctx.say(line)?;
+        ctx.print_line(line)?;
     }
     Ok(())
 }
@@ -139,7 +143,7 @@ fn format_report(forecast: &Forecast) -> Vec<String> {
         }
     }];
     if !unprotected.is_empty() {
-        let names = listed(unprotected.iter().map(InstanceName::as_str));
+        let names = join_names(unprotected.iter().map(InstanceName::as_str));
         lines.push(format!("These instances keep running, with one replica: {names}"));
     }
     if stopped.is_empty() {
@@ -164,7 +168,7 @@ fn format_report(forecast: &Forecast) -> Vec<String> {
         }
     }
     for (Obstacle { why, advice }, names) in by_obstacle {
-        lines.extend([String::new(), format!("{}: {why}", listed(names))]);
+        lines.extend([String::new(), format!("{}: {why}", join_names(names))]);
         lines.push(format!("  What to change: {advice}"));
     }
     lines

@@ -29,7 +29,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
     let prefix = layout.on_disk(layout.prefix()).display().to_string();
     let Some(record) = Record::read(&layout)? else {
         ctx.set_document(json!({"files": []}));
-        return ctx.say(&format!("Nothing was installed in {prefix} by `gantry install`."));
+        return ctx.print_line(&format!("Nothing was installed in {prefix} by `gantry install`."));
     };
     let enabled = std::fs::read_link(layout.on_disk(Path::new(ENABLED_SYMLINK)));
     if enabled.is_ok_and(|unit| unit == layout.unit()) {
@@ -48,5 +48,5 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
     }
     let paths: Vec<String> = record.files.iter().map(|path| path.display().to_string()).collect();
     ctx.set_document(json!({"files": paths}));
-    ctx.say(&format!("Gantry was removed from {prefix}. The state of the node was kept."))
+    ctx.print_line(&format!("Gantry was removed from {prefix}. The state of the node was kept."))
 }

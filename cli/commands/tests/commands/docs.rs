@@ -31,7 +31,7 @@ fn every_command_in_the_documentation_parses() {
         for line in extract_commands(&page) {
             n_commands += 1;
             let words = split_words(&line);
-            let program = Program::of_path(OsStr::new(&words[0]));
+            let program = Program::from_path(OsStr::new(&words[0]));
             match build_command(program).try_get_matches_from(&words) {
                 Err(error) if error.kind() != ErrorKind::DisplayHelp => {
                     failures.push(format!("{}: {line}: {error}", path.display()));

@@ -11,8 +11,8 @@ use gantry_framework::machine::tools::{
     Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
 };
 use gantry_framework::machine::{
-    DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
-    JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
+    DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, ImportSummary, InitArgs, InitSummary,
+    JoinArgs, JoinSummary, LocalLogSummary, Machine, MachineError, MachineErrorKind, Verdict,
 };
 use gantry_model::config::MasterIpChoice;
 use gantry_model::config::backups::BackupId;
@@ -132,11 +132,11 @@ impl Tools for FakeMachine {
         Ok(b"key".into())
     }
 
-    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
+    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
         Ok(Timestamp(if file.ends_with("valid.pem") { u64::MAX } else { 0 }))
     }
 
-    fn ask_confd<'a>(
+    fn query_confd<'a>(
         &'a self,
         confd: &'a Confd,
         (kind, query): (u8, Value),
@@ -180,11 +180,11 @@ impl Machine for FakeMachine {
         self.record_call(format!("{args:#?}"), (BackupId(1), Vec::new()))
     }
 
-    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {
+    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<InitSummary, MachineError>> {
         let node_name = NodeName::new("node1.example").expect("valid");
         let address = "192.0.2.1:1811".to_owned();
         let master_ip = args.master_ip.and_then(MasterIpChoice::ip);
-        let initialised = Initialised {
+        let initialised = InitSummary {
             cluster: cluster_uuid(),
             node_name,
             address,
@@ -195,12 +195,12 @@ impl Machine for FakeMachine {
         self.record_call(format!("{args:#?}"), initialised)
     }
 
-    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
+    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<JoinSummary, MachineError>> {
         let node_name = NodeName::new("node2.example").expect("valid");
         let address = "192.0.2.2:1811".to_owned();
         self.record_call(
             format!("{args:#?}"),
-            Joined {
+            JoinSummary {
                 cluster: cluster_uuid(),
                 cluster_name: "cluster.example".parse().expect("a name"),
                 node_name,
@@ -209,13 +209,16 @@ impl Machine for FakeMachine {
         )
     }
 
-    fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>> {
-        let summary = KeptState {
+    fn local_log_summary(
+        &self,
+        state_dir: PathBuf,
+    ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>> {
+        let summary = LocalLogSummary {
             cluster_name: ClusterName::new("cluster.example").expect("valid"),
             node_name: NodeName::new("node2.example").expect("valid"),
-            known: Some(Revision(0)),
-            last: Revision(4711),
-            at: Timestamp(1_795_327_674_773_264),
+            journal_revision: Some(Revision(0)),
+            last_revision: Revision(4711),
+            last_entry_time: Timestamp(1_795_327_674_773_264),
             voters: ["node1.example", "node2.example", "node3.example"].map(str::to_owned).into(),
             n_nodes: 4,
             n_instances: 12,
@@ -235,13 +238,13 @@ impl Machine for FakeMachine {
         self.record_call(format!("recover {}", state_dir.display()), old_log_dir)
     }
 
-    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>> {
+    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<ImportSummary, MachineError>> {
         let name = |name| NodeName::new(name).expect("valid");
-        let imported = Imported {
+        let imported = ImportSummary {
             cluster_name: ClusterName::new("cluster.example").expect("valid"),
             node_name: name("node1.example"),
             address: "192.0.2.1:1811".to_owned(),
-            others: vec![name("node2.example"), name("node3.example")],
+            other_nodes: vec![name("node2.example"), name("node3.example")],
         };
         self.record_call(format!("{args:#?}"), imported)
     }
@@ -254,7 +257,7 @@ impl Machine for FakeMachine {
         let finding = |check, verdict, text: &str, advice: Option<&str>| Finding {
             check,
             verdict,
-            found: text.to_owned(),
+            detail: text.to_owned(),
             advice: advice.map(str::to_owned),
         };
         report(finding("qemu", Verdict::Ok, "QEMU emulator version 7.2.15", None));

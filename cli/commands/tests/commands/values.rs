@@ -75,7 +75,7 @@ impl ValueSlot<'_> {
                 self.sample.with_args(&[value])
             }
             None => {
-                let root = build_command(Program::of_path(self.sample.words[0].as_ref()));
+                let root = build_command(Program::from_path(self.sample.words[0].as_ref()));
                 let mut matches =
                     root.try_get_matches_from(&self.sample.words).expect("an example");
                 while let Some((_, sub_matches)) = matches.remove_subcommand() {

@@ -16,7 +16,7 @@ use gantry_wire::{AskError, Message as _, NotDelivered};
 use crate::machine::{HOOKS_HINT, MachineError, MachineErrorKind};
 use crate::parse::ParseError;
 use crate::parse::disk::DisksError;
-use crate::parse::filter::WantedError;
+use crate::parse::filter::RowSelectionError;
 use crate::parse::nic::NicsError;
 use crate::parse::params::ParamsError;
 use crate::spelling::nearest;
@@ -60,7 +60,7 @@ pub enum Failure {
     Client(#[source] ClientError),
     /// The master rejected a job or request.
     #[error("job refused")]
-    Refused(#[source] Fault),
+    Rejected(#[source] Fault),
     /// A job failed.
     #[error("job {job} failed")]
     Job {
@@ -97,7 +97,7 @@ pub enum Failure {
     Disks(#[source] DisksError),
     /// The names or the filter of a list command are invalid.
     #[error("invalid filter")]
-    Wanted(#[source] WantedError),
+    RowSelection(#[source] RowSelectionError),
     /// The NIC options are invalid.
     #[error("invalid network interfaces")]
     Nics(#[source] NicsError),
@@ -141,7 +141,7 @@ pub enum Failure {
     UnknownFields(Vec<String>),
     /// A complete message, usually one of Ganeti's, that is printed without a prefix.
     #[error("{0}")]
-    Sentence(String),
+    Message(String),
     /// An internal error.
     #[error("{0}")]
     Bug(String),
@@ -172,7 +172,7 @@ impl CommandError {
 
     /// An error for an operation that failed although the input was valid.
     pub fn failure(text: impl std::fmt::Display) -> Self {
-        Self::new(CommandErrorKind::Failed, Failure::Sentence(format!("Failure: {text}")))
+        Self::new(CommandErrorKind::Failed, Failure::Message(format!("Failure: {text}")))
     }
 
     /// Adds a hint.
@@ -186,7 +186,7 @@ impl CommandError {
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         match self.error.as_ref() {
-            Failure::Refused(fault) | Failure::Job { fault, .. } => Some(fault),
+            Failure::Rejected(fault) | Failure::Job { fault, .. } => Some(fault),
             Failure::Client(error) => error.fault(),
             Failure::SomeJobs { unknown, .. } => unknown.as_ref(),
             Failure::NothingSelected(unknown) => Some(unknown),
@@ -199,7 +199,7 @@ impl CommandError {
 impl From<Fault> for CommandError {
     fn from(fault: Fault) -> Self {
         let hints = fault_hints(fault.code);
-        Self { hints, ..Self::new(fault_kind(fault.code), Failure::Refused(fault)) }
+        Self { hints, ..Self::new(fault_kind(fault.code), Failure::Rejected(fault)) }
     }
 }
 
@@ -244,12 +244,12 @@ fn fault_hints(code: FaultCode) -> Vec<String> {
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> Self {
-        let (kind, hints) = client_kind(&error);
+        let (kind, hints) = classify_client_error(&error);
         Self { kind, error: Box::new(Failure::Client(error)), hints }
     }
 }
 
-fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
+fn classify_client_error(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
     let hints = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
     match error {
         ClientError::NotACluster { .. } => {
@@ -280,12 +280,12 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
         }
         ClientError::Credentials { .. } => (CommandErrorKind::CorruptConfiguration, Vec::new()),
         ClientError::Fault(fault) => (fault_kind(fault.code), fault_hints(fault.code)),
-        ClientError::Ask { source: AskError::Unknown(_), message, .. } if only_looks(message) => {
+        ClientError::Ask { source: AskError::Unknown(_), message, .. } if is_read_only(message) => {
             (CommandErrorKind::Failed, hints(&["nothing was changed; run the command again"]))
         }
         ClientError::Ask { source, .. } => (CommandErrorKind::Failed, ask_hints(source)),
         ClientError::GaveUp { last, message, .. } => {
-            let (kind, mut hints) = client_kind(last);
+            let (kind, mut hints) = classify_client_error(last);
             if last.is_daemon_gone() {
                 let mut hints = start_hints();
                 hints.push("jobs that were submitted continue: see `gantry job list`".to_owned());
@@ -312,7 +312,7 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
             (kind, hints)
         }
         ClientError::Protocol { .. } | ClientError::Codec { .. } => {
-            (CommandErrorKind::Failed, hints(&[OTHER_VERSION]))
+            (CommandErrorKind::Failed, hints(&[OTHER_VERSION_HINT]))
         }
         ClientError::File { .. }
         | ClientError::BadAddress { .. }
@@ -323,11 +323,11 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
 
 /// A daemon that does not understand a request cannot report its version either, so the user has
 /// to compare the versions.
-const OTHER_VERSION: &str = "the daemon may have another version: compare `gantry --version` \
+const OTHER_VERSION_HINT: &str = "the daemon may have another version: compare `gantry --version` \
                              here and on that node";
 
 /// Whether the message with this wire name is a read-only query.
-fn only_looks(message: &str) -> bool {
+fn is_read_only(message: &str) -> bool {
     message.starts_with("cluster.query")
 }
 
@@ -344,7 +344,7 @@ fn ask_hints(outcome: &AskError) -> Vec<String> {
     match outcome {
         AskError::NotDelivered(NotDelivered::Forbidden { .. }) => fault_hints(FaultCode::Forbidden),
         AskError::NotDelivered(NotDelivered::NotUnderstood { .. }) => {
-            vec![OTHER_VERSION.to_owned()]
+            vec![OTHER_VERSION_HINT.to_owned()]
         }
         AskError::NotDelivered(_) | AskError::NotStarted(_) => Vec::new(),
         AskError::Unknown(_) => fault_hints(FaultCode::OutcomeUnknown),
@@ -387,16 +387,16 @@ impl From<ParamsError> for CommandError {
 const PARAMETERS_LISTED_MAX: usize = 12;
 
 /// An unknown parameter is often the text after an unescaped comma in a value.
-const COMMA: &str = "; a comma in a value is written as `\\,`";
+const COMMA_HINT: &str = "; a comma in a value is written as `\\,`";
 
 /// Suggests the closest parameter name, or lists all names if there are only a few.
 fn parameter_hint(name: &str, known: &str) -> String {
     let names: Vec<&str> = known.split(", ").collect();
     match nearest(name, &names) {
         Some(near) => format!("did you mean '{near}'?"),
-        None if names.len() <= PARAMETERS_LISTED_MAX => format!("there are: {known}{COMMA}"),
+        None if names.len() <= PARAMETERS_LISTED_MAX => format!("there are: {known}{COMMA_HINT}"),
         None => format!(
-            "`gantry cluster info` lists all parameters under `Hypervisor parameters`{COMMA}"
+            "`gantry cluster info` lists all parameters under `Hypervisor parameters`{COMMA_HINT}"
         ),
     }
 }
@@ -408,20 +408,20 @@ impl From<DisksError> for CommandError {
             DisksError::Diskless => {
                 Some("omit --disk and -s, or choose another template with -t".to_owned())
             }
-            DisksError::None(template) => Some(format!(
+            DisksError::NoDisks(template) => Some(format!(
                 "disk template {template} needs at least one disk: give -s SIZE or --disk \
                  0:size=SIZE"
             )),
-            DisksError::Twice(_) | DisksError::Gap(_) => None,
+            DisksError::DuplicateIndex(_) | DisksError::Gap(_) => None,
         };
         let error = Self::new(CommandErrorKind::Failed, Failure::Disks(error));
         Self { hints: hint.into_iter().collect(), ..error }
     }
 }
 
-impl From<WantedError> for CommandError {
-    fn from(error: WantedError) -> Self {
-        Self::new(CommandErrorKind::Failed, Failure::Wanted(error))
+impl From<RowSelectionError> for CommandError {
+    fn from(error: RowSelectionError) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::RowSelection(error))
     }
 }
 

@@ -9,8 +9,8 @@ use owo_colors::OwoColorize as _;
 
 use crate::error::{CommandError, Failure};
 use crate::machine::MachineErrorKind;
-use crate::parse::NoticedBy;
-use crate::parse::filter::WantedError;
+use crate::parse::ParseErrorClass;
+use crate::parse::filter::RowSelectionError;
 use crate::parse::params::ParamsError;
 
 /// Ganeti's message for names or tags that select no instance.
@@ -35,7 +35,7 @@ pub fn error_lines(error: &CommandError, coloured: bool) -> Vec<String> {
 /// Formats a failure without hints or colours.
 #[must_use]
 pub fn failure_lines(failure: &Failure) -> Vec<String> {
-    failure_text(failure).iter().flat_map(|text| text.lines()).map(shortened).collect()
+    failure_text(failure).iter().flat_map(|text| text.lines()).map(elide_long_words).collect()
 }
 
 /// Maximum length of a word that is printed in full, enough for any file name. Without a limit, a
@@ -47,7 +47,7 @@ const WORD_ENDS: (usize, usize) = (60, 20);
 
 /// Replaces the middle of each overlong word with `...`.
 #[must_use]
-pub fn shortened(text: &str) -> String {
+pub fn elide_long_words(text: &str) -> String {
     let shorten = |word: &str| {
         let n_chars = word.chars().count();
         if n_chars <= WORD_CHARS_MAX {
@@ -62,25 +62,27 @@ pub fn shortened(text: &str) -> String {
 fn failure_text(failure: &Failure) -> Option<String> {
     let text = match failure {
         Failure::Client(error) => client_text(error),
-        Failure::Refused(fault) => fault_text(fault),
+        Failure::Rejected(fault) => fault_text(fault),
         Failure::Job { fault, .. } => job_fault_text(fault),
         Failure::JobCanceled { job, left } => {
             let left = left.as_ref().map(|left| format!("; {left}")).unwrap_or_default();
             format!("Failure: job {job} was canceled{left}")
         }
-        Failure::NothingSelected(_) => wrong_input(NOTHING_SELECTED),
-        Failure::Parse(error) => match error.noticed_by {
-            NoticedBy::Types => format!("Parameter Error: {error}"),
-            _ => wrong_input(&error.to_string()),
+        Failure::NothingSelected(_) => wrong_input_text(NOTHING_SELECTED),
+        Failure::Parse(error) => match error.class {
+            ParseErrorClass::UnknownKey => format!("Parameter Error: {error}"),
+            _ => wrong_input_text(&error.to_string()),
         },
         Failure::Params(error) => params_text(error),
-        Failure::Disks(error) => wrong_input(&error.to_string()),
-        Failure::Wanted(error) => wanted_text(error),
-        Failure::Nics(error) => wrong_input(&error.to_string()),
-        Failure::Argument(text) => wrong_input(text),
+        Failure::Disks(error) => wrong_input_text(&error.to_string()),
+        Failure::RowSelection(error) => row_selection_text(error),
+        Failure::Nics(error) => wrong_input_text(&error.to_string()),
+        Failure::Argument(text) => wrong_input_text(text),
         Failure::Machine(error) => match error.kind {
-            MachineErrorKind::WrongInput => wrong_input(&ErrorChain(error).to_string()),
-            MachineErrorKind::CorruptConfiguration => corrupt(&ErrorChain(error).to_string()),
+            MachineErrorKind::WrongInput => wrong_input_text(&ErrorChain(error).to_string()),
+            MachineErrorKind::CorruptConfiguration => {
+                corrupt_config_text(&ErrorChain(error).to_string())
+            }
             MachineErrorKind::Failed
             | MachineErrorKind::NotACluster
             | MachineErrorKind::NodeSetup => format!("Failure: {}", ErrorChain(error)),
@@ -93,7 +95,7 @@ fn failure_text(failure: &Failure) -> Option<String> {
              and will continue to run in the background."
                 .to_owned()
         }
-        Failure::Sentence(text) => text.clone(),
+        Failure::Message(text) => text.clone(),
         Failure::Bug(text) => format!("Unhandled exception: {text}"),
         Failure::SomeJobs { .. }
         | Failure::Declined
@@ -124,8 +126,8 @@ pub fn fault_text(fault: &Fault) -> String {
         FaultCode::NotDelivered | FaultCode::NotStarted => {
             format!("Failure: nothing was done: {details}")
         }
-        FaultCode::DeadlineExceeded => timeout(false, &details),
-        FaultCode::WrongInput if is_of_a_filter(fault) => wrong_name(&details),
+        FaultCode::DeadlineExceeded => timeout_text(false, &details),
+        FaultCode::WrongInput if is_filter_error(fault) => wrong_name_text(&details),
         FaultCode::InsufficientResources
         | FaultCode::TempInsufficientResources
         | FaultCode::WrongInput
@@ -134,7 +136,7 @@ pub fn fault_text(fault: &Fault) -> String {
         | FaultCode::ChangedMeanwhile
         | FaultCode::UnknownEntity
         | FaultCode::AlreadyExists
-        | FaultCode::ResourceNotUnique => prerequisites(fault.code, &details),
+        | FaultCode::ResourceNotUnique => prerequisites_text(fault.code, &details),
         FaultCode::HooksAbort => hooks_text(fault),
         FaultCode::InvalidTag => format!("Failure: invalid tag(s) given:\n{details}"),
         FaultCode::InternalError
@@ -146,7 +148,7 @@ pub fn fault_text(fault: &Fault) -> String {
 }
 
 /// Whether a filter was rejected for an unknown field or a type mismatch.
-fn is_of_a_filter(fault: &Fault) -> bool {
+fn is_filter_error(fault: &Fault) -> bool {
     matches!(
         fault.detail.as_deref(),
         Some(FaultDetail::UnknownFilterField(_) | FaultDetail::FilterTypeMismatch)
@@ -167,7 +169,7 @@ pub fn job_fault_text(fault: &Fault) -> String {
         | FaultCode::HooksAbort
         | FaultCode::InvalidTag
         | FaultCode::NotMaster => fault_text(fault),
-        code if fault.prerequisite => prerequisites(code, &details),
+        code if fault.prerequisite => prerequisites_text(code, &details),
         _ => format!("Failure: command execution error:\n{details}"),
     }
 }
@@ -178,7 +180,7 @@ fn hooks_text(fault: &Fault) -> String {
     format!("Failure: {}:{}", fault.message, scripts.collect::<String>())
 }
 
-fn prerequisites(code: FaultCode, details: &str) -> String {
+fn prerequisites_text(code: FaultCode, details: &str) -> String {
     let code = code.as_str();
     format!(
         "Failure: prerequisites not met for this operation:\nerror type: {code}, error \
@@ -187,11 +189,11 @@ fn prerequisites(code: FaultCode, details: &str) -> String {
 }
 
 /// Ganeti's message for an invalid parameter name. `text` is a name or a whole message.
-pub fn wrong_name(text: &str) -> String {
+pub fn wrong_name_text(text: &str) -> String {
     format!("Failure: unknown/wrong parameter name '{text}'")
 }
 
-fn timeout(submitted: bool, details: &str) -> String {
+fn timeout_text(submitted: bool, details: &str) -> String {
     let jobs = " Jobs might have been submitted and will continue to run even if the call timed \
                 out. Useful commands in this situation are \"gnt-job list\", \"gnt-job cancel\" \
                 and \"gnt-job watch\".";
@@ -199,11 +201,11 @@ fn timeout(submitted: bool, details: &str) -> String {
     format!("Timeout while talking to the master daemon.{jobs} Error:\n{details}")
 }
 
-pub fn wrong_input(details: &str) -> String {
-    prerequisites(FaultCode::WrongInput, details)
+pub fn wrong_input_text(details: &str) -> String {
+    prerequisites_text(FaultCode::WrongInput, details)
 }
 
-fn corrupt(details: &str) -> String {
+fn corrupt_config_text(details: &str) -> String {
     format!("Corrupt configuration file: {details}\nAborting.")
 }
 
@@ -216,20 +218,20 @@ fn fault_details(fault: &Fault) -> String {
     details
 }
 
-fn wanted_text(error: &WantedError) -> String {
+fn row_selection_text(error: &RowSelectionError) -> String {
     match error {
-        WantedError::Filter(error) => {
-            let excerpt = error.shown();
+        RowSelectionError::Filter(error) => {
+            let excerpt = error.excerpt();
             let message = error.message();
-            let [line, caret] = error.marked();
+            let [line, caret] = error.line_with_caret();
             format!(
                 "Error while parsing query filter: Failed to parse query filter '{excerpt}': \
                  {message}\n{line}\n{caret}\n{message}"
             )
         }
-        WantedError::NotOne | WantedError::NoJobId(_) | WantedError::Glob { .. } => {
-            wrong_input(&ErrorChain(error).to_string())
-        }
+        RowSelectionError::NotOneArgument
+        | RowSelectionError::InvalidJobId(_)
+        | RowSelectionError::Glob { .. } => wrong_input_text(&ErrorChain(error).to_string()),
     }
 }
 
@@ -240,12 +242,12 @@ fn params_text(error: &ParamsError) -> String {
             format!("Parameter Error: Unknown parameter '{name}'")
         }
         ParamsError::Param(bad @ ParamError::BadValue { .. }) => format!("Parameter Error: {bad}"),
-        ParamsError::Param(bad @ ParamError::Conflict { .. }) => wrong_input(&bad.to_string()),
+        ParamsError::Param(bad @ ParamError::Conflict { .. }) => wrong_input_text(&bad.to_string()),
         ParamsError::Size { source, .. } => {
             format!("Parameter Error: {error}. error: it is not {}", source.expected)
         }
         ParamsError::NoValue(_) | ParamsError::Removed(_) => format!("Parameter Error: {error}"),
-        ParamsError::Hypervisor { .. } => wrong_input(&error.to_string()),
+        ParamsError::Hypervisor { .. } => wrong_input_text(&error.to_string()),
     }
 }
 
@@ -265,7 +267,7 @@ fn client_text(error: &ClientError) -> String {
             "It seems you don't have permissions to connect to the master daemon.\n\
              Please retry as a different user.\n{error}"
         ),
-        ClientError::Credentials { .. } => corrupt(&ErrorChain(error).to_string()),
+        ClientError::Credentials { .. } => corrupt_config_text(&ErrorChain(error).to_string()),
         ClientError::Ask { source, message, .. } => {
             ask_text(error, source, *message == SubmitJobs::WIRE_NAME)
         }
@@ -278,13 +280,13 @@ fn client_text(error: &ClientError) -> String {
             let waited = waited.as_secs();
             let reason = last.no_master_reason().unwrap_or_default();
             let details = format!("No master was reachable for {waited} s: {reason}");
-            timeout(*message == SubmitJobs::WIRE_NAME, &details)
+            timeout_text(*message == SubmitJobs::WIRE_NAME, &details)
         }
         ClientError::GaveUp { last, waited, message } => {
             let waited = waited.as_secs();
             let last = ErrorChain(last.as_ref());
             let details = format!("{message} for {waited} s: {last}");
-            timeout(*message == SubmitJobs::WIRE_NAME, &details)
+            timeout_text(*message == SubmitJobs::WIRE_NAME, &details)
         }
         ClientError::Protocol { .. } | ClientError::Codec { .. } => format!(
             "Unhandled protocol error while talking to the master daemon:\n{}",
@@ -309,7 +311,7 @@ fn ask_text(error: &ClientError, outcome: &AskError, submitted: bool) -> String 
         AskError::NotDelivered(_) | AskError::NotStarted(_) => {
             format!("Failure: nothing was done: {}", ErrorChain(error))
         }
-        AskError::Unknown(_) => timeout(submitted, &ErrorChain(error).to_string()),
+        AskError::Unknown(_) => timeout_text(submitted, &ErrorChain(error).to_string()),
     }
 }
 
@@ -328,7 +330,7 @@ mod tests {
     fn long_words_are_elided() {
         let text = format!("invalid name '{}x'\nat all", "7".repeat(5000));
         let expected = format!("invalid name '{}...{}x'\nat all", "7".repeat(59), "7".repeat(17));
-        assert_eq!(shortened(&text), expected);
+        assert_eq!(elide_long_words(&text), expected);
     }
 
     // covers: C213
@@ -390,7 +392,7 @@ mod tests {
         let bad = ParamError::BadValue { name: "acpi", value: "x".into(), expected };
         let bad = text(ParamsError::Param(bad));
         assert_eq!(bad, "Parameter Error: 'acpi' (value x) is not a valid boolean");
-        assert!(wrong_name("Duplicate key 'acpi'").contains("unknown/wrong parameter name"));
+        assert!(wrong_name_text("Duplicate key 'acpi'").contains("unknown/wrong parameter name"));
     }
 
     // covers: C213

@@ -9,8 +9,8 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::plan::show_plans;
-use super::progress::{JobEnd, failure_of, follow, is_success};
-use super::status_line::Place;
+use super::progress::{JobEnd, follow, is_success, job_error_message};
+use super::status_line::BatchPosition;
 use crate::context::Context;
 use crate::error::text::fault_text;
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -18,7 +18,7 @@ use crate::options::SubmitArgs;
 use crate::output::json::fault_document;
 
 /// Submits one job per name, all at once, and waits for each in turn. If `print_ids` is set, it
-/// prints `Submitted jobs ...` first, even for a single job.
+/// prints `NamedSubmissions jobs ...` first, even for a single job.
 ///
 /// # Errors
 /// [`Failure::SomeJobs`] if any job is rejected or fails. Each failure has been printed by then.
@@ -29,14 +29,14 @@ pub async fn run_many(
     print_ids: bool,
 ) -> Result<(), CommandError> {
     let jobs = requests.into_iter().map(|(name, op)| (name, vec![op])).collect();
-    run_named(ctx, jobs, options, print_ids).await
+    run_many_jobs(ctx, jobs, options, print_ids).await
 }
 
 /// Like [`run_many`], but each job can have several opcodes.
 ///
 /// # Errors
 /// As for [`run_many`].
-pub async fn run_named(
+pub async fn run_many_jobs(
     ctx: &mut Context<'_>,
     requests: Vec<(String, Vec<OpRequest>)>,
     options: SubmitArgs,
@@ -49,7 +49,7 @@ pub async fn run_named(
     }
     let answers = ctx.client().await?.submit(jobs).await?;
     let named = names.into_iter().zip(answers).collect();
-    end_many(ctx, named, options, print_ids).await
+    finish_batch(ctx, named, options, print_ids).await
 }
 
 /// Submits jobs at once and waits for all of them without showing their logs. For commands that
@@ -76,7 +76,7 @@ pub async fn run_quietly(
     let mut ends = Vec::new();
     for answer in client.submit(jobs).await? {
         ends.push(match answer {
-            Ok(job) => follow(ctx, &client, job, Place::ALONE, true).await?.into_result(),
+            Ok(job) => follow(ctx, &client, job, BatchPosition::SINGLE, true).await?.into_result(),
             Err(fault) => Err(fault.into()),
         });
     }
@@ -113,33 +113,33 @@ pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(),
         ctx.client().await?.column(Resource::Job, "summary", &ids).await?;
     let names = summaries.into_iter().map(|summary| summary.unwrap_or_default().join(", "));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
-    end_many(ctx, named.collect(), SubmitArgs::default(), true).await
+    finish_batch(ctx, named.collect(), SubmitArgs::default(), true).await
 }
 
 /// The object name and the submission result of each job in a batch.
-pub type Submitted = Vec<(String, Result<JobId, Fault>)>;
+pub type NamedSubmissions = Vec<(String, Result<JobId, Fault>)>;
 
 /// Waits for each submitted job, or with `--submit` only prints the job IDs.
 ///
 /// # Errors
 /// As for [`run_many`].
-pub async fn end_many(
+pub async fn finish_batch(
     ctx: &mut Context<'_>,
-    named: Submitted,
+    named: NamedSubmissions,
     options: SubmitArgs,
     print_ids: bool,
 ) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let n_jobs = named.len();
-    let mut batch = Many { client, n_failed: 0, documents: Vec::new(), unknown: None };
+    let mut batch = JobBatch { client, n_failed: 0, documents: Vec::new(), unknown: None };
     // With --submit, each job ID is printed with its name below, as in Ganeti.
     if options.print_jobid && !options.submit {
         for job in named.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
-            ctx.say(&job.to_string())?;
+            ctx.print_line(&job.to_string())?;
         }
     }
     if options.submit {
-        batch.show(ctx, named)?;
+        batch.print_job_ids(ctx, named)?;
     } else {
         batch.wait(ctx, named, print_ids).await?;
     }
@@ -153,25 +153,29 @@ pub async fn end_many(
     }
 }
 
-struct Many {
+struct JobBatch {
     client: Client,
     n_failed: usize,
     documents: Vec<Value>,
     unknown: Option<Fault>,
 }
 
-impl Many {
+impl JobBatch {
     /// Prints the ID and name of each job.
-    fn show(&mut self, ctx: &mut Context<'_>, named: Submitted) -> Result<(), CommandError> {
+    fn print_job_ids(
+        &mut self,
+        ctx: &mut Context<'_>,
+        named: NamedSubmissions,
+    ) -> Result<(), CommandError> {
         for (name, answer) in named {
             match answer {
                 Ok(job) => {
-                    ctx.say(&format!("{job}: {name}"))?;
+                    ctx.print_line(&format!("{job}: {name}"))?;
                     self.documents.push(json!({"name": name, "job": job, "status": "queued"}));
                 }
                 Err(fault) => {
                     ctx.warn(&format!("Failure for {name}: {}", fault_text(&fault)))?;
-                    self.refused(&name, &fault);
+                    self.record_rejection(&name, &fault);
                 }
             }
         }
@@ -181,7 +185,7 @@ impl Many {
     async fn wait(
         &mut self,
         ctx: &mut Context<'_>,
-        named: Submitted,
+        named: NamedSubmissions,
         print_ids: bool,
     ) -> Result<(), CommandError> {
         let ids: Vec<String> = named
@@ -190,7 +194,7 @@ impl Many {
             .map(ToString::to_string)
             .collect();
         if print_ids && !ids.is_empty() {
-            ctx.say(&format!("Submitted jobs {}", ids.join(", ")))?;
+            ctx.print_line(&format!("Submitted jobs {}", ids.join(", ")))?;
         }
         let n_jobs = ids.len();
         let mut nth = 0;
@@ -198,12 +202,12 @@ impl Many {
             match answer {
                 Ok(job) => {
                     nth += 1;
-                    self.wait_one(ctx, &name, job, Place { nth, n_jobs }).await?;
+                    self.wait_one(ctx, &name, job, BatchPosition { nth, n_jobs }).await?;
                 }
                 Err(fault) => {
                     let text = fault_text(&fault);
                     ctx.warn(&format!("Failed to submit job for {name}: {text}"))?;
-                    self.refused(&name, &fault);
+                    self.record_rejection(&name, &fault);
                 }
             }
         }
@@ -215,9 +219,9 @@ impl Many {
         ctx: &mut Context<'_>,
         name: &str,
         job: JobId,
-        position: Place,
+        position: BatchPosition,
     ) -> Result<(), CommandError> {
-        ctx.say(&format!("Waiting for job {job} for {name} ..."))?;
+        ctx.print_line(&format!("Waiting for job {job} for {name} ..."))?;
         let end = follow(ctx, &self.client, job, position, false).await?;
         let mut document = end.document();
         document["name"] = json!(name);
@@ -226,25 +230,25 @@ impl Many {
             // The job may be of any kind. Only a modification has a result of this type.
             let changes = end.output::<InstanceSetParams>().ok().flatten().unwrap_or_default();
             for names in changes.iter().filter_map(ParameterChange::pending_restart) {
-                ctx.say(&format!("{name} needs a restart for {names}."))?;
+                ctx.print_line(&format!("{name} needs a restart for {names}."))?;
             }
             return Ok(());
         }
         self.n_failed += 1;
         if let Some(fault) = &end.fault {
-            self.note_unknown(fault);
+            self.record_unknown_entity(fault);
         }
-        ctx.warn(&format!("Job {job} for {name} has failed: {}", failure_of(end)))?;
+        ctx.warn(&format!("Job {job} for {name} has failed: {}", job_error_message(end)))?;
         Ok(())
     }
 
-    fn refused(&mut self, name: &str, fault: &Fault) {
+    fn record_rejection(&mut self, name: &str, fault: &Fault) {
         self.n_failed += 1;
         self.documents.push(json!({"name": name, "fault": fault_document(fault)}));
-        self.note_unknown(fault);
+        self.record_unknown_entity(fault);
     }
 
-    fn note_unknown(&mut self, fault: &Fault) {
+    fn record_unknown_entity(&mut self, fault: &Fault) {
         if fault.code == FaultCode::UnknownEntity {
             self.unknown = Some(fault.clone());
         }

@@ -7,9 +7,10 @@ pub mod progress;
 mod status_line;
 
 pub use many::{
-    Submitted, end_many, follow_submitted, run_many, run_named, run_quietly, run_with_follow_ups,
+    NamedSubmissions, finish_batch, follow_submitted, run_many, run_many_jobs, run_quietly,
+    run_with_follow_ups,
 };
 pub use one::{run_job, run_modify, run_one, run_op, run_query};
 pub use plan::change_line;
-pub use progress::{JobEnd, failure_of, follow, is_success};
-pub use status_line::Place;
+pub use progress::{JobEnd, follow, is_success, job_error_message};
+pub use status_line::BatchPosition;

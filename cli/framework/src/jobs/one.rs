@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::plan::show_plans;
 use super::progress::{JobEnd, follow};
-use super::status_line::Place;
+use super::status_line::BatchPosition;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{OpOptions, SubmitArgs};
@@ -54,7 +54,7 @@ pub async fn run_one(
 /// Submits a job and follows its log until it finishes. Returns `None` with `--submit` or `--plan`.
 ///
 /// # Errors
-/// [`Failure::Refused`] if the job is rejected, [`Failure::Job`] if it fails, and
+/// [`Failure::Rejected`] if the job is rejected, [`Failure::Job`] if it fails, and
 /// [`Failure::JobCanceled`] if it is canceled.
 pub async fn run_job(
     ctx: &mut Context<'_>,
@@ -75,14 +75,14 @@ pub async fn run_job(
         }
     };
     if options.print_jobid {
-        ctx.say(&job.to_string())?;
+        ctx.print_line(&job.to_string())?;
     }
     if options.submit {
         ctx.set_document(json!({"job": job, "status": "queued"}));
         ctx.warn(&format!("JobID: {job}"))?;
         return Ok(None);
     }
-    let end = follow(ctx, &client, job, Place::ALONE, false).await?;
+    let end = follow(ctx, &client, job, BatchPosition::SINGLE, false).await?;
     ctx.set_document(end.document());
     end.into_result().map(Some)
 }
@@ -104,11 +104,11 @@ pub async fn run_modify(
     if ctx.json() || changes.is_empty() {
         return Ok(());
     }
-    ctx.say(&format!("Modified {object}"))?;
+    ctx.print_line(&format!("Modified {object}"))?;
     for change in changes {
         match change.pending_restart() {
-            Some(names) => ctx.say(&format!("The guest needs a restart for {names}."))?,
-            None => ctx.say(&format!(" - {:<5} -> {}", change.name, change.value))?,
+            Some(names) => ctx.print_line(&format!("The guest needs a restart for {names}."))?,
+            None => ctx.print_line(&format!(" - {:<5} -> {}", change.name, change.value))?,
         }
     }
     Ok(())

@@ -28,8 +28,8 @@ pub(super) async fn show_plans(
             })?;
             documents.push(document);
         } else {
-            for line in lines(&plan) {
-                ctx.say(&line)?;
+            for line in format_plan(&plan) {
+                ctx.print_line(&line)?;
             }
         }
     }
@@ -37,11 +37,11 @@ pub(super) async fn show_plans(
     Ok(())
 }
 
-fn lines(plan: &JobPlan) -> Vec<String> {
+fn format_plan(plan: &JobPlan) -> Vec<String> {
     let mut lines = Vec::new();
     for op in &plan.ops {
         lines.push(format!("Plan of {}, at revision {}", op.summary, plan.revision));
-        lines.extend(locks(op));
+        lines.extend(format_locks(op));
         if !op.nodes.is_empty() {
             lines.push(format!("  Nodes: {}", op.nodes.join(", ")));
         }
@@ -49,18 +49,18 @@ fn lines(plan: &JobPlan) -> Vec<String> {
             lines.push("  Nothing to do: everything is already as requested.".to_owned());
             continue;
         }
-        section(&mut lines, "Steps", op.steps.iter().map(step));
-        section(&mut lines, "Changes", op.changes.iter().map(change_line));
+        push_section(&mut lines, "Steps", op.steps.iter().map(format_step));
+        push_section(&mut lines, "Changes", op.changes.iter().map(change_line));
         if !op.submits.is_empty() {
             let ops = op.submits.iter().flat_map(|job| &job.ops);
-            section(&mut lines, "Jobs", ops.map(|request| follow_up(&request.op)));
+            push_section(&mut lines, "Jobs", ops.map(|request| format_follow_up(&request.op)));
         }
     }
     lines.push("Nothing was submitted.".to_owned());
     lines
 }
 
-fn section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = String>) {
+fn push_section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = String>) {
     let items: Vec<String> = items.map(|item| format!("    - {item}")).collect();
     if items.is_empty() {
         lines.push(format!("  {title}: none"))
@@ -71,7 +71,7 @@ fn section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = Str
 }
 
 /// Lists the locks in acquisition order. A stage may depend on data that earlier stages lock.
-fn locks(op: &OpPlan) -> Vec<String> {
+fn format_locks(op: &OpPlan) -> Vec<String> {
     let mut lines = vec!["  Locks:".to_owned()];
     let mut seen = BTreeSet::new();
     for lock in op.locks.iter().flatten().filter(|lock| seen.insert(&lock.name)) {
@@ -80,7 +80,7 @@ fn locks(op: &OpPlan) -> Vec<String> {
     lines
 }
 
-fn step(step: &PlannedStep) -> String {
+fn format_step(step: &PlannedStep) -> String {
     let mut text = format!("{} ({}", step.name, step.act);
     if let Some(node) = &step.node {
         text.push_str(&format!(" on {node}"));
@@ -95,7 +95,7 @@ fn step(step: &PlannedStep) -> String {
     text
 }
 
-fn follow_up(op: &OpCode) -> String {
+fn format_follow_up(op: &OpCode) -> String {
     let node = match op {
         OpCode::InstanceMigrate(op) => &op.target_node,
         OpCode::InstanceFailover(op) => &op.target_node,

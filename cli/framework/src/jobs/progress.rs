@@ -14,7 +14,7 @@ use gantry_model::messages::{JobChange, WAIT_MAX, WaitReason};
 use gantry_model::opcodes::{JobStatus, Operation};
 use serde_json::{Value, json};
 
-use super::status_line::{Place, StatusLine};
+use super::status_line::{BatchPosition, StatusLine};
 use crate::context::Context;
 use crate::error::text::failure_lines;
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -23,9 +23,9 @@ use crate::output::time::format_log_time;
 
 /// How long a job must be silent before a notice says what it is waiting for. A shorter delay would
 /// also report jobs that only queue behind a short one; a longer one leaves users wondering.
-pub(super) const NOTICE_AFTER: Duration = Duration::from_secs(5);
+pub(super) const NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-const _: () = assert!(NOTICE_AFTER.as_secs() < WAIT_MAX.as_secs());
+const _: () = assert!(NOTICE_DELAY.as_secs() < WAIT_MAX.as_secs());
 
 /// The outcome of a finished job, with its complete log.
 #[derive(Clone, Debug)]
@@ -93,7 +93,7 @@ pub fn is_success(end: &JobEnd) -> bool {
 }
 
 /// The job's error message without hints. Empty if the job succeeded.
-pub fn failure_of(end: JobEnd) -> String {
+pub fn job_error_message(end: JobEnd) -> String {
     match end.into_result() {
         Ok(_) => String::new(),
         Err(error) => failure_lines(&error.error).join("\n"),
@@ -101,7 +101,7 @@ pub fn failure_of(end: JobEnd) -> String {
 }
 
 /// Describes the job that holds a lock for which `job` is waiting.
-pub fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
+pub fn find_blocker(locks: &[LockRow], job: JobId) -> Option<String> {
     let awaited =
         locks.iter().filter(|lock| lock.pending.iter().any(|(_, jobs)| jobs.contains(&job)));
     let holder = awaited.flat_map(|lock| &lock.owners).find(|owner| **owner != job)?;
@@ -120,7 +120,7 @@ pub async fn follow(
     ctx: &mut Context<'_>,
     client: &Client,
     job: JobId,
-    position: Place,
+    position: BatchPosition,
     quiet: bool,
 ) -> Result<JobEnd, CommandError> {
     let mut watch = client.watch(job);
@@ -129,7 +129,7 @@ pub async fn follow(
     let mut status = None;
     let mut waits_for = None;
     let mut log = Vec::new();
-    let mut wait = NOTICE_AFTER;
+    let mut wait = NOTICE_DELAY;
     let started = tokio::time::Instant::now();
     loop {
         let mut next = std::pin::pin!(watch.next(wait));
@@ -137,7 +137,7 @@ pub async fn follow(
             tokio::select! {
                 biased;
                 change = &mut next => break change,
-                () = status_line.is_due() => {
+                () = status_line.wait_until_due() => {
                     status_line.draw(ctx, job, position, status, waits_for.as_deref())?;
                 }
             }
@@ -146,19 +146,19 @@ pub async fn follow(
         let is_notice_due = !quiet
             && change.log.is_empty()
             && !notices.waiting
-            && started.elapsed() >= NOTICE_AFTER;
+            && started.elapsed() >= NOTICE_DELAY;
         if is_notice_due
             && let Some(WaitReason::Locks { blocker: holder @ None }) = &mut change.waits_for
         {
             // The lock holder is only a detail, so a failed query is ignored.
-            *holder = client.locks().await.ok().and_then(|locks| blocker(&locks, job));
+            *holder = client.locks().await.ok().and_then(|locks| find_blocker(&locks, job));
         }
         status = Some(change.status);
         waits_for = change.waits_for.as_ref().map(WaitReason::to_string);
         if !quiet {
             for line in &change.log {
                 let time = format_log_time(line.at, &(ctx.io.time_zone)());
-                ctx.say(&format!("{time} {}", line_text(line)))?;
+                ctx.print_line(&format!("{time} {}", line_text(line)))?;
             }
             if change.log.is_empty() {
                 for notice in notices.after_silence(job, &change) {
@@ -167,7 +167,7 @@ pub async fn follow(
             }
         }
         // Once the last notice has been printed, there is no need to wake up early.
-        wait = if notices.is_over() { WAIT_MAX } else { NOTICE_AFTER };
+        wait = if notices.is_done() { WAIT_MAX } else { NOTICE_DELAY };
         log.extend(change.log);
         if change.status.is_final() {
             let JobChange { status, fault, results, .. } = change;
@@ -192,20 +192,20 @@ fn line_text(line: &LogLine) -> String {
 /// Tracks which notices have been printed, so that each appears only once.
 #[derive(Debug, Default)]
 struct Notices {
-    known: Option<JobStatus>,
+    last_status: Option<JobStatus>,
     queued: bool,
     waiting: bool,
 }
 
 impl Notices {
-    fn is_over(&self) -> bool {
+    fn is_done(&self) -> bool {
         self.waiting
     }
 
     /// Returns the notices to print if the job's status has not changed since the last call.
     fn after_silence(&mut self, job: JobId, change: &JobChange) -> Vec<String> {
-        let is_unchanged = self.known == Some(change.status);
-        self.known = Some(change.status);
+        let is_unchanged = self.last_status == Some(change.status);
+        self.last_status = Some(change.status);
         if !is_unchanged {
             return Vec::new();
         }

@@ -14,39 +14,43 @@ use crate::error::CommandError;
 
 /// Interval between redraws, and the delay before the first. A shorter interval would flicker for
 /// jobs that finish immediately; a longer one leaves users wondering.
-const STATUS_EVERY: Duration = Duration::from_secs(1);
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A job's position in a batch, shown as `[2/3]`.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct BatchPosition {
     /// Starts at 1.
     pub nth: usize,
     pub n_jobs: usize,
 }
 
-impl Place {
+impl BatchPosition {
     /// The position of a job that is not part of a batch.
-    pub const ALONE: Self = Self { nth: 1, n_jobs: 1 };
+    pub const SINGLE: Self = Self { nth: 1, n_jobs: 1 };
 }
 
 /// Decides when to redraw the status line, and formats it.
 pub(super) struct StatusLine {
-    began: Instant,
-    next: Instant,
-    is_on: bool,
+    started: Instant,
+    next_redraw: Instant,
+    is_enabled: bool,
 }
 
 impl StatusLine {
-    /// The line first appears after [`STATUS_EVERY`]. It never appears if `quiet` is set.
+    /// The line first appears after [`REDRAW_INTERVAL`]. It never appears if `quiet` is set.
     pub(super) fn begin(ctx: &Context<'_>, quiet: bool) -> Self {
-        let began = Instant::now();
-        let is_on = ctx.io.stderr_is_terminal && !ctx.json() && !quiet;
-        Self { began, next: began + STATUS_EVERY, is_on }
+        let started = Instant::now();
+        let is_enabled = ctx.io.stderr_is_terminal && !ctx.json() && !quiet;
+        Self { started, next_redraw: started + REDRAW_INTERVAL, is_enabled }
     }
 
     /// Completes when the line should be redrawn, or never if it is disabled.
-    pub(super) async fn is_due(&self) {
-        if self.is_on { sleep_until(self.next).await } else { std::future::pending().await }
+    pub(super) async fn wait_until_due(&self) {
+        if self.is_enabled {
+            sleep_until(self.next_redraw).await
+        } else {
+            std::future::pending().await
+        }
     }
 
     /// Shows the job's current status.
@@ -57,17 +61,17 @@ impl StatusLine {
         &mut self,
         ctx: &mut Context<'_>,
         job: JobId,
-        position: Place,
+        position: BatchPosition,
         status: Option<JobStatus>,
         waits_for: Option<&str>,
     ) -> Result<(), CommandError> {
-        let Place { nth, n_jobs } = position;
+        let BatchPosition { nth, n_jobs } = position;
         let prefix = if n_jobs > 1 { format!("[{nth}/{n_jobs}] ") } else { String::new() };
         let status = status.map_or("submitted", |status| status.as_str());
         let suffix = waits_for.map(|reason| format!(" for {reason}")).unwrap_or_default();
-        let elapsed_s = self.began.elapsed().as_secs();
+        let elapsed_s = self.started.elapsed().as_secs();
         let text = format!("{prefix}job {job}: {elapsed_s} s, {status}{suffix}");
-        self.next = Instant::now() + STATUS_EVERY;
+        self.next_redraw = Instant::now() + REDRAW_INTERVAL;
         ctx.show_status(&text)
     }
 }

@@ -7,13 +7,13 @@ use gantry_model::query::{Cell, FieldKind, Table};
 use serde_json::Value;
 
 /// One entry of `--output`.
-struct Typed<'a> {
+struct ColumnSpec<'a> {
     field: &'a str,
     heading: Option<&'a str>,
 }
 
-impl<'a> Typed<'a> {
-    fn of(text: &'a str) -> Self {
+impl<'a> ColumnSpec<'a> {
+    fn parse(text: &'a str) -> Self {
         let (field, heading) = text.split_once('=').unzip();
         Self { field: field.unwrap_or(text), heading }
     }
@@ -24,14 +24,15 @@ impl<'a> Typed<'a> {
 }
 
 /// Returns the field to query for each column.
-pub fn asked(columns: &[String]) -> Vec<String> {
-    let field = |column: Typed<'_>| column.tag_key().map_or(column.field, |_| "tags").to_owned();
-    columns.iter().map(|text| field(Typed::of(text))).collect()
+pub fn query_fields(columns: &[String]) -> Vec<String> {
+    let field =
+        |column: ColumnSpec<'_>| column.tag_key().map_or(column.field, |_| "tags").to_owned();
+    columns.iter().map(|text| field(ColumnSpec::parse(text))).collect()
 }
 
 /// Applies the headings and tag keys of `columns` to the query result.
-pub fn shape(table: &mut Table, columns: &[String]) {
-    let columns = columns.iter().map(|text| Typed::of(text));
+pub fn apply_specs(table: &mut Table, columns: &[String]) {
+    let columns = columns.iter().map(|text| ColumnSpec::parse(text));
     for (index, (column, field)) in columns.zip(&mut table.fields).enumerate() {
         if let Some(key) = column.tag_key() {
             field.name = column.field.to_owned();
@@ -39,7 +40,7 @@ pub fn shape(table: &mut Table, columns: &[String]) {
             field.kind = FieldKind::Text;
             for cell in table.rows.iter_mut().filter_map(|row| row.get_mut(index)) {
                 if let Cell::Value(Value::Array(tags)) = cell {
-                    *cell = values_of(tags, key);
+                    *cell = tag_values(tags, key);
                 }
             }
         }
@@ -50,7 +51,7 @@ pub fn shape(table: &mut Table, columns: &[String]) {
 }
 
 /// Joins the values of all `key:VALUE` tags. A tag that is just `key` has the value `Y`.
-fn values_of(tags: &[Value], key: &str) -> Cell {
+fn tag_values(tags: &[Value], key: &str) -> Cell {
     let suffixes = tags.iter().filter_map(|tag| tag.as_str()?.strip_prefix(key));
     let values =
         suffixes.filter_map(|suffix| suffix.strip_prefix(':').or(suffix.is_empty().then_some("Y")));
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn tags_become_columns_and_columns_get_headings() {
         let columns = ["name=Guest", "tag/env", "tag/backup=Saved", "tag/en"].map(String::from);
-        let fields = asked(&columns);
+        let fields = query_fields(&columns);
         assert_eq!(fields, ["name", "tags", "tags", "tags"]);
         let tags = Cell::Value(json!(["backup", "env:prod", "env:eu"]));
         let mut table = Table {
@@ -78,7 +79,7 @@ mod tests {
             rows: vec![vec![Cell::Value(json!("web1")), tags.clone(), tags.clone(), tags]],
             ..Table::default()
         };
-        shape(&mut table, &columns);
+        apply_specs(&mut table, &columns);
         let titles: Vec<&str> = table.fields.iter().map(|field| field.title.as_str()).collect();
         assert_eq!(titles, ["Guest", "env", "Saved", "en"]);
         let text = |text: &str| Cell::Value(json!(text));

@@ -8,22 +8,22 @@ use gantry_model::query::{FieldDef, FieldKind, Filter, Resource, Table};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::error::text::shortened;
+use crate::error::text::elide_long_words;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{FieldsArgs, ListArgs, UnitsArgs};
-use crate::output::cells::{ListStyle, format_answer};
+use crate::output::cells::{ListStyle, format_query_table};
 use crate::output::json::table_document;
 use crate::output::table::{Column, format_table};
-use crate::parse::filter::Wanted;
+use crate::parse::filter::RowSelection;
 
 /// The rows, columns and format of a list.
 #[derive(Clone, Debug)]
 pub struct Listing<'a> {
     pub resource: Resource,
     /// The rows that the command-line arguments select.
-    pub wanted: Wanted,
+    pub selection: RowSelection,
     /// A further filter on those rows, from options such as `--running`.
-    pub only: Option<Filter>,
+    pub extra_filter: Option<Filter>,
     /// Whether to include archived jobs.
     pub archived: bool,
     /// The columns to show without `--output`.
@@ -38,32 +38,25 @@ pub struct Listing<'a> {
 /// [`Failure::Client`] if a name is unknown or the filter is invalid. [`Failure::UnknownFields`]
 /// if a field is unknown, after the table has been printed.
 pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), CommandError> {
-    let Listing {
-        resource,
-        wanted: selection,
-        only: extra_filter,
-        archived,
-        default_fields,
-        args,
-        units,
-    } = listing;
+    let Listing { resource, selection, extra_filter, archived, default_fields, args, units } =
+        listing;
     let (names, filter) = match (selection, extra_filter) {
-        (Wanted::Names(names), extra) => (names, extra),
-        (Wanted::Filter(filter), None) => (Vec::new(), Some(filter)),
-        (Wanted::Filter(filter), Some(extra)) => {
+        (RowSelection::Names(names), extra) => (names, extra),
+        (RowSelection::Filter(filter), None) => (Vec::new(), Some(filter)),
+        (RowSelection::Filter(filter), Some(extra)) => {
             (Vec::new(), Some(Filter::All(vec![filter, extra])))
         }
     };
-    ctx.typed(resource, &names);
+    ctx.record_typed_names(resource, &names);
     let mut fields = args.fields(default_fields);
     if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED) {
         fields.push(ARCHIVED.to_owned());
     }
     let column_specs = &fields;
-    let fields = columns::asked(&fields);
+    let fields = columns::query_fields(&fields);
     let query = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
     let mut table = ctx.client().await?.table(&query).await?;
-    columns::shape(&mut table, column_specs);
+    columns::apply_specs(&mut table, column_specs);
     let style = ListStyle { resource: Some(resource), ..args.style(units, ctx.io) };
     show(ctx, &table, &style)
 }
@@ -85,11 +78,11 @@ pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(
     } else {
         // Write all lines at once. With thousands of rows, one write per line would dominate the
         // run time.
-        let mut lines = format_answer(table, style);
+        let mut lines = format_query_table(table, style);
         lines.push(String::new());
         ctx.print(&lines.join("\n"))?;
     }
-    refuse_unknown(table.unknown_fields.clone())
+    fail_on_unknown(table.unknown_fields.clone())
 }
 
 /// Lists the named fields of a resource, or all fields if none is named.
@@ -102,11 +95,11 @@ pub async fn list_fields(
     fields_args: &FieldsArgs,
 ) -> Result<(), CommandError> {
     let FieldsArgs { fields: names, headers: args } = fields_args;
-    ctx.typed(resource, &[]);
+    ctx.record_typed_names(resource, &[]);
     let answer = ctx.client().await?.fields(resource, names).await?;
     warn_unknown(ctx, &answer.unknown_fields)?;
     let kind = |field: &FieldDef| {
-        if answer.unknown_fields.contains(&field.name) { "Unknown" } else { kind_word(field.kind) }
+        if answer.unknown_fields.contains(&field.name) { "Unknown" } else { kind_name(field.kind) }
     };
     if ctx.json() {
         let fields = answer.fields.iter().map(|field| {
@@ -126,14 +119,14 @@ pub async fn list_fields(
             .collect();
         let separator = args.separator.as_deref();
         for line in format_table(&columns, &rows, !args.no_headers, separator) {
-            ctx.say(&line)?;
+            ctx.print_line(&line)?;
         }
     }
-    refuse_unknown(answer.unknown_fields)
+    fail_on_unknown(answer.unknown_fields)
 }
 
 /// Ganeti's name for a field type.
-fn kind_word(kind: FieldKind) -> &'static str {
+fn kind_name(kind: FieldKind) -> &'static str {
     match kind {
         FieldKind::Text => "Text",
         FieldKind::Number => "Number",
@@ -152,11 +145,11 @@ fn warn_unknown(ctx: &mut Context<'_>, unknown: &[String]) -> Result<(), Command
     // Ganeti's message, except that an empty name is quoted to make it visible.
     let visible = |name: &String| if name.is_empty() { "''".into() } else { name.clone() };
     let names: Vec<String> = unknown.iter().map(visible).collect();
-    let names = shortened(&names.join(", "));
+    let names = elide_long_words(&names.join(", "));
     ctx.warn(&format!("Warning: Queried for unknown fields {names}"))
 }
 
-fn refuse_unknown(unknown: Vec<String>) -> Result<(), CommandError> {
+fn fail_on_unknown(unknown: Vec<String>) -> Result<(), CommandError> {
     if unknown.is_empty() {
         Ok(())
     } else {

@@ -28,14 +28,14 @@ pub fn show_rows<T>(
     args: &ListArgs,
 ) -> Result<(), CommandError> {
     let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    show_usual_rows(ctx, columns, &all_fields, rows, args)
+    show_rows_with_defaults(ctx, columns, &all_fields, rows, args)
 }
 
 /// Like [`show_rows`], with sizes in the given units.
 ///
 /// # Errors
 /// As for [`show_rows`].
-pub fn show_rows_in<T>(
+pub fn show_rows_with_units<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
     rows: &[T],
@@ -44,25 +44,32 @@ pub fn show_rows_in<T>(
 ) -> Result<(), CommandError> {
     let all_fields: Vec<&str> = columns.iter().map(|column| column.name).collect();
     let style = args.style(units, ctx.io);
-    show(ctx, &table(columns, rows, &args.fields(&all_fields)), &style)
+    show(ctx, &build_table(columns, rows, &args.fields(&all_fields)), &style)
 }
 
 /// Like [`show_rows`], but shows only `default_fields` unless `--output` is given.
 ///
 /// # Errors
 /// As for [`show_rows`].
-pub fn show_usual_rows<T>(
+pub fn show_rows_with_defaults<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
     default_fields: &[&str],
     rows: &[T],
     args: &ListArgs,
 ) -> Result<(), CommandError> {
-    show_usual_rows_in(ctx, columns, default_fields, rows, args, UnitsArgs::default())
+    show_rows_with_defaults_and_units(
+        ctx,
+        columns,
+        default_fields,
+        rows,
+        args,
+        UnitsArgs::default(),
+    )
 }
 
-/// Like [`show_usual_rows`], with sizes in the given units.
-pub fn show_usual_rows_in<T>(
+/// Like [`show_rows_with_defaults`], with sizes in the given units.
+pub fn show_rows_with_defaults_and_units<T>(
     ctx: &mut Context<'_>,
     columns: &[Column<T>],
     default_fields: &[&str],
@@ -76,10 +83,10 @@ pub fn show_usual_rows_in<T>(
         fields => fields,
     };
     let style = args.style(units, ctx.io);
-    show(ctx, &table(columns, rows, &fields), &style)
+    show(ctx, &build_table(columns, rows, &fields), &style)
 }
 
-fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
+fn build_table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
     let selected: Vec<(&String, Option<&Column<T>>)> = fields
         .iter()
         .map(|field| (field, columns.iter().find(|column| column.name == field)))

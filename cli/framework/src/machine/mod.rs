@@ -84,7 +84,7 @@ pub struct InitArgs {
 
 /// The result of `gantry cluster init`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Initialised {
+pub struct InitSummary {
     pub cluster: ClusterUuid,
     /// The first node's name.
     pub node_name: NodeName,
@@ -112,7 +112,7 @@ pub struct JoinArgs {
 
 /// The result of `gantry join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinSummary {
     pub cluster_name: ClusterName,
     pub cluster: ClusterUuid,
     pub node_name: NodeName,
@@ -122,16 +122,16 @@ pub struct Joined {
 
 /// A summary of the Raft log that a stopped node has on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptState {
+pub struct LocalLogSummary {
     pub cluster_name: ClusterName,
     pub node_name: NodeName,
     /// The revision of the last log entry.
-    pub last: Revision,
+    pub last_revision: Revision,
     /// The last revision that this node acted on, according to its journal. `None` if the journal
     /// is lost.
-    pub known: Option<Revision>,
+    pub journal_revision: Option<Revision>,
     /// The time of the last log entry.
-    pub at: Timestamp,
+    pub last_entry_time: Timestamp,
     /// The names of the Raft voters as of that entry.
     pub voters: Vec<String>,
     pub n_nodes: usize,
@@ -159,13 +159,13 @@ pub struct ImportArgs {
 
 /// The result of `gantry state import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Imported {
+pub struct ImportSummary {
     pub cluster_name: ClusterName,
     pub node_name: NodeName,
     /// The address that the node's daemon will listen on.
     pub address: String,
     /// The other nodes of the cluster.
-    pub others: Vec<NodeName>,
+    pub other_nodes: Vec<NodeName>,
 }
 
 /// Arguments of `gantry demo`.
@@ -238,7 +238,7 @@ pub struct Finding {
     pub check: &'static str,
     pub verdict: Verdict,
     /// What the check found.
-    pub found: String,
+    pub detail: String,
     /// How to fix the problem, if there is one.
     pub advice: Option<String>,
 }
@@ -254,7 +254,7 @@ pub struct ExtractArgs {
     /// A device name as the guest's Linux would show it. `None` uses the file systems that the
     /// guest mounts.
     pub file_system: Option<String>,
-    pub what: Extraction,
+    pub extraction: Extraction,
 }
 
 /// What to read from the file systems in a backup. Guest paths are absolute.
@@ -284,13 +284,16 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>>;
 
     /// Creates the state directory of the first node of a new cluster.
-    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>>;
+    fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<InitSummary, MachineError>>;
 
     /// Joins a cluster with a token and creates this node's state directory.
-    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>>;
+    fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<JoinSummary, MachineError>>;
 
     /// Summarizes the Raft log of a node whose daemon is stopped.
-    fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>>;
+    fn local_log_summary(
+        &self,
+        state_dir: PathBuf,
+    ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>>;
 
     /// Exports the cluster state from a stopped node's Raft log, in the format that
     /// [`Self::import_state`] reads.
@@ -300,7 +303,7 @@ pub trait Machine: crate::machine::tools::Tools + Send + Sync {
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>>;
 
     /// Creates the first node of a cluster from an exported state.
-    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<Imported, MachineError>>;
+    fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<ImportSummary, MachineError>>;
 
     /// Checks whether this machine can serve as a node, and calls `report` for each check.
     fn doctor<'a>(

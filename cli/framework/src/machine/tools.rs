@@ -166,11 +166,11 @@ pub trait Tools {
     ///
     /// # Errors
     /// If the file cannot be read or contains no certificate.
-    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError>;
+    fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError>;
 
     /// Sends a confd query, given as request type and payload. The inner `Err` is confd's error
     /// reply.
-    fn ask_confd<'a>(
+    fn query_confd<'a>(
         &'a self,
         confd: &'a Confd,
         query: (u8, Value),

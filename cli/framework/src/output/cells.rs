@@ -7,7 +7,7 @@ use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use super::python::python;
+use super::python::python_repr;
 use super::table::{Column, format_table};
 use super::time::{format_time, format_time_exact};
 use crate::parse::size::{Unit, format_size};
@@ -31,11 +31,14 @@ pub struct ListStyle {
 
 /// Formats a query result as lines of text.
 #[must_use]
-pub fn format_answer(table: &Table, style: &ListStyle) -> Vec<String> {
+pub fn format_query_table(table: &Table, style: &ListStyle) -> Vec<String> {
     let columns: Vec<Column> = table
         .fields
         .iter()
-        .map(|field| Column { title: field.title.clone(), align_right: is_right(field.kind) })
+        .map(|field| Column {
+            title: field.title.clone(),
+            align_right: is_right_aligned(field.kind),
+        })
         .collect();
     let rows: Vec<Vec<Cow<'_, str>>> = table
         .rows
@@ -50,7 +53,7 @@ pub fn format_answer(table: &Table, style: &ListStyle) -> Vec<String> {
     format_table(&columns, &rows, style.headers, style.separator.as_deref())
 }
 
-fn is_right(kind: FieldKind) -> bool {
+fn is_right_aligned(kind: FieldKind) -> bool {
     match kind {
         FieldKind::Number | FieldKind::Float | FieldKind::Unit => true,
         FieldKind::Text | FieldKind::Bool | FieldKind::Timestamp | FieldKind::Other => false,
@@ -85,10 +88,10 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
             Some(micros) => format_time(Timestamp(micros), &(style.time_zone)()),
             None => micros.to_string(),
         },
-        (_, value) if OF_LOCKS.contains(&field.name.as_str()) => of_lock(value),
+        (_, value) if LOCK_FIELDS.contains(&field.name.as_str()) => format_lock_value(value),
         (_, Value::Array(groups)) if field.name == "group_list" => {
             let format_group = |group: &Value| {
-                let [name, mode, link, vlan] = [0, 1, 2, 3].map(|index| plain(&group[index]));
+                let [name, mode, link, vlan] = [0, 1, 2, 3].map(|index| plain_text(&group[index]));
                 format!("{name} ({mode}, {link}, {vlan})")
             };
             groups.iter().map(format_group).collect::<Vec<_>>().join(", ")
@@ -97,20 +100,25 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
         (_, Value::Object(values))
             if field.name == "ndparams" && style.resource == Some(Resource::Group) =>
         {
-            let pair = |(key, value)| format!("{key}={}", plain(value));
+            let pair = |(key, value)| format!("{key}={}", plain_text(value));
             values.iter().map(pair).collect::<Vec<_>>().join(", ")
         }
-        (_, value @ Value::Array(_)) if JOINED.contains(&field.name.as_str()) => joined(value, ","),
-        (_, Value::Array(values)) if MOMENTS.contains(&field.name.as_str()) => {
-            let times = values.iter().map(|value| moment(value, &(style.time_zone)())).collect();
-            python(&Value::Array(times))
+        (_, value @ Value::Array(_)) if COMMA_SEPARATED_FIELDS.contains(&field.name.as_str()) => {
+            join_values(value, ",")
         }
-        (_, value) => plain(value),
+        (_, Value::Array(values)) if TIMESTAMP_LIST_FIELDS.contains(&field.name.as_str()) => {
+            let times = values
+                .iter()
+                .map(|value| format_timestamp_pair(value, &(style.time_zone)()))
+                .collect();
+            python_repr(&Value::Array(times))
+        }
+        (_, value) => plain_text(value),
     }
 }
 
 /// List fields that are printed comma-separated instead of as Python lists.
-const JOINED: [&str; 18] = [
+const COMMA_SEPARATED_FIELDS: [&str; 18] = [
     "node_list",
     "inst_list",
     "pools",
@@ -132,12 +140,12 @@ const JOINED: [&str; 18] = [
 ];
 
 /// The fields of the lock table. An empty value is a dash, and lists are comma-separated.
-const OF_LOCKS: [&str; 3] = ["mode", "owner", "pending"];
+const LOCK_FIELDS: [&str; 3] = ["mode", "owner", "pending"];
 
-fn of_lock(value: &Value) -> String {
+fn format_lock_value(value: &Value) -> String {
     let waiters = |value: &Value| match value.as_array().map(Vec::as_slice) {
-        Some([mode, jobs]) => format!("{}:{}", plain(mode), joined(jobs, ",")),
-        _ => plain(value),
+        Some([mode, jobs]) => format!("{}:{}", plain_text(mode), join_values(jobs, ",")),
+        _ => plain_text(value),
     };
     match value {
         Value::Null => "-".to_owned(),
@@ -147,19 +155,19 @@ fn of_lock(value: &Value) -> String {
             let texts: Vec<String> = items.iter().map(waiters).collect();
             texts.join(if is_waiters { ", " } else { "," })
         }
-        other => plain(other),
+        other => plain_text(other),
     }
 }
 
-fn joined(list: &Value, separator: &str) -> String {
-    let texts: Vec<String> = list.as_array().into_iter().flatten().map(plain).collect();
+fn join_values(list: &Value, separator: &str) -> String {
+    let texts: Vec<String> = list.as_array().into_iter().flatten().map(plain_text).collect();
     texts.join(separator)
 }
 
 /// Fields that are lists of timestamps, each a pair of seconds and microseconds.
-const MOMENTS: [&str; 3] = ["opstart", "opexec", "opend"];
+const TIMESTAMP_LIST_FIELDS: [&str; 3] = ["opstart", "opexec", "opend"];
 
-fn moment(pair: &Value, zone: &TimeZone) -> Value {
+fn format_timestamp_pair(pair: &Value, zone: &TimeZone) -> Value {
     let numbers = |pair: &Vec<Value>| Some((pair.first()?.as_u64()?, pair.get(1)?.as_u64()?));
     match pair.as_array().and_then(numbers) {
         Some((seconds, micros)) => {
@@ -171,11 +179,11 @@ fn moment(pair: &Value, zone: &TimeZone) -> Value {
 }
 
 /// Formats a string as it is, and any other value as Python's `repr()` does.
-fn plain(value: &Value) -> String {
+fn plain_text(value: &Value) -> String {
     match value {
         // Keep each table row on one line.
         Value::String(text) => text.replace(['\n', '\r'], " "),
-        other => python(other),
+        other => python_repr(other),
     }
 }
 

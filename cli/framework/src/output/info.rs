@@ -12,7 +12,7 @@ use gantry_model::units::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use super::roman::roman;
+use super::roman::to_roman;
 use super::time::format_time;
 
 const INDENT: &str = "  ";
@@ -81,14 +81,14 @@ impl Info {
     /// Converts integers to Roman numerals, including inherited values. Values whose key ends in
     /// `name` stay unchanged.
     #[must_use]
-    pub fn in_roman(self) -> Self {
+    pub fn into_roman(self) -> Self {
         match self {
             Self::Text(text) => Self::Text(roman_text(text)),
             Self::Inherited(value) => Self::Inherited(roman_text(value)),
-            Self::List(items) => Self::List(items.into_iter().map(Self::in_roman).collect()),
+            Self::List(items) => Self::List(items.into_iter().map(Self::into_roman).collect()),
             Self::Map(entries) => {
                 let roman = |(key, value): (String, Self)| {
-                    if key.ends_with("name") { (key, value) } else { (key, value.in_roman()) }
+                    if key.ends_with("name") { (key, value) } else { (key, value.into_roman()) }
                 };
                 Self::Map(entries.into_iter().map(roman).collect())
             }
@@ -121,7 +121,7 @@ impl Info {
 }
 
 fn roman_text(text: String) -> String {
-    text.parse().ok().and_then(roman).unwrap_or(text)
+    text.parse().ok().and_then(to_roman).unwrap_or(text)
 }
 
 /// Escapes newlines, which a YAML parser would read as structure.
@@ -218,7 +218,7 @@ mod tests {
         ]);
         let expected = "Instance name: 12\nvcpus: II\nmaxmem: default (CXXVIII)\nsize: 64M\n\
                         sizes: \n  - 0\n  - IX\n";
-        assert_eq!(info.in_roman().to_text(), expected);
+        assert_eq!(info.into_roman().to_text(), expected);
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub fn table_document(table: &Table) -> Value {
             let value = match cell {
                 Cell::Value(value) => value.clone(),
                 Cell::Unknown | Cell::NoData | Cell::Unavailable | Cell::Offline => {
-                    missing.insert(field.name.clone(), json!(word(cell)));
+                    missing.insert(field.name.clone(), json!(status_name(cell)));
                     Value::Null
                 }
             };
@@ -30,7 +30,7 @@ pub fn table_document(table: &Table) -> Value {
 }
 
 /// Ganeti's name for the status of a cell.
-fn word(cell: &Cell) -> &'static str {
+fn status_name(cell: &Cell) -> &'static str {
     match cell {
         Cell::Value(_) => "normal",
         Cell::Unknown => "unknown",

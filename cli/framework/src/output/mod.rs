@@ -15,7 +15,7 @@ pub mod values;
 const NAMED_MAX: usize = 10;
 
 /// Joins names for a message: the first few, followed by the number of remaining ones.
-pub fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+pub fn join_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
     match names.split_at(names.len().min(NAMED_MAX)) {
         (named, []) => named.join(", "),

@@ -4,21 +4,21 @@ use serde_json::Value;
 
 /// `repr()` of a value.
 #[must_use]
-pub fn python(value: &Value) -> String {
+pub fn python_repr(value: &Value) -> String {
     match value {
         Value::Null => "None".to_owned(),
         Value::Bool(true) => "True".to_owned(),
         Value::Bool(false) => "False".to_owned(),
         Value::Number(number) => number.to_string(),
-        Value::String(text) => quoted(text),
+        Value::String(text) => quote_string(text),
         Value::Array(values) => {
-            let values: Vec<String> = values.iter().map(python).collect();
+            let values: Vec<String> = values.iter().map(python_repr).collect();
             format!("[{}]", values.join(", "))
         }
         Value::Object(entries) => {
             let entries: Vec<String> = entries
                 .iter()
-                .map(|(key, value)| format!("{}: {}", quoted(key), python(value)))
+                .map(|(key, value)| format!("{}: {}", quote_string(key), python_repr(value)))
                 .collect();
             format!("{{{}}}", entries.join(", "))
         }
@@ -27,11 +27,11 @@ pub fn python(value: &Value) -> String {
 
 /// `str()` of a value. Unlike in `repr()`, a string has no quotes.
 pub fn python_str(value: &Value) -> String {
-    value.as_str().map_or_else(|| python(value), str::to_owned)
+    value.as_str().map_or_else(|| python_repr(value), str::to_owned)
 }
 
 /// Quotes a string with single quotes, or with double quotes if that avoids escaping.
-fn quoted(text: &str) -> String {
+fn quote_string(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     let mut out = String::from(quote);
     for c in text.chars() {
@@ -73,7 +73,7 @@ mod tests {
             (json!([]), "[]"),
             (json!({}), "{}"),
         ] {
-            assert_eq!(python(&value), text);
+            assert_eq!(python_repr(&value), text);
         }
     }
 }

@@ -24,7 +24,7 @@ const LARGEST: u64 = 3999;
 
 /// Converts a number to a Roman numeral. `None` for 0 and for numbers above 3999.
 #[must_use]
-pub(crate) fn roman(number: u64) -> Option<String> {
+pub(crate) fn to_roman(number: u64) -> Option<String> {
     if number == 0 || number > LARGEST {
         return None;
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     /// Parses a Roman numeral. A smaller symbol before a larger one is subtracted.
-    fn read(text: &str) -> u64 {
+    fn parse_roman(text: &str) -> u64 {
         let value = |c: char| {
             let symbol = SYMBOLS.into_iter().find(|(_, symbol)| *symbol == c.to_string());
             symbol.expect("a symbol").0
@@ -63,17 +63,17 @@ mod tests {
     #[test]
     fn numerals_round_trip_and_are_canonical() {
         for number in 1..=LARGEST {
-            let text = roman(number).expect("in range");
-            assert_eq!(read(&text), number, "{text}");
+            let text = to_roman(number).expect("in range");
+            assert_eq!(parse_roman(&text), number, "{text}");
             for wrong in ["IIII", "XXXX", "CCCC", "MMMM", "VV", "LL", "DD"] {
                 assert!(!text.contains(wrong), "{number} {text}");
             }
         }
-        assert_eq!(roman(1994).as_deref(), Some("MCMXCIV"));
+        assert_eq!(to_roman(1994).as_deref(), Some("MCMXCIV"));
     }
 
     #[test]
     fn numbers_out_of_range_have_no_numeral() {
-        assert_eq!([0, 4000, u64::MAX].map(roman), [None, None, None]);
+        assert_eq!([0, 4000, u64::MAX].map(to_roman), [None, None, None]);
     }
 }

@@ -9,15 +9,15 @@ pub type Parameters = Map<String, Value>;
 
 /// Builds a map of the `effective` parameters. Those not in `overrides` are marked as defaults.
 #[must_use]
-pub fn filled(effective: &Parameters, overrides: &Parameters) -> Info {
+pub fn effective_parameters(effective: &Parameters, overrides: &Parameters) -> Info {
     let rows: Vec<(String, String)> =
-        effective.iter().map(|(name, value)| (name.clone(), leaf(value))).collect();
+        effective.iter().map(|(name, value)| (name.clone(), leaf_text(value))).collect();
     parameters(&rows, |name| overrides.contains_key(name))
 }
 
 /// Formats a value on one line.
 #[must_use]
-pub fn leaf(value: &Value) -> String {
+pub fn leaf_text(value: &Value) -> String {
     match Info::json(value) {
         Info::Text(text) | Info::Inherited(text) => text,
         Info::List(_) | Info::Map(_) => value.to_string(),

@@ -9,7 +9,7 @@ use super::disk::{disk_mode, disk_name, disk_size};
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use super::nic::nic_values;
 
-fn action_of(word: &str) -> Option<DeviceAction> {
+fn parse_action(word: &str) -> Option<DeviceAction> {
     match word {
         "add" => Some(DeviceAction::Add),
         "modify" => Some(DeviceAction::Modify),
@@ -20,17 +20,18 @@ fn action_of(word: &str) -> Option<DeviceAction> {
     }
 }
 
-fn change<V>(
+fn parse_change<V>(
     text: &str,
     parse_values: impl FnOnce(KeyValues) -> Result<V, ParseError>,
 ) -> Result<DeviceChange<V>, ParseError> {
     let (name, mut pairs) = parse_named_key_values(text)?;
     let bare_action =
-        |(key, value): &(String, KeyValue)| action_of(key).filter(|_| *value == KeyValue::True);
+        |(key, value): &(String, KeyValue)| parse_action(key).filter(|_| *value == KeyValue::True);
     let mut actions: Vec<DeviceAction> = pairs.iter().filter_map(bare_action).collect();
     pairs.retain(|pair| bare_action(pair).is_none());
-    actions.extend(action_of(&name));
-    let device = if action_of(&name).is_some() { DeviceRef::LAST } else { DeviceRef::new(&name) };
+    actions.extend(parse_action(&name));
+    let device =
+        if parse_action(&name).is_some() { DeviceRef::LAST } else { DeviceRef::new(&name) };
     let action = match actions.as_slice() {
         [] => DeviceAction::Modify,
         [action] => *action,
@@ -43,12 +44,13 @@ fn change<V>(
 
 /// Parses one `--net` option of `instance modify`.
 pub fn parse_nic_change(text: &str) -> Result<DeviceChange<NicRequest>, ParseError> {
-    change(text, |pairs| nic_values("interface", pairs)).map_err(ParseError::in_command)
+    parse_change(text, |pairs| nic_values("interface", pairs))
+        .map_err(ParseError::into_prerequisite)
 }
 
 /// Parses one `--disk` option of `instance modify`.
 pub fn parse_disk_change(text: &str) -> Result<DeviceChange<DiskValues>, ParseError> {
-    change(text, disk_values).map_err(ParseError::in_command)
+    parse_change(text, disk_values).map_err(ParseError::into_prerequisite)
 }
 
 fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {

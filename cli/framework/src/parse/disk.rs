@@ -35,10 +35,10 @@ pub enum DisksError {
     Diskless,
     /// No disks were given for a template that needs them.
     #[error("No disk information specified")]
-    None(DiskTemplate),
+    NoDisks(DiskTemplate),
     /// This index was given twice.
     #[error("disk {0} is given twice")]
-    Twice(u32),
+    DuplicateIndex(u32),
     /// This index was skipped.
     #[error("disk {0} is missing: disks are numbered from 0 without gaps")]
     Gap(u32),
@@ -49,7 +49,7 @@ pub enum DisksError {
 /// # Errors
 /// If the index, a key or a value is invalid.
 pub fn parse_disk(text: &str) -> Result<DiskOption, ParseError> {
-    read_disk(text).map_err(ParseError::in_command)
+    read_disk(text).map_err(ParseError::into_prerequisite)
 }
 
 fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
@@ -134,7 +134,7 @@ pub fn parse_ext_params(text: &str) -> Result<BTreeMap<String, String>, ParseErr
 /// If `text` is not a size greater than 0.
 pub fn disk_size(text: &str) -> Result<MiB, ParseError> {
     match parse_size(text)? {
-        MiB(0) => Err(ParseError::new("disk size", text, "more than 0").in_command()),
+        MiB(0) => Err(ParseError::new("disk size", text, "more than 0").into_prerequisite()),
         size => Ok(size),
     }
 }
@@ -177,7 +177,7 @@ pub fn collect_disks(
         return if has_disks { Err(DisksError::Diskless) } else { Ok(Vec::new()) };
     }
     if !has_disks {
-        return Err(DisksError::None(template));
+        return Err(DisksError::NoDisks(template));
     }
     if let Some(size) = os_size {
         return Ok(vec![DiskRequest { size, ..DiskRequest::default() }]);
@@ -185,7 +185,7 @@ pub fn collect_disks(
     let mut by_index = BTreeMap::new();
     for disk in disks {
         if by_index.insert(disk.index, disk.request.clone()).is_some() {
-            return Err(DisksError::Twice(disk.index));
+            return Err(DisksError::DuplicateIndex(disk.index));
         }
     }
     match (0..).zip(by_index.keys()).find(|(expected, index)| expected != *index) {
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(collect_disks(diskless, Some(MiB(4)), &[]), Err(DisksError::Diskless));
         assert_eq!(collect_disks(diskless, None, &[]), Ok(Vec::new()));
         let none = collect_disks(DiskTemplate::File, None, &[]);
-        assert_eq!(none, Err(DisksError::None(DiskTemplate::File)));
+        assert_eq!(none, Err(DisksError::NoDisks(DiskTemplate::File)));
     }
 
     #[test]
@@ -277,6 +277,6 @@ mod tests {
         assert_eq!(sizes(&[two.clone(), zero.clone(), one.clone()]), Ok(vec![4, 8, 12]));
         assert_eq!(sizes(&[zero.clone(), two]), Err(DisksError::Gap(1)));
         assert_eq!(sizes(&[one]), Err(DisksError::Gap(0)));
-        assert_eq!(sizes(&[zero.clone(), zero]), Err(DisksError::Twice(0)));
+        assert_eq!(sizes(&[zero.clone(), zero]), Err(DisksError::DuplicateIndex(0)));
     }
 }

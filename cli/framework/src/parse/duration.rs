@@ -5,13 +5,13 @@ use gantry_model::units::Millis;
 use super::ParseError;
 
 const EXPECTED: &str = "a time such as 90, 90s, 5m, 2h, 1d or 1w";
-const EXPECTED_LESS: &str = "at most 5200w";
+const EXPECTED_DURATION_LIMIT: &str = "at most 5200w";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
-const EXPECTED_FEWER: &str = "at most 3144960000 (5200 weeks)";
+const EXPECTED_SECONDS_LIMIT: &str = "at most 3144960000 (5200 weeks)";
 
 /// The longest accepted duration: 5,200 weeks, or about a hundred years. That is long enough to
 /// mean "forever". Anything longer is a typo and could overflow an `Instant`.
-const TIME_MAX: Millis = Millis(5200 * 7 * 24 * 3600 * 1000);
+const DURATION_MAX: Millis = Millis(5200 * 7 * 24 * 3600 * 1000);
 
 /// The number of decimal places in millisecond precision.
 const FRACTION_DIGITS: usize = 3;
@@ -34,13 +34,13 @@ pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
     if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(invalid());
     }
-    let too_long = || ParseError::time(text, EXPECTED_LESS);
+    let too_long = || ParseError::time(text, EXPECTED_DURATION_LIMIT);
     let number: u64 = number.parse().map_err(|_| too_long())?;
     number
         .checked_mul(seconds_per_unit)
         .and_then(|seconds| seconds.checked_mul(1000))
         .map(Millis)
-        .filter(|time| *time <= TIME_MAX)
+        .filter(|time| *time <= DURATION_MAX)
         .ok_or_else(too_long)
 }
 
@@ -70,10 +70,10 @@ pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
     let padded = millis.to_owned() + &"0".repeat(end - millis.len());
     match padded.parse().map(Millis) {
         Ok(Millis(0)) => Err(invalid()),
-        Ok(time) if time <= TIME_MAX => Ok(time),
+        Ok(time) if time <= DURATION_MAX => Ok(time),
         _ if millis.is_empty() => Err(invalid()),
         // The text is all digits, so the number must be too large.
-        _ => Err(ParseError::new("duration", text, EXPECTED_FEWER)),
+        _ => Err(ParseError::new("duration", text, EXPECTED_SECONDS_LIMIT)),
     }
 }
 

@@ -32,7 +32,7 @@ pub fn parse_key_values(text: &str) -> Result<KeyValues, ParseError> {
     for piece in split_escaped(text, ',') {
         let (key, value) = key_value(&piece);
         if key.is_empty() {
-            return Err(ParseError::new("option", text, EXPECTED).in_command());
+            return Err(ParseError::new("option", text, EXPECTED).into_prerequisite());
         }
         if pairs.iter().any(|(known, _)| *known == key) {
             return Err(ParseError::duplicate(&key));
@@ -50,7 +50,7 @@ pub fn parse_named_key_values(text: &str) -> Result<(String, KeyValues), ParseEr
     let (name, rest) = text.split_once(':').unwrap_or((text, ""));
     if name.is_empty() {
         let expected = "a list such as name:key=value,key2=value2";
-        return Err(ParseError::new("option", text, expected).in_command());
+        return Err(ParseError::new("option", text, expected).into_prerequisite());
     }
     Ok((name.to_owned(), parse_key_values(rest)?))
 }

@@ -20,15 +20,15 @@ pub mod words;
 
 /// The class that Ganeti gives an invalid value, which determines the exit code and message prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoticedBy {
+pub enum ParseErrorClass {
     /// Rejected by the option parser: prints the usage and exits with 2.
-    OptionParser,
+    Usage,
     /// A duplicate key in a list: prints `unknown/wrong parameter name` and exits with 1.
-    Keys,
+    DuplicateKey,
     /// An unknown key in a list: prints `Parameter Error` and exits with 1.
-    Types,
+    UnknownKey,
     /// Rejected by the command itself: prints `prerequisites not met` and exits with 1.
-    Command,
+    Prerequisite,
 }
 
 /// An invalid option value.
@@ -36,12 +36,12 @@ pub enum NoticedBy {
 #[error("{}", self.message())]
 pub struct ParseError {
     /// The option or key that the value belongs to.
-    pub what: String,
+    pub subject: String,
     /// The invalid input, truncated to 80 characters.
     pub given: String,
     /// Describes the valid values.
     pub expected: &'static str,
-    pub noticed_by: NoticedBy,
+    pub class: ParseErrorClass,
     /// Whether a duration was expected. Ganeti has separate messages for durations.
     pub is_time: bool,
 }
@@ -49,10 +49,10 @@ pub struct ParseError {
 impl ParseError {
     pub fn new(subject: impl Into<String>, given: &str, expected: &'static str) -> Self {
         Self {
-            what: subject.into(),
+            subject: subject.into(),
             given: given.chars().take(80).collect(),
             expected,
-            noticed_by: NoticedBy::OptionParser,
+            class: ParseErrorClass::Usage,
             is_time: false,
         }
     }
@@ -64,33 +64,33 @@ impl ParseError {
 
     /// An error for a key that appears twice in a list.
     pub fn duplicate(key: &str) -> Self {
-        Self { noticed_by: NoticedBy::Keys, ..Self::new("key", key, "given only once") }
+        Self { class: ParseErrorClass::DuplicateKey, ..Self::new("key", key, "given only once") }
     }
 
     /// An error for an unknown key. `expected` lists the valid keys.
     pub fn unknown_key(subject: String, key: &str, expected: &'static str) -> Self {
-        Self { noticed_by: NoticedBy::Types, ..Self::new(subject, key, expected) }
+        Self { class: ParseErrorClass::UnknownKey, ..Self::new(subject, key, expected) }
     }
 
     /// Reclassifies a usage error as a failed prerequisite. Errors about keys keep their class.
     #[must_use]
-    pub fn in_command(self) -> Self {
-        match self.noticed_by {
-            NoticedBy::Keys | NoticedBy::Types => self,
-            NoticedBy::OptionParser | NoticedBy::Command => {
-                Self { noticed_by: NoticedBy::Command, ..self }
+    pub fn into_prerequisite(self) -> Self {
+        match self.class {
+            ParseErrorClass::DuplicateKey | ParseErrorClass::UnknownKey => self,
+            ParseErrorClass::Usage | ParseErrorClass::Prerequisite => {
+                Self { class: ParseErrorClass::Prerequisite, ..self }
             }
         }
     }
 
     fn message(&self) -> String {
-        let Self { what, given, expected, .. } = self;
-        match self.noticed_by {
-            NoticedBy::Keys => format!("Duplicate key '{given}'"),
-            NoticedBy::Types => {
+        let Self { subject: what, given, expected, .. } = self;
+        match self.class {
+            ParseErrorClass::DuplicateKey => format!("Duplicate key '{given}'"),
+            ParseErrorClass::UnknownKey => {
                 format!("Unknown parameter '{given}' of {what}: known parameters are {expected}")
             }
-            NoticedBy::OptionParser | NoticedBy::Command => {
+            ParseErrorClass::Usage | ParseErrorClass::Prerequisite => {
                 format!("{what}: {given:?} is not {expected}")
             }
         }

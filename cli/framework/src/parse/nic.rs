@@ -27,7 +27,7 @@ pub enum NicsError {
     BothForms,
     /// This index was given twice.
     #[error("interface {0} is given twice")]
-    Twice(u32),
+    DuplicateIndex(u32),
 }
 
 /// Parses one `--net` option.
@@ -35,7 +35,7 @@ pub enum NicsError {
 /// # Errors
 /// If the index, a key or a value is invalid.
 pub fn parse_nic(text: &str) -> Result<NicOption, ParseError> {
-    read_nic(text).map_err(ParseError::in_command)
+    read_nic(text).map_err(ParseError::into_prerequisite)
 }
 
 fn read_nic(text: &str) -> Result<NicOption, ParseError> {
@@ -57,14 +57,14 @@ pub(super) fn nic_values(subject: &str, pairs: KeyValues) -> Result<NicRequest, 
             return Err(ParseError::new(subject, &key, "of the form key=value"));
         };
         if matches!(key.as_str(), "mode" | "link" | "vlan") {
-            set(&mut overrides, &key, &value)?;
+            set_override(&mut overrides, &key, &value)?;
         }
         let or_default =
             |explicit: &Option<String>| Some(explicit.clone().unwrap_or(PARAMETER_DEFAULT.into()));
         match key.as_str() {
-            "mac" => request.mac = Some(mac(&value)?.unwrap_or(value)),
-            "ip" => request.ip = Some(ip(&value)?),
-            "name" => request.name = Some(name(&value)?.unwrap_or(value)),
+            "mac" => request.mac = Some(parse_mac_option(&value)?.unwrap_or(value)),
+            "ip" => request.ip = Some(parse_ip(&value)?),
+            "name" => request.name = Some(parse_name(&value)?.unwrap_or(value)),
             "mode" => {
                 request.mode = Some(overrides.mode.map_or(OrDefault::Default, OrDefault::Own))
             }
@@ -91,7 +91,7 @@ pub fn nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
             return Err(ParseError::new("interface parameter", key, "of the form key=value"));
         };
         match key.as_str() {
-            "mode" | "link" | "vlan" => set(&mut overrides, key, value)?,
+            "mode" | "link" | "vlan" => set_override(&mut overrides, key, value)?,
             _ => {
                 let subject = "interfaces".to_owned();
                 return Err(ParseError::unknown_key(subject, key, "mode, link, vlan"));
@@ -101,7 +101,7 @@ pub fn nic_overrides(pairs: &KeyValues) -> Result<NicOverrides, ParseError> {
     Ok(overrides)
 }
 
-fn set(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<(), ParseError> {
+fn set_override(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<(), ParseError> {
     let explicit = (value != "default").then_some(value);
     match (key, explicit) {
         ("mode", None) => overrides.mode = None,
@@ -120,7 +120,7 @@ fn set(overrides: &mut NicOverrides, key: &str, value: &str) -> Result<(), Parse
     Ok(())
 }
 
-fn mac(text: &str) -> Result<Option<String>, ParseError> {
+fn parse_mac_option(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "auto" | "generate" => Ok(None),
         text => parse_mac(text).map(Some).map_err(|_| {
@@ -130,12 +130,12 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
     }
 }
 
-fn ip(text: &str) -> Result<IpChoice, ParseError> {
+fn parse_ip(text: &str) -> Result<IpChoice, ParseError> {
     let invalid = |_| ParseError::new("interface ip", text, "an IP address, pool, auto or none");
     text.parse().map_err(invalid)
 }
 
-fn name(text: &str) -> Result<Option<String>, ParseError> {
+fn parse_name(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "none" => Ok(None),
         name if is_device_name(name) => Ok(Some(name.into())),
@@ -157,7 +157,7 @@ pub fn collect_nics(no_nics: bool, nics: &[NicOption]) -> Result<Vec<NicRequest>
     for nic in nics {
         let slot = &mut requests[nic.index as usize];
         if slot.replace(nic.request.clone()).is_some() {
-            return Err(NicsError::Twice(nic.index));
+            return Err(NicsError::DuplicateIndex(nic.index));
         }
     }
     Ok(requests.into_iter().map(Option::unwrap_or_default).collect())
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(two, [NicRequest::default(), second.request.clone()]);
         assert_eq!(collect_nics(true, std::slice::from_ref(&second)), Err(NicsError::BothForms));
         let twice = [second.clone(), second];
-        assert_eq!(collect_nics(false, &twice), Err(NicsError::Twice(1)));
+        assert_eq!(collect_nics(false, &twice), Err(NicsError::DuplicateIndex(1)));
     }
 
     // covers: P11

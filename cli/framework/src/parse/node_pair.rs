@@ -18,7 +18,8 @@ pub struct NodePair {
 /// # Errors
 /// If a name is invalid or both names are the same.
 pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
-    let invalid = |input: &str, expected| ParseError::new("node", input, expected).in_command();
+    let invalid =
+        |input: &str, expected| ParseError::new("node", input, expected).into_prerequisite();
     let name = |input: &str| {
         let expected = "the name of a node, or two of them as primary:secondary";
         NodeName::new(input).map_err(|_| invalid(input, expected))
@@ -38,7 +39,7 @@ pub fn parse_node_pair(text: &str) -> Result<NodePair, ParseError> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Option<(String, Option<String>)> {
+    fn parse(text: &str) -> Option<(String, Option<String>)> {
         let pair = parse_node_pair(text).ok()?;
         Some((pair.primary.to_string(), pair.secondary.map(|name| name.to_string())))
     }
@@ -48,15 +49,15 @@ mod tests {
     fn a_colon_separates_primary_and_secondary() {
         let primary = "node1.example".to_owned();
         let secondary = "node2".to_owned();
-        assert_eq!(read("node1.example"), Some((primary.clone(), None)));
-        assert_eq!(read("node1.example:node2"), Some((primary, Some(secondary))));
+        assert_eq!(parse("node1.example"), Some((primary.clone(), None)));
+        assert_eq!(parse("node1.example:node2"), Some((primary, Some(secondary))));
     }
 
     // covers: C205
     #[test]
     fn invalid_pairs_are_rejected() {
         for text in ["", ":", "node1:", ":node2", "a:b:c", "a:b c", "a b", "node1:NODE1"] {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 }

@@ -55,7 +55,7 @@ pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsEr
     for (name, value) in pairs {
         // `memory` has no spec of its own, but has the same type as `maxmem`.
         let spec_name = if name == "memory" { "maxmem" } else { name };
-        let Some(text) = text_of(BackendParams::SPECS, spec_name, value)? else { continue };
+        let Some(text) = value_text(BackendParams::SPECS, spec_name, value)? else { continue };
         set_backend(&mut overrides, name, &text)?;
     }
     Ok(overrides)
@@ -81,8 +81,11 @@ pub fn hypervisor_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>,
     let change = |(name, value): &(String, KeyValue)| {
         let mut all_specs = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
         let specs = all_specs.find(|specs| specs.iter().any(|spec| spec.name == name));
-        let text =
-            if is_reset(value) { None } else { text_of(specs.unwrap_or_default(), name, value)? };
+        let text = if is_reset(value) {
+            None
+        } else {
+            value_text(specs.unwrap_or_default(), name, value)?
+        };
         Ok((name.clone(), text.unwrap_or_else(|| DEFAULT.to_owned())))
     };
     pairs.iter().map(change).collect()
@@ -119,7 +122,7 @@ pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides
     let kind = hypervisor(name)?;
     let mut overrides = HvOverrides::none(kind);
     for (name, value) in pairs {
-        if let Some(text) = text_of(kind.specs(), name, value)? {
+        if let Some(text) = value_text(kind.specs(), name, value)? {
             overrides.set(name, &text).map_err(ParamsError::Param)?;
         }
     }
@@ -139,7 +142,7 @@ pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
 
 /// Returns the value as text, or `None` for `default`. A bare `name` turns a flag on. `no_name`
 /// turns a flag off or empties a text.
-fn text_of(
+fn value_text(
     specs: &[ParamSpec],
     name: &str,
     value: &KeyValue,
@@ -148,7 +151,7 @@ fn text_of(
     let may_be_empty = kind.is_some_and(|kind| kind.takes(ParamRef::Text("")));
     match value {
         KeyValue::Text(text) if text == DEFAULT => Ok(None),
-        KeyValue::Text(text) if text == NONE && kind.is_some_and(is_a_place) => {
+        KeyValue::Text(text) if text == NONE && kind.is_some_and(is_location) => {
             Ok(Some(String::new()))
         }
         KeyValue::Text(text) => Ok(Some(text.clone())),
@@ -166,7 +169,7 @@ fn text_of(
 }
 
 /// Whether `none` means empty. For other parameters it can be a real value, as in `vga=none`.
-fn is_a_place(kind: ParamKind) -> bool {
+fn is_location(kind: ParamKind) -> bool {
     matches!(kind, ParamKind::Path | ParamKind::PathOrUrl | ParamKind::Listen)
 }
 

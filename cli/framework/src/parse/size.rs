@@ -18,7 +18,7 @@ const DIGITS_MAX: usize = 15;
 const SIZE_MIB_MAX: u64 = (1 << 43) - 4;
 
 const EXPECTED: &str = "a size such as 512, 512M, 1.5G or 2T";
-const EXPECTED_LESS: &str = "less than 8388608T";
+const EXPECTED_LIMIT: &str = "less than 8388608T";
 
 /// Parses a size.
 ///
@@ -44,7 +44,7 @@ pub fn parse_size(text: &str) -> Result<MiB, ParseError> {
     let rounded = mib.div_ceil(GRANULE_MIB) * GRANULE_MIB;
     match u64::try_from(rounded) {
         Ok(mib) if mib <= SIZE_MIB_MAX => Ok(MiB(mib)),
-        _ => Err(ParseError::new("size", text, EXPECTED_LESS)),
+        _ => Err(ParseError::new("size", text, EXPECTED_LIMIT)),
     }
 }
 
@@ -76,17 +76,17 @@ pub fn format_size(size: MiB, unit: Unit) -> String {
     let mib = size.0;
     match unit {
         Unit::M => mib.to_string(),
-        Unit::G => tenths(mib, 1024),
-        Unit::T => tenths(mib, 1024 * 1024),
+        Unit::G => format_tenths(mib, 1024),
+        Unit::T => format_tenths(mib, 1024 * 1024),
         Unit::H if mib < 1024 => format!("{mib}M"),
-        Unit::H if mib < 1024 * 1024 => format!("{}G", tenths(mib, 1024)),
-        Unit::H => format!("{}T", tenths(mib, 1024 * 1024)),
+        Unit::H if mib < 1024 * 1024 => format!("{}G", format_tenths(mib, 1024)),
+        Unit::H => format!("{}T", format_tenths(mib, 1024 * 1024)),
     }
 }
 
 /// Formats `mib / per_unit` with one decimal place. Ties round to even, as in Python and therefore
 /// Ganeti: 256 MiB is 0.2 GiB, and 768 MiB is 0.8 GiB.
-fn tenths(mib: u64, per_unit: u64) -> String {
+fn format_tenths(mib: u64, per_unit: u64) -> String {
     let scaled = u128::from(mib) * 10;
     let unit = u128::from(per_unit);
     let truncated = scaled / unit;

@@ -150,7 +150,7 @@ mod tests {
         };
         let finding = judge(&reading);
         assert_eq!(finding.advice.is_none(), finding.verdict == Verdict::Ok, "{finding:?}");
-        (finding.verdict, finding.found)
+        (finding.verdict, finding.detail)
     }
 
     // covers: V33

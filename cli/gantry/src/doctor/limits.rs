@@ -90,7 +90,7 @@ mod tests {
     fn a_low_limit_gives_a_warning_with_advice() {
         let low = limits(1024, 8 << 20);
         assert_eq!(low.open_files().verdict, Verdict::Warning);
-        assert_eq!(low.open_files().found, "1024 of the daemon, too low for guests and commands");
+        assert_eq!(low.open_files().detail, "1024 of the daemon, too low for guests and commands");
         assert!(low.locked_memory().advice.expect("advice").contains("LimitMEMLOCK"));
         for enough in [limits(FILES_MIN, UNLIMITED), limits(UNLIMITED, UNLIMITED)] {
             for finding in [enough.open_files(), enough.locked_memory()] {
@@ -98,7 +98,7 @@ mod tests {
                     (finding.verdict, finding.advice),
                     (Verdict::Ok, None),
                     "{}",
-                    finding.found
+                    finding.detail
                 );
             }
         }
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn without_a_daemon_this_process_is_checked() {
-        let found = Limits::read(None).open_files().found;
+        let found = Limits::read(None).open_files().detail;
         assert!(found.contains("of this shell"), "{found}");
     }
 }

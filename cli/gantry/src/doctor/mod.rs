@@ -72,12 +72,12 @@ impl Subject {
 }
 
 fn ok(check: &'static str, found: impl Into<String>) -> Finding {
-    Finding { check, verdict: Verdict::Ok, found: found.into(), advice: None }
+    Finding { check, verdict: Verdict::Ok, detail: found.into(), advice: None }
 }
 
 fn warning(check: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {
     let advice = Some(advice.into());
-    Finding { check, verdict: Verdict::Warning, found: found.into(), advice }
+    Finding { check, verdict: Verdict::Warning, detail: found.into(), advice }
 }
 
 fn failed(check: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {

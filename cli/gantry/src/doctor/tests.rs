@@ -63,9 +63,9 @@ async fn a_machine_with_everything_passes() {
         let finding = of(&findings, check);
         assert_eq!((finding.verdict, &finding.advice), (Verdict::Ok, &None), "{finding:?}");
     }
-    assert_eq!(of(&findings, "bridges").found, "br0");
-    assert!(of(&findings, "qemu").found.contains("7.2.15"));
-    assert!(of(&findings, "kvm").found.contains("guest runs"));
+    assert_eq!(of(&findings, "bridges").detail, "br0");
+    assert!(of(&findings, "qemu").detail.contains("7.2.15"));
+    assert!(of(&findings, "kvm").detail.contains("guest runs"));
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
     let host = Subject { kvm_trial, ..subject(root.path(), ScriptedRunner::new()) };
     let finding = devices::kvm(&host).await;
     assert_eq!(finding.verdict, Verdict::Warning);
-    assert!(finding.found.contains(&TrialError::TooSlow.to_string()), "{}", finding.found);
+    assert!(finding.detail.contains(&TrialError::TooSlow.to_string()), "{}", finding.detail);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use gantry_client::{Client, View};
 use gantry_framework::context::Context;
 use gantry_framework::error::text::error_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{Place, failure_of, follow, is_success};
+use gantry_framework::jobs::{BatchPosition, follow, is_success, job_error_message};
 use gantry_framework::options::OpOptions;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::{Fault, FaultCode};
@@ -142,9 +142,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     ctx.set_document(json!({ "instances": states }));
     let rule = "---------------------";
-    ctx.say(&format!("{rule}\nInstance status count\n{rule}"))?;
+    ctx.print_line(&format!("{rule}\nInstance status count\n{rule}"))?;
     for (state, count) in &counts {
-        ctx.say(&format!("{state}: {count}"))?;
+        ctx.print_line(&format!("{state}: {count}"))?;
     }
     if all_succeeded {
         Ok(())
@@ -211,13 +211,13 @@ impl Run<'_, '_> {
             Repair { kind, id, at_s: self.now_s, stage: Stage::Pending, jobs: Vec::new() };
         match policy {
             Policy::UpTo(allowed) if kind <= allowed => {
-                self.ctx.say(&format!("Executing {kind_name} repair on {name}"))?;
+                self.ctx.print_line(&format!("Executing {kind_name} repair on {name}"))?;
                 repair.jobs.extend(self.begin(name, kind, &ops).await?);
                 self.record(name, tags, &repair).await?;
                 return Ok(PENDING);
             }
             Policy::UpTo(allowed) => {
-                self.ctx.say(&format!(
+                self.ctx.print_line(&format!(
                     "Not performing a repair of type {kind_name} on {name} because only repairs \
                      up to {} are allowed",
                     allowed.as_str()
@@ -227,9 +227,11 @@ impl Run<'_, '_> {
                     self.record(name, tags, &repair).await?;
                 }
             }
-            Policy::Suspended => self.ctx.say(&format!("Not repairing {name}: it is suspended"))?,
+            Policy::Suspended => {
+                self.ctx.print_line(&format!("Not repairing {name}: it is suspended"))?
+            }
             Policy::NotEnabled => {
-                self.ctx.say(&format!("Not repairing {name}: no tag allows it"))?;
+                self.ctx.print_line(&format!("Not repairing {name}: no tag allows it"))?;
             }
         }
         Ok(NEEDS_REPAIR)
@@ -264,7 +266,7 @@ impl Run<'_, '_> {
         } else {
             (Stage::Failure, FAILED)
         };
-        self.ctx.say(&format!("Moving {name} from {PENDING:?} to {state:?}"))?;
+        self.ctx.print_line(&format!("Moving {name} from {PENDING:?} to {state:?}"))?;
         self.record(name, tags, &Repair { stage, at_s: self.now_s, ..repair }).await?;
         Ok(state)
     }
@@ -277,7 +279,7 @@ impl Run<'_, '_> {
         repair: &Repair,
     ) -> Result<(), CommandError> {
         let tag = repair.tag();
-        self.ctx.say(&format!(">>> Adding the following tag to {name}:\n{tag:?}"))?;
+        self.ctx.print_line(&format!(">>> Adding the following tag to {name}:\n{tag:?}"))?;
         let add =
             json!({ "OP_ID": "OP_TAGS_SET", "kind": "instance", "name": name, "tags": [tag] });
         self.complete(add).await?;
@@ -299,9 +301,12 @@ impl Run<'_, '_> {
         if tags.is_empty() {
             return Ok(());
         }
-        self.ctx.say(&format!(">>> Removing the following tags from {}:", name.unwrap_or(kind)))?;
+        self.ctx.print_line(&format!(
+            ">>> Removing the following tags from {}:",
+            name.unwrap_or(kind)
+        ))?;
         for tag in &tags {
-            self.ctx.say(&format!("{tag:?}"))?;
+            self.ctx.print_line(&format!("{tag:?}"))?;
         }
         self.complete(json!({ "OP_ID": "OP_TAGS_DEL", "kind": kind, "name": name, "tags": tags }))
             .await
@@ -314,8 +319,8 @@ impl Run<'_, '_> {
         }
         let Some(job) = self.submit(vec![self.request(&op)?]).await? else { return Ok(()) };
         let client = self.ctx.client().await?;
-        let end = follow(self.ctx, &client, job, Place::ALONE, true).await?;
-        if is_success(&end) { Ok(()) } else { Err(refusal(failure_of(end))) }
+        let end = follow(self.ctx, &client, job, BatchPosition::SINGLE, true).await?;
+        if is_success(&end) { Ok(()) } else { Err(refusal(job_error_message(end))) }
     }
 
     /// Submits the repair job. A dry run prints the job instead and returns `None`.
@@ -326,7 +331,7 @@ impl Run<'_, '_> {
         ops: &[Value],
     ) -> Result<Option<JobId>, CommandError> {
         if self.args.dry_run {
-            return self.ctx.say(&format!("jobs: {}", json!([ops]))).map(|()| None);
+            return self.ctx.print_line(&format!("jobs: {}", json!([ops]))).map(|()| None);
         }
         let mut job = Vec::new();
         for op in ops {

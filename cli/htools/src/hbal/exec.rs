@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::jobs::run_named;
+use gantry_framework::jobs::run_many_jobs;
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, NodeName};
@@ -143,7 +143,7 @@ pub(super) async fn exec(
             let ops = opcodes(cluster, &job.step)?.into_iter().map(|op| ctx.request(op, options));
             requests.push((name, ops.collect()));
         }
-        run_named(ctx, requests, SubmitArgs::default(), true).await?;
+        run_many_jobs(ctx, requests, SubmitArgs::default(), true).await?;
     }
     Ok(())
 }

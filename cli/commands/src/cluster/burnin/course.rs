@@ -7,7 +7,7 @@ use gantry_client::views::NodeView;
 use gantry_framework::context::Context;
 use gantry_framework::error::text::failure_lines;
 use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
-use gantry_framework::jobs::{run_named, run_quietly};
+use gantry_framework::jobs::{run_many_jobs, run_quietly};
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_framework::parse::params::hypervisor_overrides;
 use gantry_htools::http_get;
@@ -54,7 +54,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ))?;
     }
     result.and(removed)?;
-    ctx.say("The burn-in has passed.")
+    ctx.print_line("The burn-in has passed.")
 }
 
 fn all_names(args: &Args) -> impl Iterator<Item = &str> {
@@ -90,7 +90,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let hypervisor = overrides.as_ref().map(HvOverrides::kind).or(default);
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
     let node_names: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
-    ctx.typed(Resource::Node, &node_names);
+    ctx.record_typed_names(Resource::Node, &node_names);
     let selected: Vec<NodeView> = client.list(&node_names).await?;
     let nodes: Vec<String> = selected
         .iter()
@@ -195,13 +195,13 @@ async fn run_phase(
     let jobs = match instances.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
         Ok(jobs) => jobs,
         Err(reason) => {
-            ctx.say(&format!("- {}: skipped, because {reason}", phase.title))?;
+            ctx.print_line(&format!("- {}: skipped, because {reason}", phase.title))?;
             return Ok(
                 json!({ "phase": phase.title, "result": "skipped", "why": reason.to_string() }),
             );
         }
     };
-    ctx.say(&format!("- {}", phase.title))?;
+    ctx.print_line(&format!("- {}", phase.title))?;
     let batch_size = if setup.args.parallel && !phase.is_serial { jobs.len() } else { 1 };
     for batch in jobs.chunks(batch_size) {
         run_jobs(ctx, batch, setup.args.verbose).await?;
@@ -218,7 +218,7 @@ async fn run_jobs(
 ) -> Result<(), CommandError> {
     let mut requests = Vec::new();
     for (name, documents) in jobs {
-        ctx.say(&format!("  * {name}"))?;
+        ctx.print_line(&format!("  * {name}"))?;
         let ops = documents.iter().map(OpRequest::from_ganeti).collect::<Result<Vec<_>, _>>();
         requests.push(ops.map_err(|error| {
             let failure = Failure::Argument(format!("the options make no valid opcode: {error}"));
@@ -231,7 +231,7 @@ async fn run_jobs(
     let with_reason = |op: OpRequest| ctx.request(op, &OpOptions::default());
     let requests = requests.into_iter().map(|ops| ops.into_iter().map(with_reason).collect());
     let named = jobs.iter().map(|(name, _)| name.clone()).zip(requests).collect();
-    run_named(ctx, named, SubmitArgs::default(), false).await
+    run_many_jobs(ctx, named, SubmitArgs::default(), false).await
 }
 
 async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
@@ -263,7 +263,7 @@ async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), Command
 }
 
 async fn remove(ctx: &mut Context<'_>, setup: &Setup) -> Result<(), CommandError> {
-    ctx.say("- Removing instances")?;
+    ctx.print_line("- Removing instances")?;
     let (instances, exports) = find_existing(ctx, &setup.args).await?;
     let fields = json!({ "shutdown_timeout": setup.shutdown_timeout_s() });
     let instances =

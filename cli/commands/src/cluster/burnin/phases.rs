@@ -206,7 +206,7 @@ impl Setup {
         });
         let node = |offset: usize| &self.nodes[(instance.number + offset) % self.nodes.len()];
         match args.iallocator.clone() {
-            Some(allocator) => fields["iallocator"] = json!(allocator.named()),
+            Some(allocator) => fields["iallocator"] = json!(allocator.into_name()),
             None => {
                 fields["pnode"] = json!(node(0));
                 fields["snode"] = json!(self.template().is_mirrored().then(|| node(1)));

@@ -107,7 +107,7 @@ pub(super) async fn move_nodes(
     for node in &nodes {
         let name = &node.name;
         if !node.has_joined() {
-            ctx.say(&format!("Moving node {name}"))?;
+            ctx.print_line(&format!("Moving node {name}"))?;
             move_node(ctx, args, node, tags).await.map_err(|error| {
                 let hints = vec![
                     format!("to move it by hand, run `gnt-node add --readd {name}`"),
@@ -143,7 +143,7 @@ async fn move_node(
     let issued = ctx.client().await?.issue_token(&request).await?;
     let direct = issued.address.as_deref().filter(|_| node.tags.contains(&tags.candidate));
     let mut other = args.destination(direct);
-    let result = ctx.client_of(&mut other).await?.move_node(node.uuid, issued.token).await;
+    let result = ctx.client_for(&mut other).await?.move_node(node.uuid, issued.token).await;
     other.close().await;
     result?;
     let deadline = Instant::now() + JOIN_TIMEOUT;
@@ -187,7 +187,7 @@ pub(super) async fn start_instances(
         }
         jobs.push(ops);
     }
-    ctx.say(&format!("Starting {} instance(s)", started.len()))?;
+    ctx.print_line(&format!("Starting {} instance(s)", started.len()))?;
     let hint =
         "the clusters are merged; `gnt-job list --error` shows which instances did not start";
     run_quietly(ctx, jobs).await.map_err(|error| error.hint(hint))?;

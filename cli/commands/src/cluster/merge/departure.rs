@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gantry_client::Client;
 use gantry_client::views::InstanceStatusView;
-use gantry_framework::confirm::ask;
-use gantry_framework::context::{Context, Destination};
+use gantry_framework::confirm::confirm_or_abort;
+use gantry_framework::context::{Context, OtherCluster};
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_quietly;
-use gantry_framework::output::listed;
+use gantry_framework::output::join_names;
 use gantry_model::config::{AdminState, Instance, Successor};
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
@@ -28,11 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) async fn take_over(
     ctx: &mut Context<'_>,
-    other: &mut Destination,
+    other: &mut OtherCluster,
     args: &Args,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
-    let other_client = ctx.client_of(other).await.map_err(with_other_cluster_hint)?;
+    let other_client = ctx.client_for(other).await.map_err(with_other_cluster_hint)?;
     let holdings =
         other_client.inventory().await.map_err(|error| with_other_cluster_hint(error.into()))?;
     let warnings = submit_merge(ctx, holdings.clone(), args, true).await?;
@@ -43,14 +43,14 @@ pub(super) async fn take_over(
     let name = &holdings.cluster.name;
     let up = Vec::from_iter(running_instances(&holdings));
     if args.skip_stop_instances && !up.is_empty() {
-        let text = format!("these instances of cluster {name} are not stopped: {}", listed(up));
+        let text = format!("these instances of cluster {name} are not stopped: {}", join_names(up));
         return Err(
             CommandError::failure(text).hint("stop them, or leave out --skip-stop-instances")
         );
     }
     let n_nodes = holdings.nodes.len();
     let n_instances = holdings.instances.len();
-    ctx.say(&format!(
+    ctx.print_line(&format!(
         "Cluster {name} can be merged: {n_nodes} node(s), {n_instances} instance(s)."
     ))?;
     if args.dry_run {
@@ -62,12 +62,12 @@ pub(super) async fn take_over(
                 "This shuts down its {} running instance(s), and ends it for good.\nContinue?",
                 up.len()
             );
-            ask(ctx, &question, "Merge the clusters").await?;
+            confirm_or_abort(ctx, &question, "Merge the clusters").await?;
         }
         ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
         retire_other_cluster(ctx, other, &holdings, args, tags).await?;
     }
-    ctx.say("Adding its configuration")?;
+    ctx.print_line("Adding its configuration")?;
     let result = submit_merge(ctx, other_client.inventory().await?, args, false).await;
     result.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {RESUME_HINT}")))
 }
@@ -106,7 +106,7 @@ async fn check_nodes_answer(
 ) -> Result<(), CommandError> {
     for node in &holdings.nodes {
         let mut direct = args.destination(Some(&node.address));
-        let result = ctx.client_of(&mut direct).await;
+        let result = ctx.client_for(&mut direct).await;
         direct.close().await;
         result.map_err(|error| {
             let hints = vec![format!("node {} must be reachable from this cluster", node.name)];
@@ -119,7 +119,7 @@ async fn check_nodes_answer(
 /// Retires the other cluster. If that fails, its watcher restarts the guests.
 async fn retire_other_cluster(
     ctx: &mut Context<'_>,
-    other: &mut Destination,
+    other: &mut OtherCluster,
     holdings: &Holdings,
     args: &Args,
     tags: &MergeTags,
@@ -129,13 +129,13 @@ async fn retire_other_cluster(
     let pending = vec![tags.pending.clone()];
     let mark = TagsSet { object: object.clone(), tags: pending.clone() };
     run_quietly(ctx, vec![vec![mark.into()]]).await?;
-    let other_client = ctx.client_of(other).await?;
+    let other_client = ctx.client_for(other).await?;
     let pause = holdings.cluster.settings.watcher_pause;
     let was_paused = pause.and_then(|pause| pause.in_force_until((ctx.io.now)())).is_some();
     if !was_paused {
         other_client.pause_watcher(Some(args.watcher_pause_period)).await?;
     }
-    ctx.say("Shutting down its instances")?;
+    ctx.print_line("Shutting down its instances")?;
     ctx.swap_cluster(other);
     let stopped = stop_instances(ctx, holdings, args).await;
     ctx.swap_cluster(other);
@@ -190,7 +190,7 @@ async fn hand_over(
     before: &Holdings,
     args: &Args,
 ) -> Result<(), CommandError> {
-    ctx.say(&format!("Ending cluster {}", before.cluster.name))?;
+    ctx.print_line(&format!("Ending cluster {}", before.cluster.name))?;
     let ours = ctx.client().await?.cluster().await?.cluster;
     let successor = Successor { uuid: ours.uuid, name: ours.name.clone() };
     let epochs =

@@ -9,9 +9,9 @@ mod departure;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use gantry_framework::context::{Context, Destination};
+use gantry_framework::context::{Context, OtherCluster};
 use gantry_framework::error::CommandError;
-use gantry_framework::output::listed;
+use gantry_framework::output::join_names;
 use gantry_framework::parse::arguments::address_argument;
 use gantry_framework::parse::duration::parse_duration;
 use gantry_model::messages::{MergeTags, SameGroups};
@@ -97,9 +97,9 @@ impl Args {
     }
 
     /// Returns the other cluster as a destination, at `address` or else at its usual endpoint.
-    fn destination(&self, address: Option<&str>) -> Destination {
+    fn destination(&self, address: Option<&str>) -> OtherCluster {
         let address = address.map(str::to_owned).or_else(|| self.other_endpoint.clone());
-        Destination::new(self.other.clone(), address)
+        OtherCluster::new(self.other.clone(), address)
     }
 }
 
@@ -119,11 +119,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let pending = arrival::pending_names(ctx, &tags).await?;
         ctx.set_document(json!({ "left": pending }));
         if pending.is_empty() {
-            return ctx.say("That cluster has already been merged into this one.");
+            return ctx.print_line("That cluster has already been merged into this one.");
         }
-        ctx.say(&format!(
+        ctx.print_line(&format!(
             "An earlier merge has left: {}",
-            listed(pending.iter().map(String::as_str))
+            join_names(pending.iter().map(String::as_str))
         ))?;
     } else {
         let mut other = args.destination(None);
@@ -132,12 +132,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         result?;
     }
     if args.dry_run {
-        return ctx.say("Nothing was changed.");
+        return ctx.print_line("Nothing was changed.");
     }
     ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
     let nodes =
         arrival::move_nodes(ctx, &args, &tags).await.map_err(|error| error.hint(RESUME_HINT))?;
     let started = arrival::start_instances(ctx, args.restart, &tags).await?;
     ctx.set_document(json!({ "nodes": nodes, "started": started }));
-    ctx.say("The clusters are merged. Check the result with `gnt-cluster verify`.")
+    ctx.print_line("The clusters are merged. Check the result with `gnt-cluster verify`.")
 }

@@ -137,6 +137,6 @@ pub(super) async fn hand_over(
             "  Warning: there is no other master candidate; no job runs while this one is down",
         );
     };
-    ctx.say(&format!("  Making {} the master", next.name))?;
+    ctx.print_line(&format!("  Making {} the master", next.name))?;
     Ok(ctx.client().await?.fail_over_master(next.uuid).await?)
 }

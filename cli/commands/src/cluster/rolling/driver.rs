@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use gantry_framework::confirm::ask;
+use gantry_framework::confirm::confirm_or_abort;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_quietly;
-use gantry_framework::target_nodes::{NodesArgs, why_not};
+use gantry_framework::target_nodes::{NodesArgs, failure_reason};
 use gantry_htools::Together;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
@@ -80,7 +80,7 @@ pub(crate) async fn run_rolling(
     let mut all_nodes = query_nodes(ctx).await?;
     let digest = task.digest();
     let is_new = pending_nodes(&all_nodes).next().is_none();
-    let selected = selected.find(ctx).await?;
+    let selected = selected.resolve(ctx).await?;
     let is_selected = |node: &RollingNode| selected.iter().any(|target| target.uuid == node.uuid);
     let mut tag_jobs = Vec::new();
     if is_new {
@@ -102,17 +102,17 @@ pub(crate) async fn run_rolling(
             &digest,
             pending_nodes(&all_nodes).all(|node| node.is_offline || is_selected(node)),
         )?;
-        ctx.say(&format!("Continuing on {}", join_names(pending_nodes(&all_nodes))))?;
+        ctx.print_line(&format!("Continuing on {}", join_names(pending_nodes(&all_nodes))))?;
     }
     if all_nodes.iter().all(|node| !node.progress.is_out_of_service) {
         check_health(ctx, &task.ignored_errors).await?;
         show_plan(ctx, &all_nodes, task).await?;
     }
     if task.only_plan {
-        return ctx.say("Nothing was changed.");
+        return ctx.print_line("Nothing was changed.");
     }
     if is_new && !task.force {
-        ask(ctx, &format!("Begin on {} node(s)?", selected.len()), "Begin").await?;
+        confirm_or_abort(ctx, &format!("Begin on {} node(s)?", selected.len()), "Begin").await?;
     }
     ctx.hint_if_interrupted = Some(RESUME_HINT.to_owned());
     run_quietly(ctx, tag_jobs).await?;
@@ -129,7 +129,7 @@ pub(crate) async fn run_rolling(
             return Err(superseded_error());
         }
     }
-    ctx.say("All nodes are done.")
+    ctx.print_line("All nodes are done.")
 }
 
 /// Moves the guests back and clears the progress tags.
@@ -161,9 +161,9 @@ pub(crate) async fn abort(ctx: &mut Context<'_>, force: bool) -> Result<(), Comm
         .collect();
     run_quietly(ctx, jobs).await?;
     if all_nodes.is_empty() {
-        ctx.say("No maintenance is in progress.")
+        ctx.print_line("No maintenance is in progress.")
     } else {
-        ctx.say(&format!(
+        ctx.print_line(&format!(
             "The maintenance was aborted; it is not complete on {}.",
             join_names(&all_nodes)
         ))
@@ -248,14 +248,14 @@ async fn show_plan(
     ctx.set_document(json!({ "rounds": rounds }));
     if task.guests != GuestPolicy::Stay {
         for step in &task.steps {
-            ctx.say(&format!("Command: {}", step.command))?;
+            ctx.print_line(&format!("Command: {}", step.command))?;
         }
     }
     for (number, round) in (1..).zip(&rounds) {
-        ctx.say(&format!("Round {number}: {}", round.join(", ")))?;
+        ctx.print_line(&format!("Round {number}: {}", round.join(", ")))?;
     }
     if let Some(instances) = stopped {
-        ctx.say(&format!("These instances will be down for a while: {instances}"))?;
+        ctx.print_line(&format!("These instances will be down for a while: {instances}"))?;
     }
     Ok(())
 }
@@ -298,7 +298,7 @@ async fn run_round(
         );
         round = update_progress(ctx, &round, |progress| progress.is_out_of_service = true).await?;
     }
-    ctx.say(&format!("{} ({} left)", join_names(&round), pending_nodes(all_nodes).count()))?;
+    ctx.print_line(&format!("{} ({} left)", join_names(&round), pending_nodes(all_nodes).count()))?;
     for number in 0..task.steps.len() {
         let due: Vec<RollingNode> =
             round.iter().filter(|node| node.progress.position.step <= number).cloned().collect();
@@ -309,7 +309,7 @@ async fn run_round(
     if task.guests != GuestPolicy::Stay {
         resynchronise(ctx, &round).await?;
     }
-    ctx.say("  Verifying")?;
+    ctx.print_line("  Verifying")?;
     await_health(ctx, &round, &task.ignored_errors, task.recovery_timeout()).await?;
     restore_guests(ctx, &round).await?;
     update_progress(ctx, &round, |progress| *progress = Progress::default()).await
@@ -341,7 +341,7 @@ async fn prepare_and_run_step(
     };
     let mut nodes = update_progress(ctx, nodes, begin).await?;
     nodes.retain(|node| node.progress.position.step == number);
-    ctx.say(&format!("  {}", step.title))?;
+    ctx.print_line(&format!("  {}", step.title))?;
     let failures = run_step(ctx, &nodes, step, task.timeout).await?;
     if failures.is_empty() {
         return Ok(());
@@ -372,12 +372,13 @@ async fn prepare(
         evacuate(ctx, nodes, task.guests == GuestPolicy::MigrateOrStop).await?;
     }
     let Some(program) = &task.program else { return Ok(()) };
-    ctx.say("  Copying the program")?;
+    ctx.print_line("  Copying the program")?;
     let client = ctx.client().await?;
     let command = r#"printf %s "$GANTRY_PROGRAM""#.to_owned();
     let print_path = gantry_model::messages::RunShell { command, timeout: task.timeout };
     for node in nodes {
-        let failed = |error| CommandError::failure(format!("{}: {}", node.name, why_not(&error)));
+        let failed =
+            |error| CommandError::failure(format!("{}: {}", node.name, failure_reason(&error)));
         let path = client.run_shell(node.uuid, &print_path).await.map_err(failed)?.output;
         client.put_file(node.uuid, &format!("{path}.new"), program, 0o755).await.map_err(failed)?;
     }

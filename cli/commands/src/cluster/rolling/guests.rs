@@ -112,7 +112,7 @@ impl Guest {
 
 fn format_names<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
     let names: Vec<&str> = guests.map(|guest| guest.name.as_str()).collect();
-    (!names.is_empty()).then(|| gantry_framework::output::listed(names))
+    (!names.is_empty()).then(|| gantry_framework::output::join_names(names))
 }
 
 /// Lists the guests that run on `nodes` and cannot migrate.
@@ -144,10 +144,10 @@ pub(super) async fn evacuate(
     }
     let on_nodes = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
     if let Some(names) = format_names(on_nodes().filter(|guest| guest.can_migrate())) {
-        ctx.say(&format!("  Migrating {names}"))?;
+        ctx.print_line(&format!("  Migrating {names}"))?;
     }
     if let Some(names) = list_unmigratable(&before, nodes) {
-        ctx.say(&format!("  Shutting down {names}"))?;
+        ctx.print_line(&format!("  Shutting down {names}"))?;
     }
     let jobs = before.iter().filter_map(|guest| Some(guest.evacuation_ops(guest.runs_on(nodes)?)));
     let moved = run_quietly(ctx, jobs.collect()).await;
@@ -170,7 +170,7 @@ pub(super) async fn resynchronise(
     let is_here = |name: &NodeName| nodes.iter().any(|node| node.name == *name);
     mirrored.retain(|guest| guest.is_up() && guest.secondaries.iter().any(is_here));
     let Some(names) = format_names(mirrored.iter()) else { return Ok(()) };
-    ctx.say(&format!("  Synchronizing the disks of {names}"))?;
+    ctx.print_line(&format!("  Synchronizing the disks of {names}"))?;
     let job = |guest: Guest| {
         vec![
             InstanceActivateDisks {
@@ -195,7 +195,7 @@ pub(super) async fn restore_guests(
     let Some(names) = format_names(before.iter().filter(|guest| !ops_for(guest).is_empty())) else {
         return Ok(());
     };
-    ctx.say(&format!("  Bringing back {names}"))?;
+    ctx.print_line(&format!("  Bringing back {names}"))?;
     let moved = run_quietly(ctx, before.iter().map(ops_for).collect()).await;
     let is_done = query_guests(ctx).await?.iter().all(|guest| ops_for(guest).is_empty());
     if is_done { Ok(()) } else { moved.map(drop) }

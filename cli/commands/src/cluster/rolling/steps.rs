@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_client::ClientError;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::target_nodes::{show_output, why_not};
+use gantry_framework::target_nodes::{failure_reason, show_output};
 use gantry_model::messages::{RunOnce, RunProgress, RunShell, RunState};
 use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
@@ -88,7 +88,7 @@ enum StepStatus {
 enum Unreachable {
     #[error("the daemon to which this command talks is not running")]
     NoDaemon,
-    #[error("{}", why_not(.0))]
+    #[error("{}", failure_reason(.0))]
     Request(Box<ClientError>),
 }
 
@@ -161,7 +161,7 @@ pub(super) async fn check_is_idle(
             }
             _ => return Ok(()),
         },
-        Err(error) => format!("it does not answer: {}", why_not(&error)),
+        Err(error) => format!("it does not answer: {}", failure_reason(&error)),
     };
     Err(CommandError::failure(format!("{} cannot have its guests back: {reason}", node.name))
         .hint("wait for it, or mark it offline if it will not return")
@@ -181,7 +181,11 @@ async fn poll_step(
     let progress = match client.run_once(node.uuid, request).await {
         Ok(progress) => progress,
         Err(error @ ClientError::Fault(_)) => {
-            return Err(CommandError::failure(format!("{}: {}", node.name, why_not(&error))));
+            return Err(CommandError::failure(format!(
+                "{}: {}",
+                node.name,
+                failure_reason(&error)
+            )));
         }
         Err(error) => {
             ctx.forget_connection();

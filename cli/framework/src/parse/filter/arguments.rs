@@ -17,7 +17,7 @@ const GLOB_CHARS: &[char] = &['*', '?'];
 
 /// The rows that a list command selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum RowSelection {
     /// The rows with these names, all of which must exist. An empty list selects all rows.
     Names(Vec<String>),
     /// The rows that match the filter, possibly none.
@@ -26,7 +26,7 @@ pub enum Wanted {
 
 /// How the rows of a resource are identified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NamedBy {
+pub enum RowKey {
     /// By name. Globs are allowed.
     Name,
     /// By job ID.
@@ -35,16 +35,16 @@ pub enum NamedBy {
 
 /// An error in the arguments of a list command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WantedError {
+pub enum RowSelectionError {
     /// `--filter` was given with no argument or with several.
     #[error("Exactly one argument must be given as a filter")]
-    NotOne,
+    NotOneArgument,
     /// The filter has a syntax error.
     #[error("the filter cannot be read")]
     Filter(#[source] FilterError),
     /// An argument is not a job ID.
     #[error("Invalid job ID passed: {0:?} is not a job number")]
-    NoJobId(String),
+    InvalidJobId(String),
     /// A glob is invalid.
     #[error("the pattern {glob:?} cannot be used")]
     Glob {
@@ -58,35 +58,39 @@ pub enum WantedError {
 /// if it cannot be a name. Otherwise the arguments are names or globs.
 ///
 /// # Errors
-/// A [`WantedError`] if a filter, glob or job ID is invalid, or if `is_filter` is set without
+/// A [`RowSelectionError`] if a filter, glob or job ID is invalid, or if `is_filter` is set without
 /// exactly one argument.
-pub fn wanted(args: &[String], is_filter: bool, key: NamedBy) -> Result<Wanted, WantedError> {
+pub fn parse_row_selection(
+    args: &[String],
+    is_filter: bool,
+    key: RowKey,
+) -> Result<RowSelection, RowSelectionError> {
     match args {
         [text] if is_filter || text.contains(FILTER_CHARS) => {
-            return parse_filter(text).map(Wanted::Filter).map_err(WantedError::Filter);
+            return parse_filter(text).map(RowSelection::Filter).map_err(RowSelectionError::Filter);
         }
-        _ if is_filter => return Err(WantedError::NotOne),
+        _ if is_filter => return Err(RowSelectionError::NotOneArgument),
         _ => {}
     }
     match key {
-        NamedBy::JobId => match args.iter().find(|arg| arg.parse::<JobId>().is_err()) {
-            Some(bad) => Err(WantedError::NoJobId(bad.chars().take(80).collect())),
-            None => Ok(Wanted::Names(args.to_vec())),
+        RowKey::JobId => match args.iter().find(|arg| arg.parse::<JobId>().is_err()) {
+            Some(bad) => Err(RowSelectionError::InvalidJobId(bad.chars().take(80).collect())),
+            None => Ok(RowSelection::Names(args.to_vec())),
         },
-        NamedBy::Name if args.iter().any(|arg| arg.contains(GLOB_CHARS)) => {
-            let parts: Result<Vec<Filter>, _> = args.iter().map(|arg| named(arg)).collect();
-            parts.map(|parts| Wanted::Filter(Filter::Any(parts)))
+        RowKey::Name if args.iter().any(|arg| arg.contains(GLOB_CHARS)) => {
+            let parts: Result<Vec<Filter>, _> = args.iter().map(|arg| name_filter(arg)).collect();
+            parts.map(|parts| RowSelection::Filter(Filter::Any(parts)))
         }
-        NamedBy::Name => Ok(Wanted::Names(args.to_vec())),
+        RowKey::Name => Ok(RowSelection::Names(args.to_vec())),
     }
 }
 
-fn named(arg: &str) -> Result<Filter, WantedError> {
+fn name_filter(arg: &str) -> Result<Filter, RowSelectionError> {
     const FIELD: &str = "name";
     if !arg.contains(GLOB_CHARS) {
         return Ok(Filter::equal(FIELD, FilterValue::Text(arg.to_owned())));
     }
-    let invalid = |source| WantedError::Glob { glob: arg.to_owned(), source };
+    let invalid = |source| RowSelectionError::Glob { glob: arg.to_owned(), source };
     let pattern = Pattern::of_glob(arg).map_err(invalid)?;
     Ok(Filter::Matches { field: FIELD.to_owned(), pattern })
 }

@@ -14,19 +14,19 @@ pub struct FilterError {
 
 /// Maximum length of an excerpt. A longer line would wrap on a terminal, and the caret would point
 /// at the wrong character.
-const SHOWN_CHARS_MAX: usize = 76;
+const EXCERPT_CHARS_MAX: usize = 76;
 
 /// Maximum number of characters shown before the error position.
-const SHOWN_BEFORE_MAX: usize = 60;
+const CONTEXT_CHARS_MAX: usize = 60;
 
 impl FilterError {
     /// Returns an excerpt of the line with the error, and a line with a caret under the position.
     #[must_use]
-    pub fn marked(&self) -> [String; 2] {
+    pub fn line_with_caret(&self) -> [String; 2] {
         let (start, column) = self.line_start();
         let line = self.text[start..].lines().next().unwrap_or_default();
-        let n_skipped = column.saturating_sub(SHOWN_BEFORE_MAX);
-        let excerpt: String = line.chars().skip(n_skipped).take(SHOWN_CHARS_MAX).collect();
+        let n_skipped = column.saturating_sub(CONTEXT_CHARS_MAX);
+        let excerpt: String = line.chars().skip(n_skipped).take(EXCERPT_CHARS_MAX).collect();
         let blanks = excerpt.chars().map(|c| if c == '\t' { '\t' } else { ' ' });
         let before = blanks.chain(std::iter::repeat(' ')).take(column - n_skipped);
         let caret = before.chain(std::iter::once('^')).collect();
@@ -43,10 +43,10 @@ impl FilterError {
 
     /// The filter text on one line, truncated to fit into a message.
     #[must_use]
-    pub fn shown(&self) -> String {
+    pub fn excerpt(&self) -> String {
         let blank = |c: char| if c.is_control() { ' ' } else { c };
-        let mut excerpt: String = self.text.chars().take(SHOWN_CHARS_MAX).map(blank).collect();
-        if self.text.chars().nth(SHOWN_CHARS_MAX).is_some() {
+        let mut excerpt: String = self.text.chars().take(EXCERPT_CHARS_MAX).map(blank).collect();
+        if self.text.chars().nth(EXCERPT_CHARS_MAX).is_some() {
             excerpt.push_str("...");
         }
         excerpt

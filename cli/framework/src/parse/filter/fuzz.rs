@@ -15,9 +15,9 @@ fn any_text_is_a_filter_or_refused_at_a_place_in_it() {
             }
             Err(error) => {
                 assert!(error.at <= text.chars().count());
-                let [line, mark] = error.marked();
+                let [line, mark] = error.line_with_caret();
                 assert!(!line.contains('\n') && mark.ends_with('^'), "{line:?} {mark:?}");
-                assert!(!error.message().contains('\n') && !error.shown().contains('\n'));
+                assert!(!error.message().contains('\n') && !error.excerpt().contains('\n'));
             }
         }
     });

@@ -8,7 +8,7 @@ use super::lexer::{Lexer, Token};
 
 /// Maximum length of a token quoted in an error message. Less would hide which token is meant; more
 /// would bury the message.
-const SHOWN_CHARS_MAX: usize = 40;
+const TOKEN_CHARS_MAX: usize = 40;
 
 /// Parses a filter.
 ///
@@ -25,15 +25,17 @@ pub fn parse_filter(text: &str) -> Result<Filter, FilterError> {
     }
     let mut parser = Parser { lexer: Lexer::new(text), depth: 0 };
     let parsed = parser.filter().and_then(|filter| {
-        parser.end()?;
-        filter.check_limits().map_err(|limit| Unexpected { at: 0, expected: limit.to_string() })?;
+        parser.expect_end()?;
+        filter
+            .check_limits()
+            .map_err(|limit| SyntaxError { at: 0, expected: limit.to_string() })?;
         Ok(filter)
     });
-    parsed.map_err(|Unexpected { at, expected }| error_at(at, expected))
+    parsed.map_err(|SyntaxError { at, expected }| error_at(at, expected))
 }
 
 /// A syntax error: the position in characters, and what was expected there.
-struct Unexpected {
+struct SyntaxError {
     at: usize,
     expected: String,
 }
@@ -44,20 +46,22 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn filter(&mut self) -> Result<Filter, Unexpected> {
-        self.joined("or", Filter::Any, |parser| parser.joined("and", Filter::All, Self::negated))
+    fn filter(&mut self) -> Result<Filter, SyntaxError> {
+        self.operand_list("or", Filter::Any, |parser| {
+            parser.operand_list("and", Filter::All, Self::negated)
+        })
     }
 
     /// Parses operands separated by the keyword `word`. A single operand is returned unwrapped.
-    fn joined(
+    fn operand_list(
         &mut self,
         word: &str,
         join: fn(Vec<Filter>) -> Filter,
-        part: fn(&mut Self) -> Result<Filter, Unexpected>,
-    ) -> Result<Filter, Unexpected> {
+        part: fn(&mut Self) -> Result<Filter, SyntaxError>,
+    ) -> Result<Filter, SyntaxError> {
         let first = part(self)?;
         let mut parts = vec![first];
-        while self.skip(word) {
+        while self.eat_keyword(word) {
             parts.push(part(self)?);
         }
         match parts.len() {
@@ -66,18 +70,18 @@ impl Parser<'_> {
         }
     }
 
-    fn negated(&mut self) -> Result<Filter, Unexpected> {
-        let at = self.lexer.place();
+    fn negated(&mut self) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.token_start();
         if self.depth == FILTER_DEPTH_MAX {
             let expected = format!("at most {FILTER_DEPTH_MAX} levels of parentheses and 'not'");
-            return Err(Unexpected { at, expected });
+            return Err(SyntaxError { at, expected });
         }
         self.depth += 1;
-        let negated = if self.skip("not") {
+        let negated = if self.eat_keyword("not") {
             self.negated().map(|filter| Filter::Not(Box::new(filter)))
         } else if self.peek() == Token::Open {
             self.lexer.next();
-            self.filter().and_then(|filter| self.close().map(|()| filter))
+            self.filter().and_then(|filter| self.expect_close().map(|()| filter))
         } else {
             self.condition()
         };
@@ -85,24 +89,24 @@ impl Parser<'_> {
         negated
     }
 
-    fn condition(&mut self) -> Result<Filter, Unexpected> {
+    fn condition(&mut self) -> Result<Filter, SyntaxError> {
         match self.peek() {
-            Token::Word(word) if !is_word_of_the_language(&word) => {
+            Token::Word(word) if !is_keyword(&word) => {
                 self.lexer.next();
-                self.of_field(word)
+                self.field_condition(word)
             }
             Token::Number(_) | Token::Quoted(_) => {
                 let value = self.value()?;
-                self.contained(value)
+                self.membership(value)
             }
-            Token::Wrong(expected) => Err(self.unexpected(expected)),
+            Token::Incomplete(expected) => Err(self.unexpected(expected)),
             Token::Unknown => Err(self.unexpected("a field, a value or a parenthesis")),
             _ => Err(self.unexpected("a field, a value, 'not' or '('")),
         }
     }
 
     /// Parses the optional operator and operand after a field name.
-    fn of_field(&mut self, field: String) -> Result<Filter, Unexpected> {
+    fn field_condition(&mut self, field: String) -> Result<Filter, SyntaxError> {
         let Token::Operator(operator) = self.peek() else {
             return Ok(Filter::IsTrue { field });
         };
@@ -122,13 +126,13 @@ impl Parser<'_> {
     }
 
     /// Parses the `in FIELD` or `not in FIELD` after a leading value.
-    fn contained(&mut self, value: FilterValue) -> Result<Filter, Unexpected> {
-        let negated = self.skip("not");
-        if !self.skip("in") {
+    fn membership(&mut self, value: FilterValue) -> Result<Filter, SyntaxError> {
+        let negated = self.eat_keyword("not");
+        if !self.eat_keyword("in") {
             return Err(self.unexpected(if negated { "'in'" } else { "'in' or 'not in'" }));
         }
         let field = match self.peek() {
-            Token::Word(field) if !is_word_of_the_language(&field) => field,
+            Token::Word(field) if !is_keyword(&field) => field,
             _ => return Err(self.unexpected("a field")),
         };
         self.lexer.next();
@@ -136,7 +140,7 @@ impl Parser<'_> {
         Ok(if negated { Filter::Not(Box::new(contains)) } else { contains })
     }
 
-    fn value(&mut self) -> Result<FilterValue, Unexpected> {
+    fn value(&mut self) -> Result<FilterValue, SyntaxError> {
         match self.peek() {
             Token::Number(Some(number)) => {
                 self.lexer.next();
@@ -147,43 +151,43 @@ impl Parser<'_> {
                 Ok(FilterValue::Text(text))
             }
             Token::Number(None) => Err(self.unexpected("a number of at most 18 digits")),
-            Token::Wrong(expected) => Err(self.unexpected(expected)),
+            Token::Incomplete(expected) => Err(self.unexpected(expected)),
             _ => Err(self.unexpected("a number or a quoted text")),
         }
     }
 
-    fn pattern(&mut self, field: String) -> Result<Filter, Unexpected> {
-        let at = self.lexer.place();
+    fn pattern(&mut self, field: String) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.token_start();
         let (text, flags) = match self.lexer.pattern() {
             Token::Pattern { text, flags } => (text, flags),
-            Token::Wrong(expected) => return Err(self.unexpected(expected)),
+            Token::Incomplete(expected) => return Err(self.unexpected(expected)),
             _ => return Err(self.unexpected("a regular expression")),
         };
         let text = match flags.as_str() {
             "" => text,
-            flags => format!("(?{}){text}", known_flags(flags, at)?),
+            flags => format!("(?{}){text}", normalize_flags(flags, at)?),
         };
-        let pattern = Pattern::new(&text).map_err(|error| Unexpected {
+        let pattern = Pattern::new(&text).map_err(|error| SyntaxError {
             at,
             expected: format!("Invalid regular expression ({error})"),
         })?;
         Ok(Filter::Matches { field, pattern })
     }
 
-    fn glob(&mut self, field: String) -> Result<Filter, Unexpected> {
-        let at = self.lexer.place();
+    fn glob(&mut self, field: String) -> Result<Filter, SyntaxError> {
+        let at = self.lexer.token_start();
         match self.lexer.next() {
             Token::Quoted(glob) => {
                 let invalid =
-                    |error| Unexpected { at, expected: format!("Invalid pattern ({error})") };
+                    |error| SyntaxError { at, expected: format!("Invalid pattern ({error})") };
                 let pattern = Pattern::of_glob(&glob).map_err(invalid)?;
                 Ok(Filter::Matches { field, pattern })
             }
-            _ => Err(Unexpected { at, expected: "Expected a quoted text".to_owned() }),
+            _ => Err(SyntaxError { at, expected: "Expected a quoted text".to_owned() }),
         }
     }
 
-    fn close(&mut self) -> Result<(), Unexpected> {
+    fn expect_close(&mut self) -> Result<(), SyntaxError> {
         match self.peek() {
             Token::Close => {
                 self.lexer.next();
@@ -193,7 +197,7 @@ impl Parser<'_> {
         }
     }
 
-    fn end(&mut self) -> Result<(), Unexpected> {
+    fn expect_end(&mut self) -> Result<(), SyntaxError> {
         match self.peek() {
             Token::End => Ok(()),
             _ => Err(self.unexpected("'and', 'or' or the end of text")),
@@ -206,7 +210,7 @@ impl Parser<'_> {
     }
 
     /// Consumes the next token if it is `word`.
-    fn skip(&mut self, word: &str) -> bool {
+    fn eat_keyword(&mut self, word: &str) -> bool {
         let found = matches!(self.peek(), Token::Word(next) if next == word);
         if found {
             self.lexer.next();
@@ -215,42 +219,42 @@ impl Parser<'_> {
     }
 
     /// Builds the error for finding the next token instead of `expected`.
-    fn unexpected(&mut self, expected: &str) -> Unexpected {
-        let at = self.lexer.place();
+    fn unexpected(&mut self, expected: &str) -> SyntaxError {
+        let at = self.lexer.token_start();
         let found = match self.peek() {
             Token::End => "end of text".to_owned(),
-            Token::Word(word) => shown(&word),
-            Token::Operator(operator) => shown(operator),
-            Token::Open => shown("("),
-            Token::Close => shown(")"),
+            Token::Word(word) => quote_token(&word),
+            Token::Operator(operator) => quote_token(operator),
+            Token::Open => quote_token("("),
+            Token::Close => quote_token(")"),
             Token::Number(_) => "a number".to_owned(),
-            Token::Quoted(text) => shown(&text),
-            Token::Pattern { text, .. } => shown(&text),
-            Token::Wrong(_) | Token::Unknown => {
-                shown(&self.lexer.rest().chars().take(1).collect::<String>())
+            Token::Quoted(text) => quote_token(&text),
+            Token::Pattern { text, .. } => quote_token(&text),
+            Token::Incomplete(_) | Token::Unknown => {
+                quote_token(&self.lexer.rest().chars().take(1).collect::<String>())
             }
         };
-        Unexpected { at, expected: format!("Expected {expected}, found {found}") }
+        SyntaxError { at, expected: format!("Expected {expected}, found {found}") }
     }
 }
 
 /// Quotes a token for an error message, truncated and without control characters.
-fn shown(text: &str) -> String {
+fn quote_token(text: &str) -> String {
     let blank = |c: char| if c.is_control() { ' ' } else { c };
-    format!("'{}'", text.chars().take(SHOWN_CHARS_MAX).map(blank).collect::<String>())
+    format!("'{}'", text.chars().take(TOKEN_CHARS_MAX).map(blank).collect::<String>())
 }
 
 /// Keywords cannot be field names.
-fn is_word_of_the_language(word: &str) -> bool {
+fn is_keyword(word: &str) -> bool {
     matches!(word, "and" | "or" | "not" | "in")
 }
 
 /// Validates regular expression flags and returns them in Ganeti's order, without duplicates.
-fn known_flags(flags: &str, at: usize) -> Result<String, Unexpected> {
+fn normalize_flags(flags: &str, at: usize) -> Result<String, SyntaxError> {
     let unknown: String = flags.chars().filter(|flag| !matches!(flag, 's' | 'i')).collect();
     if !unknown.is_empty() {
         let expected = format!("Unknown regular expression flags: '{unknown}'");
-        return Err(Unexpected { at, expected });
+        return Err(SyntaxError { at, expected });
     }
     let has = |flag: char| if flags.contains(flag) { String::from(flag) } else { String::new() };
     Ok(has('i') + &has('s'))

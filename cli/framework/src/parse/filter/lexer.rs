@@ -17,7 +17,7 @@ pub(super) enum Token {
     /// A regular expression. Only [`Lexer::pattern`] returns this token.
     Pattern { text: String, flags: String },
     /// An incomplete number, string or pattern, with a description of what was expected.
-    Wrong(&'static str),
+    Incomplete(&'static str),
     /// A character that cannot start a token.
     Unknown,
     /// The end of the input.
@@ -43,20 +43,20 @@ impl<'a> Lexer<'a> {
     }
 
     /// Skips whitespace and returns the position of the next token.
-    pub(super) fn place(&mut self) -> usize {
+    pub(super) fn token_start(&mut self) -> usize {
         let blank = |c: char| matches!(c, ' ' | '\t' | '\n' | '\r');
         let n_blanks = self.rest.chars().take_while(|&c| blank(c)).count();
         // Each whitespace character is one byte long.
-        self.take(n_blanks, n_blanks);
+        self.advance(n_blanks, n_blanks);
         self.at
     }
 
     /// Consumes and returns the next token.
     pub(super) fn next(&mut self) -> Token {
-        self.place();
+        self.token_start();
         let Some(first) = self.rest.chars().next() else { return Token::End };
         if let Some(operator) = OPERATORS.into_iter().find(|op| self.rest.starts_with(op)) {
-            self.take(operator.len(), operator.len());
+            self.advance(operator.len(), operator.len());
             return Token::Operator(operator);
         }
         match first {
@@ -71,22 +71,24 @@ impl<'a> Lexer<'a> {
 
     /// Consumes the next token as a regular expression.
     pub(super) fn pattern(&mut self) -> Token {
-        self.place();
+        self.token_start();
         let rest = self.rest.strip_prefix('m').unwrap_or(self.rest);
         let mut chars = rest.chars();
         let Some(delimiter) = chars.next().filter(|c| DELIMITERS.contains(c)) else {
-            return Token::Wrong("a regular expression delimited by one of / # ^ |");
+            return Token::Incomplete("a regular expression delimited by one of / # ^ |");
         };
         let mut text = String::new();
         loop {
             match chars.next() {
                 None | Some('\n' | '\r') => {
-                    return Token::Wrong("a regular expression with a closing delimiter");
+                    return Token::Incomplete("a regular expression with a closing delimiter");
                 }
                 Some(c) if c == delimiter => break,
                 Some('\\') => match chars.next() {
-                    None => return Token::Wrong("a regular expression with a closing delimiter"),
-                    Some(c) => text.push(unescaped(c)),
+                    None => {
+                        return Token::Incomplete("a regular expression with a closing delimiter");
+                    }
+                    Some(c) => text.push(unescape(c)),
                 },
                 Some(c) => text.push(c),
             }
@@ -101,7 +103,7 @@ impl<'a> Lexer<'a> {
         };
         let flags = flags.to_owned();
         let used = &self.rest[..self.rest.len() - remaining.len()];
-        self.take(used.len(), used.chars().count());
+        self.advance(used.len(), used.chars().count());
         Token::Pattern { text, flags }
     }
 
@@ -110,13 +112,13 @@ impl<'a> Lexer<'a> {
         self.rest
     }
 
-    fn take(&mut self, n_bytes: usize, n_chars: usize) {
+    fn advance(&mut self, n_bytes: usize, n_chars: usize) {
         self.rest = &self.rest[n_bytes..];
         self.at += n_chars;
     }
 
     fn single(&mut self, token: Token) -> Token {
-        self.take(1, 1);
+        self.advance(1, 1);
         token
     }
 
@@ -124,7 +126,7 @@ impl<'a> Lexer<'a> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '/' | '.');
         let len = self.rest.chars().take_while(|&c| is_part(c)).count();
         let word = self.rest[..len].to_owned();
-        self.take(len, len);
+        self.advance(len, len);
         Token::Word(word)
     }
 
@@ -132,10 +134,10 @@ impl<'a> Lexer<'a> {
         let sign = usize::from(self.rest.starts_with(['+', '-']));
         let len = self.rest[sign..].bytes().take_while(u8::is_ascii_digit).count();
         if len == 0 {
-            return Token::Wrong("digits after a sign");
+            return Token::Incomplete("digits after a sign");
         }
         let number = self.rest[..sign + len].parse().ok();
-        self.take(sign + len, sign + len);
+        self.advance(sign + len, sign + len);
         Token::Number(number)
     }
 
@@ -148,7 +150,7 @@ impl<'a> Lexer<'a> {
         loop {
             match chars.next() {
                 None | Some('\n' | '\r') => {
-                    return Token::Wrong("a quoted text with a closing quote");
+                    return Token::Incomplete("a quoted text with a closing quote");
                 }
                 Some(c) if c == quote => {
                     if !chars.as_str().starts_with(quote) {
@@ -158,20 +160,20 @@ impl<'a> Lexer<'a> {
                     text.extend([quote, quote]);
                 }
                 Some('\\') => match chars.next() {
-                    None => return Token::Wrong("a quoted text with a closing quote"),
+                    None => return Token::Incomplete("a quoted text with a closing quote"),
                     Some(c) => text.extend(['\\', c]),
                 },
                 Some(c) => text.push(c),
             }
         }
         let used = &self.rest[..self.rest.len() - chars.as_str().len()];
-        self.take(used.len(), used.chars().count());
+        self.advance(used.len(), used.chars().count());
         Token::Quoted(text)
     }
 }
 
 /// Resolves a backslash escape. Only `\t`, `\n`, `\f` and `\r` are special.
-fn unescaped(c: char) -> char {
+fn unescape(c: char) -> char {
     match c {
         't' => '\t',
         'n' => '\n',

@@ -28,7 +28,7 @@ mod lexer;
 #[cfg(test)]
 mod tests;
 
-pub use arguments::{NamedBy, Wanted, WantedError, wanted};
+pub use arguments::{RowKey, RowSelection, RowSelectionError, parse_row_selection};
 pub use error::FilterError;
 pub use grammar::parse_filter;
 

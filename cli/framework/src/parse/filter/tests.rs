@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn serial(text: &str) -> Value {
+fn parse_to_json(text: &str) -> Value {
     let filter = parse_filter(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     serde_json::to_value(filter).expect("encodes")
 }
 
-fn refused(text: &str) -> FilterError {
+fn parse_error(text: &str) -> FilterError {
     parse_filter(text).expect_err(text)
 }
 
@@ -24,7 +24,7 @@ fn results_match_ganetis_parser() {
     let mut n_lines = 0;
     for line in ACCEPTED.lines() {
         let (text, expected): (String, Value) = serde_json::from_str(line).expect("a pair");
-        assert_eq!(serial(&text), expected, "{text}");
+        assert_eq!(parse_to_json(&text), expected, "{text}");
         n_lines += 1;
     }
     assert!(n_lines > 50, "{n_lines}");
@@ -34,12 +34,12 @@ fn results_match_ganetis_parser() {
 #[test]
 fn a_keyword_after_a_regular_expression_is_not_a_flag() {
     let expected = json!(["&", ["=~", "name", "a"], ["?", "master"]]);
-    assert_eq!(serial("name =~ /a/ and master"), expected);
-    assert_eq!(serial("name =~ /a/ i and master")[1], json!(["=~", "name", "(?i)a"]));
+    assert_eq!(parse_to_json("name =~ /a/ and master"), expected);
+    assert_eq!(parse_to_json("name =~ /a/ i and master")[1], json!(["=~", "name", "(?i)a"]));
 }
 
 /// Invalid filters with the position and the message of their error.
-const REFUSED: &[(&str, usize, &str)] = &[
+const REJECTED: &[(&str, usize, &str)] = &[
     ("", 0, "Expected a field, a value, 'not' or '(', found end of text"),
     ("   ", 3, "Expected a field, a value, 'not' or '(', found end of text"),
     ("#invalid!filter#", 0, "Expected a field, a value or a parenthesis, found '#'"),
@@ -88,8 +88,8 @@ const REFUSED: &[(&str, usize, &str)] = &[
 // covers: C211 C213
 #[test]
 fn syntax_errors_have_the_right_position_and_message() {
-    for (text, at, expected) in REFUSED {
-        let error = refused(text);
+    for (text, at, expected) in REJECTED {
+        let error = parse_error(text);
         assert_eq!((error.at, error.expected.as_str()), (*at, *expected), "{text:?}");
     }
 }
@@ -97,47 +97,48 @@ fn syntax_errors_have_the_right_position_and_message() {
 // covers: C213
 #[test]
 fn the_caret_points_at_the_error_in_its_line() {
-    let error = refused("a and\n\tb and ]\nor c");
-    assert_eq!(error.marked(), ["\tb and ]", "\t      ^"]);
+    let error = parse_error("a and\n\tb and ]\nor c");
+    assert_eq!(error.line_with_caret(), ["\tb and ]", "\t      ^"]);
     let position = "(at char 13), (line:2, col:8)";
     assert_eq!(error.message().split_once("  ").expect("two parts").1, position);
-    let error = refused("\u{e9}");
-    assert_eq!(error.marked(), ["\u{e9}", "^"]);
-    let error = refused("a ==");
-    assert_eq!(error.marked(), ["a ==", "    ^"]);
+    let error = parse_error("\u{e9}");
+    assert_eq!(error.line_with_caret(), ["\u{e9}", "^"]);
+    let error = parse_error("a ==");
+    assert_eq!(error.line_with_caret(), ["a ==", "    ^"]);
 }
 
 #[test]
 fn a_long_line_is_truncated_around_the_error() {
     let text = format!("{} ]", "a or ".repeat(100).trim_end_matches(" or "));
-    let error = refused(&text);
-    let [line, caret] = error.marked();
+    let error = parse_error(&text);
+    let [line, caret] = error.line_with_caret();
     assert!(line.chars().count() <= 76 && line.ends_with(" ]"), "{line}");
     assert_eq!(caret.chars().count(), line.chars().count());
-    assert!(error.shown().ends_with("..."));
+    assert!(error.excerpt().ends_with("..."));
 }
 
 #[test]
 fn filters_that_exceed_a_limit_are_rejected() {
     let deep = format!("{}a{}", "(".repeat(100_000), ")".repeat(100_000));
-    assert_eq!(refused(&deep).expected, "a text of at most 65536 bytes");
+    assert_eq!(parse_error(&deep).expected, "a text of at most 65536 bytes");
     let deep = format!("{}a{}", "(".repeat(30_000), ")".repeat(30_000));
-    assert_eq!(refused(&deep).at, FILTER_DEPTH_MAX);
+    assert_eq!(parse_error(&deep).at, FILTER_DEPTH_MAX);
     let deep = format!("{}a", "not ".repeat(FILTER_DEPTH_MAX));
-    assert!(refused(&deep).expected.contains("levels"));
+    assert!(parse_error(&deep).expected.contains("levels"));
     assert!(parse_filter(&format!("{}a", "not ".repeat(FILTER_DEPTH_MAX - 1))).is_ok());
     let wide = vec!["a"; FILTER_NODES_MAX].join(" or ");
-    assert_eq!(refused(&wide).expected, "it has more than 512 conditions");
+    assert_eq!(parse_error(&wide).expected, "it has more than 512 conditions");
     let long = format!("a == \"{}\"", "x".repeat(5000));
-    assert_eq!(refused(&long).expected, "it has a text of more than 4096 bytes");
+    assert_eq!(parse_error(&long).expected, "it has a text of more than 4096 bytes");
 }
 
 // covers: C208 C211
 #[test]
 fn arguments_are_names_globs_or_one_filter() {
     let args = |args: &[&str]| args.iter().map(|&arg| arg.to_owned()).collect::<Vec<_>>();
-    let parse = |input: &[&str], is_filter| wanted(&args(input), is_filter, NamedBy::Name);
-    let names = |input: &[&str]| Ok(Wanted::Names(args(input)));
+    let parse =
+        |input: &[&str], is_filter| parse_row_selection(&args(input), is_filter, RowKey::Name);
+    let names = |input: &[&str]| Ok(RowSelection::Names(args(input)));
     for name in ["node1", "n-o-d-e", "n_o_d_e", "node1.example.com", "node1.example.com."] {
         assert_eq!(parse(&[name], false), names(&[name]));
     }
@@ -145,7 +146,7 @@ fn arguments_are_names_globs_or_one_filter() {
     assert_eq!(parse(&["web1", "web2"], false), names(&["web1", "web2"]));
     assert_eq!(parse(&["foo/bar", "a b"], false), names(&["foo/bar", "a b"]));
     let filter = |input: &[&str], is_filter| match parse(input, is_filter) {
-        Ok(Wanted::Filter(filter)) => serde_json::to_value(filter).expect("encodes"),
+        Ok(RowSelection::Filter(filter)) => serde_json::to_value(filter).expect("encodes"),
         other => panic!("{input:?}: {other:?}"),
     };
     assert_eq!(filter(&["foo/bar"], false), json!(["?", "foo/bar"]));
@@ -154,26 +155,26 @@ fn arguments_are_names_globs_or_one_filter() {
     let globs = json!(["|", ["=~", "name", r"^[^.]*\.a(\..*)?$"], ["==", "name", "b"]]);
     assert_eq!(filter(&["*.a", "b"], false), globs);
     for input in [&[][..], &["1", "2"], &["", "", ""]] {
-        assert_eq!(parse(input, true), Err(WantedError::NotOne));
+        assert_eq!(parse(input, true), Err(RowSelectionError::NotOneArgument));
     }
     for (input, is_filter) in [("*.site", true), ("foo==bar", false), ("foo+=1", false)] {
-        assert!(matches!(parse(&[input], is_filter), Err(WantedError::Filter(_))), "{input}");
+        assert!(matches!(parse(&[input], is_filter), Err(RowSelectionError::Filter(_))), "{input}");
     }
 }
 
 // covers: C85
 #[test]
 fn job_arguments_must_be_ids_or_a_filter() {
-    let parse = |arg: &str| wanted(&[arg.to_owned()], false, NamedBy::JobId);
-    assert_eq!(parse("7"), Ok(Wanted::Names(vec!["7".to_owned()])));
-    assert!(matches!(parse("id > 7"), Ok(Wanted::Filter(_))));
+    let parse = |arg: &str| parse_row_selection(&[arg.to_owned()], false, RowKey::JobId);
+    assert_eq!(parse("7"), Ok(RowSelection::Names(vec!["7".to_owned()])));
+    assert!(matches!(parse("id > 7"), Ok(RowSelection::Filter(_))));
     for bad in ["x", "-1", "1*", "99999999999999999999"] {
-        assert_eq!(parse(bad), Err(WantedError::NoJobId(bad.to_owned())));
+        assert_eq!(parse(bad), Err(RowSelectionError::InvalidJobId(bad.to_owned())));
     }
 }
 
 /// Writes a filter in the syntax that the parser accepts.
-fn typed(filter: &Filter, out: &mut String) {
+fn write_filter(filter: &Filter, out: &mut String) {
     let value = |value: &FilterValue| match value {
         FilterValue::Number(number) => number.to_string(),
         FilterValue::Text(text) if text.contains('"') => format!("'{text}'"),
@@ -183,7 +184,7 @@ fn typed(filter: &Filter, out: &mut String) {
         for (i, part) in parts.iter().enumerate() {
             out.push_str(if i == 0 { "" } else { word });
             out.push('(');
-            typed(part, out);
+            write_filter(part, out);
             out.push(')');
         }
     };
@@ -192,7 +193,7 @@ fn typed(filter: &Filter, out: &mut String) {
         Filter::Any(parts) => joined(parts, "or"),
         Filter::Not(part) => {
             out.push_str("not(");
-            typed(part, out);
+            write_filter(part, out);
             out.push(')');
         }
         Filter::IsTrue { field } => out.push_str(field),
@@ -241,7 +242,7 @@ fn filters() -> impl Strategy<Value = Filter> {
 }
 
 /// Random sequences of tokens, which get further into the parser than random characters.
-fn nonsense() -> impl Strategy<Value = String> {
+fn token_soup() -> impl Strategy<Value = String> {
     let pieces = [
         "a", "name", "not", "and", "or", "in", "(", ")", "=", "==", "!=", "=~", "!~", "=*", "!*",
         "<", "<=", "/", "m/x/", "#", "^", "|", "\"", "'", "\\", "5", "-1", "+", " ", "\t", "\n",
@@ -256,20 +257,20 @@ proptest! {
     #[test]
     fn filters_round_trip_through_text(filter in filters()) {
         let mut text = String::new();
-        typed(&filter, &mut text);
+        write_filter(&filter, &mut text);
         prop_assert_eq!(parse_filter(&text), Ok(filter), "{}", text);
     }
 
     // covers: C213
     #[test]
     fn any_text_parses_or_fails_at_a_valid_position(
-        text in prop_oneof![nonsense(), any::<String>()],
+        text in prop_oneof![token_soup(), any::<String>()],
     ) {
         match parse_filter(&text) {
             Ok(filter) => prop_assert_eq!(filter.check_limits(), Ok(())),
             Err(error) => {
                 prop_assert!(error.at <= text.chars().count());
-                let [line, mark] = error.marked();
+                let [line, mark] = error.line_with_caret();
                 prop_assert!(!line.contains('\n') && mark.ends_with('^'));
                 prop_assert!(!error.message().contains('\n'));
             }
