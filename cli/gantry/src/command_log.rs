@@ -28,7 +28,7 @@ pub(crate) fn append(state_dir: &StateDir, line: &str) -> io::Result<bool> {
     let path = state_dir.command_log();
     let mut file = open(&path)?;
     if file.metadata()?.len() >= COMMAND_LOG_BYTES_MAX {
-        file = rotated(file, &path)?;
+        file = rotate(file, &path)?;
     }
     file.write_all(line.as_bytes()).map(|()| true)
 }
@@ -38,7 +38,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Rotates a full log, unless another command is doing so, and returns the file to append to.
-fn rotated(full: File, path: &Path) -> io::Result<File> {
+fn rotate(full: File, path: &Path) -> io::Result<File> {
     let inode = full.metadata()?.ino();
     match Flock::lock(full, FlockArg::LockExclusiveNonblock) {
         // The inode differs if another command has already rotated the file.
@@ -56,7 +56,7 @@ fn rotated(full: File, path: &Path) -> io::Result<File> {
 mod tests {
     use super::*;
 
-    fn with_node() -> (tempfile::TempDir, StateDir) {
+    fn state_dir_with_node() -> (tempfile::TempDir, StateDir) {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("node.json"), "{}").expect("written");
         let state_dir = StateDir::new(dir.path());
@@ -73,7 +73,7 @@ mod tests {
     // covers: C223
     #[test]
     fn lines_are_appended_and_only_the_owner_can_read_them() {
-        let (_dir, state_dir) = with_node();
+        let (_dir, state_dir) = state_dir_with_node();
         assert!(append(&state_dir, "a\n").expect("written"));
         assert!(append(&state_dir, "b\n").expect("written"));
         let path = state_dir.command_log();
@@ -83,14 +83,14 @@ mod tests {
 
     #[test]
     fn a_full_file_is_rotated_only_once() {
-        let (_dir, state_dir) = with_node();
+        let (_dir, state_dir) = state_dir_with_node();
         let path = state_dir.command_log();
         open(&path).and_then(|file| file.set_len(COMMAND_LOG_BYTES_MAX)).expect("made");
         // Two commands have both found the file full.
         let first = open(&path).expect("open");
         let second = open(&path).expect("open");
-        rotated(first, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");
-        rotated(second, &path).and_then(|mut file| file.write_all(b"b\n")).expect("left");
+        rotate(first, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");
+        rotate(second, &path).and_then(|mut file| file.write_all(b"b\n")).expect("left");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), "a\nb\n");
         let rotated_log = std::fs::metadata(path.with_extension("log.1")).expect("there");
         assert_eq!(rotated_log.len(), COMMAND_LOG_BYTES_MAX);

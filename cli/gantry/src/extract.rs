@@ -20,17 +20,17 @@ use tokio::net::UnixListener;
 const GUESTFISH: &str = "/usr/bin/guestfish";
 
 /// The first call builds the libguestfs appliance, which may also have to run without KVM.
-const LIST_TIME: Duration = Duration::from_secs(15 * 60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Long enough to copy terabytes from S3.
-const COPY_TIME: Duration = Duration::from_secs(48 * 3600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 
 /// The reader and its first error, which is kept because `guestfish` only sees a failed read.
-type Shared = Arc<Mutex<(Reader, Option<BackupError>)>>;
+type SharedReader = Arc<Mutex<(Reader, Option<BackupError>)>>;
 
 #[derive(Clone)]
 struct Disk {
-    shared: Shared,
+    shared: SharedReader,
     index: usize,
     length: u64,
 }
@@ -62,34 +62,36 @@ impl Export for Disk {
     }
 }
 
-fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> MachineError {
+fn backup_error(error: impl Into<Box<dyn Error + Send + Sync>>) -> MachineError {
     let kind = MachineErrorKind::Failed;
     let message = "read from the backup".to_owned();
     MachineError { kind, message, source: Some(error.into()), hints: Vec::new() }
 }
 
 /// Replaces control characters, because file names in the guest could contain terminal escapes.
-fn printable(line: &str) -> String {
+fn sanitize(line: &str) -> String {
     line.replace(char::is_control, "?")
 }
 
-fn explained(error: CommandError) -> MachineError {
+fn guestfish_error(error: CommandError) -> MachineError {
     let (mut error, hint) = match error {
-        CommandError::NotFound { .. } => (failed(error), "install the package guestfish"),
+        CommandError::NotFound { .. } => (backup_error(error), "install the package guestfish"),
         CommandError::Failed { stderr_tail: stderr, .. }
             if stderr.contains("no operating system") =>
         {
             (
-                failed("it has no operating system that says where its file systems are mounted"),
+                backup_error(
+                    "it has no operating system that says where its file systems are mounted",
+                ),
                 "choose one with --file-system; the command lists them if you leave out PATH",
             )
         }
         CommandError::Failed { stderr_tail: stderr, .. } => {
             let hint =
                 if stderr.contains("is a directory") { "a directory needs --tar" } else { "" };
-            (failed(stderr.lines().map(printable).collect::<Vec<_>>().join("\n")), hint)
+            (backup_error(stderr.lines().map(sanitize).collect::<Vec<_>>().join("\n")), hint)
         }
-        error => return failed(error),
+        error => return backup_error(error),
     };
     if !hint.is_empty() {
         error.hints.push(hint.to_owned());
@@ -97,11 +99,11 @@ fn explained(error: CommandError) -> MachineError {
     error
 }
 
-fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Command {
+fn guestfish_command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Command {
     // With libvirt, QEMU would run as a user who cannot reach the socket.
     let mut command = Command::new(GUESTFISH).cwd(dir).env("LIBGUESTFS_BACKEND", "direct");
     command = command.inherit_env(&["LIBGUESTFS_BACKEND_SETTINGS", "LIBGUESTFS_CACHEDIR"]);
-    command = command.args(["--ro", "--format=raw"]).timeout(LIST_TIME);
+    command = command.args(["--ro", "--format=raw"]).timeout(LIST_TIMEOUT);
     for disk in 0..n_disks {
         command = command.arg("-a").arg(format!("nbd://?socket={}/{disk}", dir.display()));
     }
@@ -115,14 +117,14 @@ fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Com
         Extraction::Copy { path, as_tar, .. } => {
             let verb = if *as_tar { "tar-out" } else { "download" };
             let options = ["numericowner:true", "xattrs:true", "acls:true"];
-            let command = mounted(command).args([verb, path]).arg(output).timeout(COPY_TIME);
+            let command = mounted(command).args([verb, path]).arg(output).timeout(COPY_TIMEOUT);
             command.args(options.into_iter().filter(|_| *as_tar))
         }
     }
 }
 
 /// Serves `disk` over NBD with one thread per connection. Returns only on error.
-async fn accept(listener: UnixListener, disk: Disk) -> io::Result<()> {
+async fn serve_disk(listener: UnixListener, disk: Disk) -> io::Result<()> {
     loop {
         let stream = listener.accept().await?.0.into_std()?;
         let disk = disk.clone();
@@ -132,44 +134,49 @@ async fn accept(listener: UnixListener, disk: Disk) -> io::Result<()> {
 }
 
 pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>), MachineError> {
-    let archive = Archive::open(&args.repository).map_err(failed)?;
-    let reader = Reader::new(archive, &args.instance, args.id).map_err(failed)?;
+    let archive = Archive::open(&args.repository).map_err(backup_error)?;
+    let reader = Reader::new(archive, &args.instance, args.id).map_err(backup_error)?;
     let id = reader.id();
     let lengths = reader.lengths();
     if lengths.is_empty() {
-        return Err(failed(format!("backup {id} has no disks")));
+        return Err(backup_error(format!("backup {id} has no disks")));
     }
     let shared = Arc::new(Mutex::new((reader, None)));
     let mut builder = tempfile::Builder::new();
     let builder = builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let dir = builder.tempdir().map_err(failed)?;
+    let dir = builder.tempdir().map_err(backup_error)?;
     let listen = |(index, length): (usize, &u64)| {
-        let listener = UnixListener::bind(dir.path().join(index.to_string())).map_err(failed)?;
+        let listener =
+            UnixListener::bind(dir.path().join(index.to_string())).map_err(backup_error)?;
         Ok((listener, Disk { shared: shared.clone(), index, length: *length }))
     };
     let disks = lengths.iter().enumerate().map(listen).collect::<Result<Vec<_>, _>>()?;
     let output = match &args.extraction {
         Extraction::Copy { to, .. } => {
-            let to = std::path::absolute(to).map_err(failed)?;
-            Some((tempfile::NamedTempFile::new_in(to.parent().unwrap_or(&to)).map_err(failed)?, to))
+            let to = std::path::absolute(to).map_err(backup_error)?;
+            Some((
+                tempfile::NamedTempFile::new_in(to.parent().unwrap_or(&to))
+                    .map_err(backup_error)?,
+                to,
+            ))
         }
         Extraction::FileSystems | Extraction::List { .. } => None,
     };
     let temporary = output.as_ref().map_or(dir.path(), |(file, _)| file.path());
-    let servers = disks.into_iter().map(|(listener, disk)| accept(listener, disk));
+    let servers = disks.into_iter().map(|(listener, disk)| serve_disk(listener, disk));
     let result = tokio::select! {
         biased;
-        result = RealRunner.run(command(&args, dir.path(), lengths.len(), temporary)) => result,
-        Err(error) = try_join_all(servers) => return Err(failed(error)),
+        result = RealRunner.run(guestfish_command(&args, dir.path(), lengths.len(), temporary)) => result,
+        Err(error) = try_join_all(servers) => return Err(backup_error(error)),
     };
     let read_error = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();
     if let Some(error) = read_error {
-        return Err(failed(error));
+        return Err(backup_error(error));
     }
-    let guestfish_output = result.map_err(explained)?;
+    let guestfish_output = result.map_err(guestfish_error)?;
     if let Some((file, to)) = output {
-        file.as_file().sync_all().map_err(failed)?;
-        file.persist_noclobber(to).map_err(|error| failed(error.error))?;
+        file.as_file().sync_all().map_err(backup_error)?;
+        file.persist_noclobber(to).map_err(|error| backup_error(error.error))?;
     }
-    Ok((id, guestfish_output.text().lines().map(printable).collect()))
+    Ok((id, guestfish_output.text().lines().map(sanitize).collect()))
 }

@@ -17,7 +17,7 @@ use gantry_wire::ErrorChain;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::machine::refused;
+use crate::machine::machine_error;
 
 /// Exports traces under the name `service`, if the environment names a collector.
 pub(crate) fn trace_sink(service: &str) -> Option<TraceSink> {
@@ -31,7 +31,7 @@ const THREADS_MAX: usize = 4;
 /// Size limit of a key or certificate file. A certificate chain has a few KiB.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
-pub(crate) fn failed(error: GatewayError) -> MachineError {
+pub(crate) fn to_machine_error(error: GatewayError) -> MachineError {
     let (kind, hint) = match error {
         GatewayError::Input(_) => (MachineErrorKind::WrongInput, None),
         GatewayError::File { .. } => {
@@ -52,7 +52,7 @@ fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
 }
 
 /// Returns the content of a PEM file and the validity period of its first certificate.
-pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), GatewayError> {
+pub(crate) fn read_certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), GatewayError> {
     let pem = read_key(file)?;
     let text = String::from_utf8_lossy(&pem);
     // A key may come first.
@@ -64,7 +64,7 @@ pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), Ga
     Ok((pem, timestamp(valid.not_before_unix_s)..timestamp(valid.not_after_unix_s)))
 }
 
-pub(crate) fn key(requested: GatewayKey) -> Result<Vec<u8>, GatewayError> {
+pub(crate) fn make_key(requested: GatewayKey) -> Result<Vec<u8>, GatewayError> {
     match requested {
         GatewayKey::Confd => Ok(format!("{}\n", gantry_gateway::secret()).into()),
         GatewayKey::NewCertificate(cluster, hosts) => {
@@ -74,7 +74,7 @@ pub(crate) fn key(requested: GatewayKey) -> Result<Vec<u8>, GatewayError> {
             let refuse = |reason: String| {
                 GatewayError::Input(format!("cannot use {}: {reason}", file.display()))
             };
-            let (pem, valid) = certificate(&file)?;
+            let (pem, valid) = read_certificate(&file)?;
             gantry_gateway::check_certificate(&pem).map_err(|error| refuse(error.to_string()))?;
             match gantry_gateway::now() {
                 now if now < valid.start => Err(refuse("it is not valid yet".to_owned())),
@@ -89,8 +89,10 @@ pub(crate) async fn ask_confd(
     Confd { address, key, key_file }: &Confd,
     query: (u8, Value),
 ) -> Result<Result<Value, Value>, MachineError> {
-    let key =
-        key.clone().map_or_else(|| read_key(key_file), |key| Ok(key.into())).map_err(failed)?;
+    let key = key
+        .clone()
+        .map_or_else(|| read_key(key_file), |key| Ok(key.into()))
+        .map_err(to_machine_error)?;
     let (kind, query) = query;
     gantry_gateway::ask_confd(address, &key, kind, query).await.map_err(|error| MachineError {
         kind: MachineErrorKind::Failed,
@@ -129,7 +131,7 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }
     let setup_error =
-        |part| move |error| refused("run the gateway")(DaemonError::context(part)(error));
+        |part| move |error| machine_error("run the gateway")(DaemonError::context(part)(error));
     let mut terminate =
         signal(SignalKind::terminate()).map_err(setup_error("listen for SIGTERM"))?;
     // Ganeti scripts send SIGHUP after editing the users. Ignore it: such edits apply immediately.
@@ -152,5 +154,5 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     let runtime = runtime.map_err(setup_error("start its threads"))?;
     let result = runtime.spawn(gantry_gateway::run(client, options(args), stop)).await;
     runtime.shutdown_background();
-    result.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(failed)
+    result.unwrap_or(Err(GatewayError::ServiceEnded)).map_err(to_machine_error)
 }

@@ -31,11 +31,11 @@ use gantry_node::StartError;
 use gantry_store::OpenError;
 use gantry_wire::ErrorChain;
 
-use crate::bridges::default_interfaces;
+use crate::bridges::default_nic_params;
 use crate::cluster_address;
 use crate::demo::{DemoOptions, demo};
-use crate::doctor::{Subject, examine};
-use crate::own_address::{given_address, own_address};
+use crate::doctor::{Host, run_checks};
+use crate::own_address::{choose_address, validate_address};
 
 /// For tests: names a failpoint in a node call or a commit at which the daemon kills itself
 /// ([`gantry_daemon::failpoints`]).
@@ -43,7 +43,7 @@ const CRASH_AT_VARIABLE: &str = "GANTRY_CRASH_AT";
 
 /// Delay before retrying a failed restart of the node. A shorter one writes more often to a failing
 /// disk; a longer one keeps the node down longer.
-const START_AGAIN: Duration = Duration::from_secs(3);
+const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 /// The machine that this process runs on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,23 +60,25 @@ impl Machine for LocalMachine {
                 args.debug,
                 crate::gateway::trace_sink("gantry"),
             );
-            run(args).await.map_err(refused("run the daemon"))
+            run(args).await.map_err(machine_error("run the daemon"))
         })
     }
 
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<InitSummary, MachineError>> {
-        Box::pin(async move { initialise(args).await.map_err(refused("create the cluster")) })
+        Box::pin(async move { initialise(args).await.map_err(machine_error("create the cluster")) })
     }
 
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<JoinSummary, MachineError>> {
-        Box::pin(async move { join_cluster(args).await.map_err(refused("join the cluster")) })
+        Box::pin(async move { join_cluster(args).await.map_err(machine_error("join the cluster")) })
     }
 
     fn local_log_summary(
         &self,
         state_dir: PathBuf,
     ) -> BoxFuture<'_, Result<LocalLogSummary, MachineError>> {
-        Box::pin(async move { kept(state_dir).map_err(refused("read the log of this node")) })
+        Box::pin(async move {
+            summarize_local_log(state_dir).map_err(machine_error("read the log of this node"))
+        })
     }
 
     fn read_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<Vec<u8>, MachineError>> {
@@ -85,20 +87,22 @@ impl Machine for LocalMachine {
             let document = read.and_then(|(_, saved)| {
                 saved.to_document().map_err(DaemonError::context("encode the state"))
             });
-            document.map(Vec::from).map_err(refused("read the log of this node"))
+            document.map(Vec::from).map_err(machine_error("read the log of this node"))
         })
     }
 
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
         Box::pin(async move {
             let attempted = "continue with the log of this node";
-            let state_dir = StateDir::new(absolute(state_dir).map_err(refused(attempted))?);
-            recover(&state_dir).await.map_err(refused(attempted))
+            let state_dir = StateDir::new(absolute(state_dir).map_err(machine_error(attempted))?);
+            recover(&state_dir).await.map_err(machine_error(attempted))
         })
     }
 
     fn import_state(&self, args: ImportArgs) -> BoxFuture<'_, Result<ImportSummary, MachineError>> {
-        Box::pin(async move { import_here(args).await.map_err(refused("import the saved state")) })
+        Box::pin(async move {
+            import_local(args).await.map_err(machine_error("import the saved state"))
+        })
     }
 
     fn doctor<'a>(
@@ -107,9 +111,9 @@ impl Machine for LocalMachine {
         report: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
-            let state_dir = absolute(state_dir).map_err(refused("examine this machine"))?;
-            let host = Subject::here(StateDir::new(state_dir), wall_clock);
-            examine(&host, report).await;
+            let state_dir = absolute(state_dir).map_err(machine_error("examine this machine"))?;
+            let host = Host::local(StateDir::new(state_dir), wall_clock);
+            run_checks(&host, report).await;
             Ok(())
         })
     }
@@ -124,7 +128,9 @@ impl Machine for LocalMachine {
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {
         Box::pin(async move {
             let disks = gantry_storage::machine_disks(&RealRunner).await;
-            disks.map_err(DaemonError::context("list the disks")).map_err(refused("list the disks"))
+            disks
+                .map_err(DaemonError::context("list the disks"))
+                .map_err(machine_error("list the disks"))
         })
     }
 
@@ -136,7 +142,7 @@ impl Machine for LocalMachine {
         Box::pin(async move {
             let result = gantry_storage::create_group(Arc::new(RealRunner), &name, &disks).await;
             let attempted = "create the volume group";
-            result.map_err(DaemonError::context(attempted)).map_err(refused(attempted))
+            result.map_err(DaemonError::context(attempted)).map_err(machine_error(attempted))
         })
     }
 
@@ -158,7 +164,7 @@ impl Machine for LocalMachine {
         print: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         let options = DemoOptions { directory: args.directory, keep: args.keep };
-        Box::pin(async move { demo(options, print).await.map_err(refused("show the demo")) })
+        Box::pin(async move { demo(options, print).await.map_err(machine_error("show the demo")) })
     }
 }
 
@@ -192,7 +198,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
                 tokio::select! {
                     biased;
                     _ = terminate.recv() => return Ok(()),
-                    () = tokio::time::sleep(START_AGAIN) => continue,
+                    () = tokio::time::sleep(RESTART_DELAY) => continue,
                 }
             }
             Err(error) => return Err(error),
@@ -225,7 +231,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         let Err(error) = gantry_host::start_again();
         return Err(DaemonError::context("start the installed program")(error));
     }
-    end_with_machine(&options.state_dir).await
+    stop_guests_on_host_shutdown(&options.state_dir).await
 }
 
 fn adopt_orphans() {
@@ -239,7 +245,7 @@ fn adopt_orphans() {
 }
 
 /// Shuts the guests down if the machine goes down.
-async fn end_with_machine(state_dir: &StateDir) -> Result<(), DaemonError> {
+async fn stop_guests_on_host_shutdown(state_dir: &StateDir) -> Result<(), DaemonError> {
     let Some(file) = state_dir.load_node()? else { return Ok(()) };
     if is_host_shutting_down(&RealRunner).await {
         shut_guests_down(&hypervisors(state_dir, &file)?).await;
@@ -253,12 +259,13 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
         Some(name) => name,
         None => host_name()?,
     };
-    let address = own_address(args.address, &node_name).await?;
+    let address = choose_address(args.address, &node_name).await?;
     let file_storage_dir =
         args.file_storage_dir.unwrap_or_else(|| state_dir.path().join("file-storage"));
     let mut settings = args.settings;
     let master_ip =
-        cluster_address::choose(args.master_ip, &args.cluster_name, &address, &settings).await?;
+        cluster_address::choose_master_ip(args.master_ip, &args.cluster_name, &address, &settings)
+            .await?;
     settings.set_master_ip(&master_ip);
     let options = InitOptions {
         cluster_name: args.cluster_name,
@@ -268,7 +275,7 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
         enabled_disk_templates: args.enabled_disk_templates,
         file_storage_dir: file_storage_dir.display().to_string(),
         shared_file_storage_dir: args.shared_file_storage_dir.display().to_string(),
-        nicparams: args.nicparams.over(&default_interfaces()),
+        nicparams: args.nicparams.over(&default_nic_params()),
         mac_prefix: args.mac_prefix,
         beparams: args.beparams,
         hvparams: args.hvparams,
@@ -284,7 +291,7 @@ async fn initialise(args: InitArgs) -> Result<InitSummary, DaemonError> {
     Ok(InitSummary { cluster, node_name: name, address, master_ip: master_ip.ip, link, has_link })
 }
 
-fn kept(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonError> {
+fn summarize_local_log(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonError> {
     let state_dir = StateDir::new(absolute(state_dir)?);
     let (file, saved) = read_log(&state_dir)?;
     let mut voters: Vec<String> =
@@ -304,7 +311,7 @@ fn kept(state_dir: PathBuf) -> Result<LocalLogSummary, DaemonError> {
     })
 }
 
-async fn import_here(args: ImportArgs) -> Result<ImportSummary, DaemonError> {
+async fn import_local(args: ImportArgs) -> Result<ImportSummary, DaemonError> {
     let state_dir = StateDir::new(absolute(args.state_dir)?);
     let node_name = match args.node_name {
         Some(name) => name,
@@ -327,8 +334,8 @@ async fn join_cluster(args: JoinArgs) -> Result<JoinSummary, DaemonError> {
     let (address, is_address_guessed) = match (args.address, state_dir.load_node()?) {
         // The cluster may know a newer address.
         (None, Some(previous)) => (previous.address, true),
-        (None, None) => (own_address(None, &host_name()?).await?, true),
-        (Some(explicit), _) => (given_address(explicit).await?, false),
+        (None, None) => (choose_address(None, &host_name()?).await?, true),
+        (Some(explicit), _) => (validate_address(explicit).await?, false),
     };
     let file = join(&state_dir, &token, address, is_address_guessed).await?;
     Ok(JoinSummary {
@@ -358,19 +365,21 @@ fn host_name() -> Result<NodeName, DaemonError> {
 }
 
 /// Returns the permanent damage to the node's files that `error` indicates, and the node's name.
-fn damage(error: &DaemonError) -> Option<(Damage, &str)> {
+fn find_damage(error: &DaemonError) -> Option<(Damage, &str)> {
     match error {
         DaemonError::JournalLost { node, .. } => Some((Damage::Journal, node.as_str())),
         DaemonError::LogLost { node, .. } => Some((Damage::Log, node.as_str())),
         DaemonError::StateDir(StateDirError::Identity { source, .. }) if source.is_loss() => {
             Some((Damage::Keys, "NAME"))
         }
-        DaemonError::Component { source, .. } => Some((damage_of_part(source.as_ref())?, "NAME")),
+        DaemonError::Component { source, .. } => {
+            Some((damage_from_source(source.as_ref())?, "NAME"))
+        }
         _ => None,
     }
 }
 
-fn damage_of_part(error: &(dyn std::error::Error + 'static)) -> Option<Damage> {
+fn damage_from_source(error: &(dyn std::error::Error + 'static)) -> Option<Damage> {
     if let Some(StartError::Journal(error)) = error.downcast_ref() {
         return error.is_damage().then_some(Damage::Journal);
     }
@@ -427,9 +436,9 @@ impl Damage {
 }
 
 /// Converts a daemon error, choosing its kind (and thus the exit code) and hints.
-pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError {
+pub(crate) fn machine_error(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError {
     move |error| {
-        let damage = damage(&error);
+        let damage = find_damage(&error);
         let mut hints = damage.map(|(damage, node)| damage.hints(node)).unwrap_or_default();
         let kind = match &error {
             _ if damage.is_some() => MachineErrorKind::CorruptConfiguration,

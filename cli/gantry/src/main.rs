@@ -30,10 +30,10 @@ fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return no_runtime(&error),
+        Err(error) => return report_runtime_error(&error),
     };
     let code = runtime.block_on(async {
-        let mut io = Io::real(Arc::new(log_at));
+        let mut io = Io::real(Arc::new(init_logging));
         run(
             std::env::args_os().collect(),
             &mut io,
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
 }
 
 /// Sends a command's log to standard error, at the level that `--debug` selects.
-fn log_at(debug: u8) {
+fn init_logging(debug: u8) {
     let level = if debug > 1 { "trace" } else { "debug" };
     let coloured = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(coloured);
@@ -57,7 +57,7 @@ fn log_at(debug: u8) {
 }
 
 #[expect(clippy::print_stderr, reason = "`Io` does not exist yet")]
-fn no_runtime(error: &std::io::Error) -> ExitCode {
+fn report_runtime_error(error: &std::io::Error) -> ExitCode {
     eprintln!("gantry: cannot start its event loop: {error}");
     ExitCode::from(1)
 }

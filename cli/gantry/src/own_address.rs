@@ -7,29 +7,30 @@ use gantry_framework::machine::DEFAULT_PORT;
 use gantry_model::names::NodeName;
 
 /// External addresses from the documentation ranges, for route lookups. No packet is sent to them.
-const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
+const EXTERNAL_ADDRESSES: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 
 /// Validates the `explicit` address, or else derives one from the node name or the default route.
 ///
 /// # Errors
 /// `DaemonError::Input` if other machines could not reach this one at the address.
-pub(crate) async fn own_address(
+pub(crate) async fn choose_address(
     explicit: Option<String>,
     name: &NodeName,
 ) -> Result<String, DaemonError> {
     if let Some(explicit) = explicit {
-        return given_address(explicit).await;
+        return validate_address(explicit).await;
     }
     let address = format!("{name}:{DEFAULT_PORT}");
-    if resolved(&address).await.iter().any(|ip| !ip.is_loopback()) {
+    if resolve(&address).await.iter().any(|ip| !ip.is_loopback()) {
         return Ok(address);
     }
-    let outside = route_outside().map(|ip| SocketAddr::from((ip, DEFAULT_PORT)).to_string());
-    outside.ok_or_else(|| only_from_here(&address))
+    let outside =
+        default_source_address().map(|ip| SocketAddr::from((ip, DEFAULT_PORT)).to_string());
+    outside.ok_or_else(|| loopback_error(&address))
 }
 
 /// Returns the operator's address if other machines can use it to reach this one.
-pub(crate) async fn given_address(address: String) -> Result<String, DaemonError> {
+pub(crate) async fn validate_address(address: String) -> Result<String, DaemonError> {
     if let Ok(socket_addr) = address.parse::<SocketAddr>() {
         let text = format!("other nodes cannot reach this machine at {address}");
         return if socket_addr.ip().is_unspecified() {
@@ -38,21 +39,21 @@ pub(crate) async fn given_address(address: String) -> Result<String, DaemonError
             Ok(address)
         };
     }
-    match &resolved(&address).await[..] {
+    match &resolve(&address).await[..] {
         [] => Err(DaemonError::Input(format!(
             "the host name in {address} has no IP address; check it, or give an IP address"
         ))),
-        ips if ips.iter().any(is_of_this_machine_only) => Err(only_from_here(&address)),
+        ips if ips.iter().any(is_debian_host_loopback) => Err(loopback_error(&address)),
         _ => Ok(address),
     }
 }
 
-async fn resolved(address: &str) -> Vec<IpAddr> {
+async fn resolve(address: &str) -> Vec<IpAddr> {
     let addrs = tokio::net::lookup_host(address).await;
     addrs.into_iter().flatten().map(|addr| addr.ip()).collect()
 }
 
-fn only_from_here(address: &str) -> DaemonError {
+fn loopback_error(address: &str) -> DaemonError {
     DaemonError::Input(format!(
         "{address} is only reachable from this machine (see /etc/hosts); give another one with \
          --address, such as 192.0.2.1:{DEFAULT_PORT}"
@@ -60,37 +61,37 @@ fn only_from_here(address: &str) -> DaemonError {
 }
 
 /// Debian maps the host name to this loopback address in /etc/hosts.
-fn is_of_this_machine_only(ip: &IpAddr) -> bool {
+fn is_debian_host_loopback(ip: &IpAddr) -> bool {
     *ip == IpAddr::from([127, 0, 1, 1])
 }
 
 /// The source address of this machine's default route.
-fn route_outside() -> Option<IpAddr> {
+fn default_source_address() -> Option<IpAddr> {
     let source_for = |target: &&str| {
         let wildcard = if target.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
         let socket = UdpSocket::bind(wildcard).ok()?;
         socket.connect(*target).ok()?;
         socket.local_addr().ok().map(|addr| addr.ip()).filter(|ip| !ip.is_loopback())
     };
-    OUTSIDE.iter().find_map(source_for)
+    EXTERNAL_ADDRESSES.iter().find_map(source_for)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    async fn chosen(explicit: Option<&str>, name: &str) -> Result<String, DaemonError> {
-        own_address(explicit.map(str::to_owned), &NodeName::new(name).expect("a name")).await
+    async fn address_for(explicit: Option<&str>, name: &str) -> Result<String, DaemonError> {
+        choose_address(explicit.map(str::to_owned), &NodeName::new(name).expect("a name")).await
     }
 
     #[tokio::test]
     async fn a_numeric_address_is_used_unchanged() {
-        assert_eq!(chosen(Some("127.0.1.1:7"), "node1").await.expect("taken"), "127.0.1.1:7");
+        assert_eq!(address_for(Some("127.0.1.1:7"), "node1").await.expect("taken"), "127.0.1.1:7");
     }
 
     #[tokio::test]
     async fn a_name_that_resolves_to_loopback_is_replaced_by_an_address() {
-        match chosen(None, "localhost").await {
+        match address_for(None, "localhost").await {
             Ok(address) => {
                 let address: SocketAddr = address.parse().expect("a numeric address");
                 assert!(!address.ip().is_loopback());

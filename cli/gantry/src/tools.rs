@@ -25,15 +25,15 @@ use gantry_wire::{ErrorChain, Role};
 use serde_json::{Map, Value, json};
 
 use crate::gateway;
-use crate::machine::{LocalMachine, refused};
+use crate::machine::{LocalMachine, machine_error};
 
 /// `groupadd` and `useradd` wait up to 15 seconds for their file lock.
-const ADD_TIME: Duration = Duration::from_secs(30);
+const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Tools for LocalMachine {
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
-        let saved = read_state(state).map_err(refused("read the configuration"))?;
-        Ok(without_secrets(&saved.state))
+        let saved = read_state(state).map_err(machine_error("read the configuration"))?;
+        Ok(redacted_config(&saved.state))
     }
 
     fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError> {
@@ -41,7 +41,7 @@ impl Tools for LocalMachine {
         let load = || IdentityDir::open(directory)?.load_credentials(Role::Admin);
         let credentials = directory.join(gantry_client::ADMIN_FILE).exists().then(load).transpose();
         let credentials = credentials.map_err(DaemonError::context("read the certificate"));
-        let credentials = credentials.map_err(refused("find the other cluster"))?.flatten();
+        let credentials = credentials.map_err(machine_error("find the other cluster"))?.flatten();
         credentials.map(|credentials| ClusterUuid(credentials.name().cluster.0)).ok_or_else(|| {
             MachineError {
                 kind: MachineErrorKind::WrongInput,
@@ -60,7 +60,9 @@ impl Tools for LocalMachine {
 
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
         Box::pin(async {
-            gantry_sim::forecast::forecast(scenario).await.map_err(refused("simulate the cluster"))
+            gantry_sim::forecast::forecast(scenario)
+                .await
+                .map_err(machine_error("simulate the cluster"))
         })
     }
 
@@ -105,10 +107,10 @@ impl Tools for LocalMachine {
                 return Ok(false);
             }
             let command = Command::new("/usr/sbin/groupadd").args(["--system", name]);
-            let created = RealRunner.run(command.timeout(ADD_TIME)).await;
+            let created = RealRunner.run(command.timeout(ACCOUNT_TIMEOUT)).await;
             created.map(|_| true).map_err(DaemonError::context("run groupadd"))
         };
-        Box::pin(async { creating.await.map_err(refused("create a group")) })
+        Box::pin(async { creating.await.map_err(machine_error("create a group")) })
     }
 
     fn create_user(
@@ -124,10 +126,10 @@ impl Tools for LocalMachine {
             let command = Command::new("/usr/sbin/useradd").args(["--system", "--gid", group]);
             let command =
                 command.args(["--home-dir", "/nonexistent", "--shell", "/bin/false", name]);
-            let created = RealRunner.run(command.timeout(ADD_TIME)).await;
+            let created = RealRunner.run(command.timeout(ACCOUNT_TIMEOUT)).await;
             created.map(|_| true).map_err(DaemonError::context("run useradd"))
         };
-        Box::pin(async { creating.await.map_err(refused("create a user")) })
+        Box::pin(async { creating.await.map_err(machine_error("create a user")) })
     }
 
     fn run_gateway(
@@ -146,7 +148,7 @@ impl Tools for LocalMachine {
     ) -> Result<bool, MachineError> {
         let set = |GatewayUser { password, rights }| UserChange::Set { password, rights };
         let change = user.map_or(UserChange::Remove, set);
-        gantry_gateway::change_user(directory, name, change).map_err(gateway::failed)
+        gantry_gateway::change_user(directory, name, change).map_err(gateway::to_machine_error)
     }
 
     fn check_gateway_user(
@@ -155,7 +157,7 @@ impl Tools for LocalMachine {
         is_oidc: bool,
         rights: &str,
     ) -> Result<(), MachineError> {
-        gantry_gateway::check_user(name, is_oidc, rights).map_err(gateway::failed)
+        gantry_gateway::check_user(name, is_oidc, rights).map_err(gateway::to_machine_error)
     }
 
     fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
@@ -165,16 +167,18 @@ impl Tools for LocalMachine {
             rights,
             problem,
         };
-        let users = gantry_gateway::list_users(directory).map_err(gateway::failed)?;
+        let users = gantry_gateway::list_users(directory).map_err(gateway::to_machine_error)?;
         Ok(users.into_iter().map(listed).collect())
     }
 
     fn gateway_key(&self, requested: GatewayKey) -> Result<Vec<u8>, MachineError> {
-        gateway::key(requested).map_err(gateway::failed)
+        gateway::make_key(requested).map_err(gateway::to_machine_error)
     }
 
     fn certificate_expiry(&self, file: &Path) -> Result<Timestamp, MachineError> {
-        gateway::certificate(file).map(|(_, valid)| valid.end).map_err(gateway::failed)
+        gateway::read_certificate(file)
+            .map(|(_, valid)| valid.end)
+            .map_err(gateway::to_machine_error)
     }
 
     fn query_confd<'a>(
@@ -187,7 +191,7 @@ impl Tools for LocalMachine {
 
     fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
         Box::pin(async move {
-            gantry_gateway::collect_once(client, &name).await.map_err(gateway::failed)
+            gantry_gateway::collect_once(client, &name).await.map_err(gateway::to_machine_error)
         })
     }
 
@@ -199,13 +203,13 @@ impl Tools for LocalMachine {
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
             let result = crate::demo::virtual_cluster(&directory, n_nodes, print).await;
-            result.map_err(refused("set up the virtual cluster"))
+            result.map_err(machine_error("set up the virtual cluster"))
         })
     }
 }
 
 /// The configuration as JSON, limited to what the reader role may see.
-fn without_secrets(state: &ClusterState) -> Value {
+fn redacted_config(state: &ClusterState) -> Value {
     let index_by = |key: &str, objects: &mut dyn Iterator<Item = Value>| -> Map<String, Value> {
         let entry = |object: Value| Some((object.pointer(key)?.as_str()?.to_owned(), object));
         objects.filter_map(entry).collect()

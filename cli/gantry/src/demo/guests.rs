@@ -12,20 +12,20 @@ use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use tokio::time::Instant;
 
-use super::Say;
-use super::stage::Stage;
+use super::Printer;
+use super::stage::DemoCluster;
 
 /// How long a guest may take to boot: usually half a second, more on a busy machine.
-const BOOT_WAIT: Duration = Duration::from_secs(30);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the status of an instance may take to change after its daemon stops or restarts.
-const ADOPT_WAIT: Duration = Duration::from_secs(20);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout of one console read.
-const ANSWER: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The line that the test guest prints after booting.
-const UP: &str = "GANTRY-GUEST UP";
+const BOOT_MESSAGE: &str = "GANTRY-GUEST UP";
 
 pub(super) struct Guests {
     hypervisor: HypervisorKind,
@@ -36,34 +36,34 @@ impl Guests {
         Self { hypervisor }
     }
 
-    fn real(&self) -> bool {
+    fn uses_kvm(&self) -> bool {
         self.hypervisor == HypervisorKind::Kvm
     }
 
     pub(super) async fn create(
         &mut self,
-        cluster: &Stage,
-        print: Say<'_>,
+        cluster: &DemoCluster,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
-        cluster.headline("Two instances, started", print);
-        let image = format!("os-image={}", cluster.guest_image()?.display());
+        cluster.print_heading("Two instances, started", print);
+        let image = format!("os-image={}", cluster.write_guest_image()?.display());
         for (name, node) in [("web1.demo", "node2.demo"), ("web2.demo", "node3.demo")] {
             let mut command = vec!["instance", "add", "-n", node, "--no-nics"];
             command.extend(["-B", "maxmem=32,minmem=32"]);
-            if self.real() {
+            if self.uses_kvm() {
                 command.extend(["-t", "file", "-s", "2M", "-O", &image]);
             } else {
                 command.extend(["-t", "fake", "-s", "2M", "-o", "noop"]);
             }
             command.push(name);
-            cluster.gantry(1, &command, print).await?;
+            cluster.run_on_node(1, &command, print).await?;
         }
-        if !self.real() {
+        if !self.uses_kvm() {
             return Ok(());
         }
         for name in ["web1.demo", "web2.demo"] {
             // Sent to node1, which does not run the guest: any node accepts any request.
-            let line = hear(cluster, name, UP, 0).await?;
+            let line = wait_for_console_line(cluster, name, BOOT_MESSAGE, 0).await?;
             print(&format!("{name} says on its serial console: {}", line.text));
         }
         Ok(())
@@ -71,33 +71,33 @@ impl Guests {
 
     pub(super) async fn remove_one(
         &mut self,
-        cluster: &Stage,
-        print: Say<'_>,
+        cluster: &DemoCluster,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
-        cluster.headline("One instance is stopped and removed", print);
-        cluster.gantry(3, &["instance", "shutdown", "web2.demo"], print).await?;
-        cluster.gantry(3, &["instance", "remove", "-f", "web2.demo"], print).await?;
-        cluster.gantry(3, &["instance", "list"], print).await
+        cluster.print_heading("One instance is stopped and removed", print);
+        cluster.run_on_node(3, &["instance", "shutdown", "web2.demo"], print).await?;
+        cluster.run_on_node(3, &["instance", "remove", "-f", "web2.demo"], print).await?;
+        cluster.run_on_node(3, &["instance", "list"], print).await
     }
 
-    pub(super) async fn survive(
+    pub(super) async fn survive_daemon_crash(
         &mut self,
-        cluster: &mut Stage,
-        print: Say<'_>,
+        cluster: &mut DemoCluster,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
-        cluster.headline("The daemon of node2 is killed; its guest does not notice", print);
+        cluster.print_heading("The daemon of node2 is killed; its guest does not notice", print);
         let before = status(cluster, "web1.demo").await?;
         cluster.kill_daemon(2, print).await?;
         wait_for_status(cluster, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
-        cluster.gantry(1, &["instance", "list"], print).await?;
+        cluster.run_on_node(1, &["instance", "list"], print).await?;
         cluster.start_daemon(2, print).await?;
         wait_for_status(cluster, "web1.demo", before).await?;
-        cluster.gantry(1, &["instance", "list"], print).await?;
-        if self.real() {
+        cluster.run_on_node(1, &["instance", "list"], print).await?;
+        if self.uses_kvm() {
             // Each daemon starts a new console buffer, so the first boot is no longer in it.
-            let line = hear(cluster, "web1.demo", "TICK ", 0).await?;
+            let line = wait_for_console_line(cluster, "web1.demo", "TICK ", 0).await?;
             print(&format!("web1.demo says: {}", line.text));
-            let booted_again = line.seen.contains(UP);
+            let booted_again = line.seen.contains(BOOT_MESSAGE);
             if booted_again {
                 return Err(DaemonError::Input("web1.demo was booted again".into()));
             }
@@ -108,29 +108,29 @@ impl Guests {
 }
 
 /// A matching console line, and all the output that was read to find it.
-struct Heard {
+struct ConsoleMatch {
     text: String,
     seen: String,
 }
 
-async fn client(cluster: &Stage) -> Result<Client, DaemonError> {
+async fn client(cluster: &DemoCluster) -> Result<Client, DaemonError> {
     let config = ClientConfig::discover(cluster.state_dir(1), None)
         .await
         .map_err(DaemonError::context("find the daemon of node1"))?;
     Client::connect(config).await.map_err(DaemonError::context("connect to the daemon of node1"))
 }
 
-async fn status(cluster: &Stage, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
+async fn status(cluster: &DemoCluster, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
     let instance = client(cluster).await?.get::<InstanceStatusView>(name).await;
     Ok(instance.map_err(DaemonError::context("ask for the instance"))?.status)
 }
 
 async fn wait_for_status(
-    cluster: &Stage,
+    cluster: &DemoCluster,
     name: &str,
     expected: Option<InstanceStatus>,
 ) -> Result<(), DaemonError> {
-    let deadline = Instant::now() + ADOPT_WAIT;
+    let deadline = Instant::now() + STATUS_TIMEOUT;
     loop {
         let current = status(cluster, name).await?;
         if current == expected {
@@ -139,7 +139,7 @@ async fn wait_for_status(
         if Instant::now() > deadline {
             let current = current.map_or("unknown", InstanceStatus::as_str);
             let expected = expected.map_or("unknown", InstanceStatus::as_str);
-            let text = format!("{name} is {current} after {ADOPT_WAIT:?}, expected {expected}");
+            let text = format!("{name} is {current} after {STATUS_TIMEOUT:?}, expected {expected}");
             return Err(DaemonError::Input(text));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -147,21 +147,21 @@ async fn wait_for_status(
 }
 
 /// Reads the console of a guest until a line contains `pattern`.
-async fn hear(
-    cluster: &Stage,
+async fn wait_for_console_line(
+    cluster: &DemoCluster,
     name: &str,
     pattern: &str,
     mut offset: u64,
-) -> Result<Heard, DaemonError> {
+) -> Result<ConsoleMatch, DaemonError> {
     let client = client(cluster).await?;
     let uuid =
         client.instance_uuid(name).await.map_err(DaemonError::context("ask for the instance"))?;
-    let deadline = Instant::now() + BOOT_WAIT;
+    let deadline = Instant::now() + BOOT_TIMEOUT;
     let mut seen = String::new();
     while Instant::now() < deadline {
         let read = ReadConsole { offset, wait: Millis(1_000) };
         let chunk = client
-            .ask(&instance_path(uuid), &read, ANSWER)
+            .ask(&instance_path(uuid), &read, READ_TIMEOUT)
             .await
             .map_err(DaemonError::context("read the console"))?
             .map_err(|fault| DaemonError::Refused { attempted: "read the console", fault })?;
@@ -170,9 +170,9 @@ async fn hear(
         // The last line may be incomplete.
         let complete = seen.rfind('\n').map_or("", |end| &seen[..end]);
         if let Some(line) = complete.lines().find(|line| line.contains(pattern)) {
-            return Ok(Heard { text: line.trim().to_owned(), seen });
+            return Ok(ConsoleMatch { text: line.trim().to_owned(), seen });
         }
     }
-    let text = format!("{name} did not say {pattern:?} within {BOOT_WAIT:?}; it said {seen:?}");
+    let text = format!("{name} did not say {pattern:?} within {BOOT_TIMEOUT:?}; it said {seen:?}");
     Err(DaemonError::Input(text))
 }

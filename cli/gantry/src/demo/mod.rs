@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 use guests::Guests;
-use stage::Stage;
+use stage::DemoCluster;
 pub(crate) use virtual_cluster::virtual_cluster;
 
 /// Where QEMU is on Debian.
@@ -30,17 +30,17 @@ pub(crate) struct DemoOptions {
 }
 
 /// Callback that prints one line for the user.
-pub(crate) type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
+pub(crate) type Printer<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// Runs the demo.
 ///
 /// # Errors
 /// Fails if a step fails or the user presses Ctrl-C. The cluster is torn down in that case too.
-pub(crate) async fn demo(options: DemoOptions, print: Say<'_>) -> Result<(), DaemonError> {
-    let mut cluster = Stage::set_up(options.directory.as_deref(), 3)?;
+pub(crate) async fn demo(options: DemoOptions, print: Printer<'_>) -> Result<(), DaemonError> {
+    let mut cluster = DemoCluster::set_up(options.directory.as_deref(), 3)?;
     let mut result = tokio::select! {
         biased;
-        result = show(&mut cluster, print) => result,
+        result = run_steps(&mut cluster, print) => result,
         _ = tokio::signal::ctrl_c() => Err(DaemonError::Input("interrupted".into())),
     };
     if result.is_ok() && options.keep {
@@ -53,7 +53,7 @@ pub(crate) async fn demo(options: DemoOptions, print: Say<'_>) -> Result<(), Dae
     result.and(teardown)
 }
 
-async fn show(cluster: &mut Stage, print: Say<'_>) -> Result<(), DaemonError> {
+async fn run_steps(cluster: &mut DemoCluster, print: Printer<'_>) -> Result<(), DaemonError> {
     let hypervisor = if Path::new(QEMU).exists() {
         HypervisorKind::Kvm
     } else {
@@ -61,16 +61,16 @@ async fn show(cluster: &mut Stage, print: Say<'_>) -> Result<(), DaemonError> {
         print("Continuing with the fake hypervisor, which runs no real guests.");
         HypervisorKind::Fake
     };
-    cluster.headline("A cluster of three nodes", print);
-    cluster.make_cluster(hypervisor, print).await?;
+    cluster.print_heading("A cluster of three nodes", print);
+    cluster.init_and_join(hypervisor, print).await?;
     let mut guests = Guests::new(hypervisor);
     guests.create(cluster, print).await?;
-    cluster.headline("The cluster now", print);
+    cluster.print_heading("The cluster now", print);
     for command in [&["node", "list"][..], &["instance", "list"], &["job", "list"]] {
-        cluster.gantry(1, command, print).await?;
+        cluster.run_on_node(1, command, print).await?;
     }
     guests.remove_one(cluster, print).await?;
-    guests.survive(cluster, print).await?;
-    cluster.headline("Done", print);
+    guests.survive_daemon_crash(cluster, print).await?;
+    cluster.print_heading("Done", print);
     Ok(())
 }

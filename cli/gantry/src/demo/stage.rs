@@ -12,33 +12,33 @@ use gantry_model::params::HypervisorKind;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::Say;
+use super::Printer;
 use super::web::{USER, WebInterface};
 
 /// How long a daemon may take to answer after its start.
-pub(super) const START_WAIT: Duration = Duration::from_secs(20);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a daemon may take to exit after a signal.
-const STOP_WAIT: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a command may take.
-const COMMAND_WAIT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Actor {
+struct DemoNode {
     state_dir: PathBuf,
     address: String,
     daemon: Option<ProcessIdentity>,
 }
 
-pub(super) struct Stage {
+pub(super) struct DemoCluster {
     program: PathBuf,
     directory: PathBuf,
     /// Dropping this removes the directory. `None` if the user chose the directory or keeps it.
     temporary: Option<TempDir>,
-    nodes: Vec<Actor>,
+    nodes: Vec<DemoNode>,
 }
 
-impl Stage {
+impl DemoCluster {
     pub(super) fn set_up(directory: Option<&Path>, n_nodes: usize) -> Result<Self, DaemonError> {
         let program = std::env::current_exe().map_err(DaemonError::context("find this program"))?;
         let (directory, temporary) = match directory {
@@ -59,7 +59,7 @@ impl Stage {
         let mut nodes = Vec::new();
         for (idx, socket) in sockets.iter().enumerate() {
             let addr = socket.local_addr().map_err(DaemonError::context("find a free port"))?;
-            nodes.push(Actor {
+            nodes.push(DemoNode {
                 state_dir: directory.join(format!("node{}", idx + 1)),
                 address: addr.to_string(),
                 daemon: None,
@@ -68,7 +68,7 @@ impl Stage {
         Ok(Self { program, directory, temporary, nodes })
     }
 
-    pub(super) fn headline(&self, text: &str, print: Say<'_>) {
+    pub(super) fn print_heading(&self, text: &str, print: Printer<'_>) {
         print("");
         print(&format!("== {text}"));
     }
@@ -79,7 +79,7 @@ impl Stage {
     }
 
     /// Writes the guest image and adds its directory to each node's allowed image paths.
-    pub(super) fn guest_image(&self) -> Result<PathBuf, DaemonError> {
+    pub(super) fn write_guest_image(&self) -> Result<PathBuf, DaemonError> {
         let path = self.directory.join("tiny.img");
         let failed = DaemonError::context("write the image of the guest");
         std::fs::write(&path, TINY_GUEST_IMAGE).map_err(failed)?;
@@ -91,12 +91,12 @@ impl Stage {
         Ok(path)
     }
 
-    pub(super) async fn make_cluster(
+    pub(super) async fn init_and_join(
         &mut self,
         hypervisor: HypervisorKind,
-        print: Say<'_>,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
-        let (state, address) = self.of(1);
+        let (state, address) = self.state_dir_and_address(1);
         let hypervisors = match hypervisor {
             HypervisorKind::Kvm => "kvm,fake",
             other => other.as_str(),
@@ -136,64 +136,66 @@ impl Stage {
         self.run(&init, print).await?;
         self.start_daemon(1, print).await?;
         for node in 2..=self.nodes.len() {
-            let (state, address) = self.of(node);
+            let (state, address) = self.state_dir_and_address(node);
             let name = format!("node{node}.demo");
-            let added = self.quietly(&self.on(1, &["node", "add", "--json", &name])).await?;
-            let token = token_of(&added)?;
+            let added =
+                self.run_quietly(&self.args_for_node(1, &["node", "add", "--json", &name])).await?;
+            let token = parse_token(&added)?;
             print(&format!("$ gantry node add {name}"));
             print("  (prints a one-time token)");
             let join = ["join", "--state-dir", &state, "--address", &address, &token];
-            self.quietly(&join.map(str::to_owned)).await?;
+            self.run_quietly(&join.map(str::to_owned)).await?;
             print("$ gantry join --state-dir … TOKEN");
             self.start_daemon(node, print).await?;
         }
         self.wait_for_nodes().await
     }
 
-    fn of(&self, node: usize) -> (String, String) {
+    fn state_dir_and_address(&self, node: usize) -> (String, String) {
         let demo_node = &self.nodes[node - 1];
         (demo_node.state_dir.display().to_string(), demo_node.address.clone())
     }
 
-    fn on(&self, node: usize, command: &[&str]) -> Vec<String> {
+    fn args_for_node(&self, node: usize, command: &[&str]) -> Vec<String> {
         let mut args: Vec<String> = command.iter().map(|&arg| arg.to_owned()).collect();
         args.push("--state-dir".into());
-        args.push(self.of(1).0);
+        args.push(self.state_dir_and_address(1).0);
         if node != 1 {
             args.push("--endpoint".into());
-            args.push(self.of(node).1);
+            args.push(self.state_dir_and_address(node).1);
         }
         args
     }
 
     /// Runs a command against a node, and prints the command and its output.
-    pub(super) async fn gantry(
+    pub(super) async fn run_on_node(
         &self,
         node: usize,
         command: &[&str],
-        print: Say<'_>,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
         let note = if node == 1 { String::new() } else { format!("   (sent to node{node})") };
         print(&format!("$ gantry {}{note}", command.join(" ")));
-        let output = self.quietly(&self.on(node, command)).await?;
+        let output = self.run_quietly(&self.args_for_node(node, command)).await?;
         for line in output.lines() {
             print(&format!("  {line}"));
         }
         Ok(())
     }
 
-    async fn run(&self, args: &[&str], print: Say<'_>) -> Result<(), DaemonError> {
+    async fn run(&self, args: &[&str], print: Printer<'_>) -> Result<(), DaemonError> {
         print(&format!("$ gantry {}", args.join(" ")));
         let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
-        let output = self.quietly(&args).await?;
+        let output = self.run_quietly(&args).await?;
         for line in output.lines() {
             print(&format!("  {line}"));
         }
         Ok(())
     }
 
-    async fn quietly(&self, args: &[String]) -> Result<String, DaemonError> {
-        let command = Command::new(&self.program).args(args.iter().cloned()).timeout(COMMAND_WAIT);
+    async fn run_quietly(&self, args: &[String]) -> Result<String, DaemonError> {
+        let command =
+            Command::new(&self.program).args(args.iter().cloned()).timeout(COMMAND_TIMEOUT);
         let output =
             RealRunner.run(command).await.map_err(DaemonError::context("run a command"))?;
         let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -204,9 +206,9 @@ impl Stage {
     pub(super) async fn start_daemon(
         &mut self,
         node: usize,
-        print: Say<'_>,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
-        let (state, _) = self.of(node);
+        let (state, _) = self.state_dir_and_address(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
         self.share_fakes(node).map_err(DaemonError::context("link the directory of the fakes"))?;
         // The daemon writes this file when it is ready, so remove the one from the previous run.
@@ -222,7 +224,7 @@ impl Stage {
         let pid = daemon.pid;
         self.nodes[node - 1].daemon = Some(daemon);
         print(&format!("$ gantry daemon --state-dir {state} &   (process {pid})"));
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         while !endpoint.exists() {
             let alive = self.nodes[node - 1]
                 .daemon
@@ -249,13 +251,13 @@ impl Stage {
     pub(super) async fn kill_daemon(
         &mut self,
         node: usize,
-        print: Say<'_>,
+        print: Printer<'_>,
     ) -> Result<(), DaemonError> {
         let Some(daemon) = self.nodes[node - 1].daemon.take() else { return Ok(()) };
         print(&format!("$ kill -9 {}", daemon.pid));
         daemon.kill().map_err(DaemonError::context("kill the daemon"))?;
         daemon
-            .wait_gone(STOP_WAIT)
+            .wait_gone(STOP_TIMEOUT)
             .await
             .map_err(DaemonError::context("wait for the daemon to exit"))?;
         Ok(())
@@ -263,10 +265,12 @@ impl Stage {
 
     /// Waits until every node has reported.
     async fn wait_for_nodes(&self) -> Result<(), DaemonError> {
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let list = self
-                .quietly(&self.on(1, &["node", "list", "--no-headers", "-o", "mtotal"]))
+                .run_quietly(
+                    &self.args_for_node(1, &["node", "list", "--no-headers", "-o", "mtotal"]),
+                )
                 .await?;
             let values: Vec<&str> = list.split_whitespace().collect();
             if values.len() == self.nodes.len() && !values.contains(&"?") {
@@ -288,12 +292,12 @@ impl Stage {
     }
 
     /// Leaves the cluster running, starts the web interface and prints how to use both.
-    pub(super) async fn keep(&mut self, print: Say<'_>) -> Result<(), DaemonError> {
+    pub(super) async fn keep(&mut self, print: Printer<'_>) -> Result<(), DaemonError> {
         let web = WebInterface::start(self).await?;
         if let Some(temporary) = self.temporary.take() {
             self.directory = temporary.keep();
         }
-        let (state, _) = self.of(1);
+        let (state, _) = self.state_dir_and_address(1);
         let pids: Vec<String> = self
             .nodes
             .iter()
@@ -318,14 +322,16 @@ impl Stage {
     }
 
     /// Removes the remaining instances, stops the daemons and deletes a temporary directory.
-    pub(super) async fn tear_down(mut self, print: Say<'_>) -> Result<(), DaemonError> {
+    pub(super) async fn tear_down(mut self, print: Printer<'_>) -> Result<(), DaemonError> {
         let listed = self
-            .quietly(&self.on(1, &["instance", "list", "--no-headers", "-o", "name"]))
+            .run_quietly(
+                &self.args_for_node(1, &["instance", "list", "--no-headers", "-o", "name"]),
+            )
             .await
             .unwrap_or_default();
         for name in listed.split_whitespace() {
             let args = ["instance", "remove", "-f", "--shutdown-timeout", "0", name];
-            if let Err(error) = self.quietly(&self.on(1, &args)).await {
+            if let Err(error) = self.run_quietly(&self.args_for_node(1, &args)).await {
                 print(&format!("instance {name} could not be removed: {error}"));
             }
         }
@@ -335,7 +341,7 @@ impl Stage {
             daemon.terminate().map_err(DaemonError::context("stop a daemon"))?;
         }
         for daemon in &daemons {
-            let gone = daemon.wait_gone(STOP_WAIT).await;
+            let gone = daemon.wait_gone(STOP_TIMEOUT).await;
             if !gone.map_err(DaemonError::context("wait for a daemon to exit"))? {
                 print(&format!("daemon {} did not stop in time and is killed", daemon.pid));
                 daemon.kill().map_err(DaemonError::context("kill a daemon"))?;
@@ -366,7 +372,7 @@ fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
     Ok(path)
 }
 
-fn token_of(json: &str) -> Result<String, DaemonError> {
+fn parse_token(json: &str) -> Result<String, DaemonError> {
     let value: serde_json::Value =
         serde_json::from_str(json).map_err(DaemonError::context("read the join token"))?;
     value

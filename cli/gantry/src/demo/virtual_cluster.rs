@@ -6,8 +6,8 @@ use std::path::Path;
 use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 
-use super::Say;
-use super::stage::Stage;
+use super::Printer;
+use super::stage::DemoCluster;
 
 /// Shared by all scripts. Finds a daemon by its command line, because a pid file could be stale.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;
@@ -38,7 +38,7 @@ done"#,
 ];
 
 /// Scripts of an OS definition that installs nothing.
-const NOOP: [(&str, &str); 4] = [
+const NOOP_OS_SCRIPTS: [(&str, &str); 4] = [
     ("create", "true"),
     ("rename", "true"),
     ("export", r#"cat "$EXPORT_DEVICE""#),
@@ -49,13 +49,13 @@ const NOOP: [(&str, &str); 4] = [
 pub(crate) async fn virtual_cluster(
     directory: &Path,
     n_nodes: usize,
-    print: Say<'_>,
+    print: Printer<'_>,
 ) -> Result<(), DaemonError> {
-    let mut cluster = Stage::set_up(Some(directory), n_nodes)?;
+    let mut cluster = DemoCluster::set_up(Some(directory), n_nodes)?;
     print(&format!("Starting {n_nodes} node(s) ..."));
     let setup = async {
         let prelude = prelude(&cluster)?;
-        cluster.make_cluster(HypervisorKind::Fake, &mut |_| {}).await?;
+        cluster.init_and_join(HypervisorKind::Fake, &mut |_| {}).await?;
         write_scripts(&cluster, n_nodes, &prelude)
             .map_err(DaemonError::context("write the scripts"))
     };
@@ -68,7 +68,7 @@ pub(crate) async fn virtual_cluster(
     Ok(())
 }
 
-fn prelude(cluster: &Stage) -> Result<String, DaemonError> {
+fn prelude(cluster: &DemoCluster) -> Result<String, DaemonError> {
     // The paths appear unquoted in shell scripts and in a `pgrep` pattern.
     let plain_path = |path: &Path| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
@@ -86,7 +86,7 @@ fn prelude(cluster: &Stage) -> Result<String, DaemonError> {
     Ok(format!("#!/bin/sh\ngantry={gantry} dir={dir}\n{PRELUDE}"))
 }
 
-fn write_scripts(cluster: &Stage, n_nodes: usize, prelude: &str) -> std::io::Result<()> {
+fn write_scripts(cluster: &DemoCluster, n_nodes: usize, prelude: &str) -> std::io::Result<()> {
     let write = |path: &Path, text: String| {
         std::fs::write(path, text)?;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
@@ -101,7 +101,7 @@ fn write_scripts(cluster: &Stage, n_nodes: usize, prelude: &str) -> std::io::Res
         let noop = dir.join("os/noop");
         std::fs::create_dir_all(&noop)?;
         std::fs::write(noop.join("ganeti_api_version"), "10\n")?;
-        for (name, text) in NOOP {
+        for (name, text) in NOOP_OS_SCRIPTS {
             write(&noop.join(name), format!("#!/bin/sh\n{text}\n"))?;
         }
     }

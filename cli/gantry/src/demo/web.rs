@@ -9,7 +9,7 @@ use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::stage::{START_WAIT, Stage};
+use super::stage::{DemoCluster, START_TIMEOUT};
 
 pub(super) const USER: &str = "demo";
 
@@ -23,7 +23,7 @@ pub(super) struct WebInterface {
 
 impl WebInterface {
     /// Starts the gateway and waits until it accepts connections.
-    pub(super) async fn start(cluster: &Stage) -> Result<Self, DaemonError> {
+    pub(super) async fn start(cluster: &DemoCluster) -> Result<Self, DaemonError> {
         let directory = cluster.directory().join("gateway");
         let password = gantry_gateway::secret();
         let user = UserChange::Set { password: Some(password.clone()), rights: "write".into() };
@@ -44,7 +44,7 @@ impl WebInterface {
             .await
             .map_err(DaemonError::context("start the gateway"))?;
 
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect(address).await.is_err() {
             if !process.is_alive().unwrap_or(true) || Instant::now() > deadline {
                 process.kill().map_err(DaemonError::context("stop the gateway"))?;

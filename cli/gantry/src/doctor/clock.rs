@@ -10,8 +10,8 @@ use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
-use super::{Subject, failed, ok, warning};
-use crate::doctor::programs::ANSWER_TIME_MAX;
+use super::{Host, failed, ok, warning};
+use crate::doctor::programs::COMMAND_TIMEOUT;
 
 /// Clock skew above which the check fails, as in Ganeti's `gnt-cluster verify`. With more skew, the
 /// logs of two nodes cannot be ordered, and join tokens and new certificates are rejected. A lower
@@ -21,20 +21,20 @@ const SKEW_MAX: Duration = Duration::from_secs(150);
 /// Clock skew above which the check warns. A synchronised clock is off by milliseconds. A lower
 /// limit would mistake a busy master's slow reply for skew; a higher one would hide for days that
 /// no time service is running.
-const SKEW_SEEN: Duration = Duration::from_secs(2);
+const SKEW_WARNING: Duration = Duration::from_secs(2);
 
 /// Timeout for reading another node's clock. The measurement error is half the round trip, so a
 /// slower reply would be useless; a shorter timeout would fail on slow links.
-const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks that a time service synchronises the clock.
-pub(super) async fn kept(host: &Subject) -> Finding {
+pub(super) async fn synchronisation(host: &Host) -> Finding {
     const CHECK: &str = "clock";
     let install = "install chrony or systemd-timesyncd: times of jobs and the validity of \
                    certificates are compared between machines";
     let command = Command::new("/usr/bin/timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
-        .timeout(ANSWER_TIME_MAX);
+        .timeout(COMMAND_TIMEOUT);
     match host.runner.run(command).await {
         Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
         Ok(_) => warning(CHECK, "not synchronised by a time service", install),
@@ -46,8 +46,8 @@ pub(super) async fn kept(host: &Subject) -> Finding {
 const CHECK: &str = "clock of master";
 
 /// Compares the clock with the master's or, on the master, with those of all other nodes.
-pub(super) async fn of_master(
-    host: &Subject,
+pub(super) async fn skew_to_master(
+    host: &Host,
     daemon: Option<&Client>,
     nodes: &[(String, NodeUuid)],
 ) -> Finding {
@@ -57,25 +57,25 @@ pub(super) async fn of_master(
             Some(_) => warning(CHECK, "skipped: no daemon answers here", "start the daemon"),
         };
     };
-    let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(host, client)).await;
+    let answer = tokio::time::timeout(READ_TIMEOUT, read_master_clock(host, client)).await;
     match answer {
-        Ok(Ok(Reading { master, .. })) if host.is_node(&master) => {
-            let others = nodes.iter().filter(|(name, _)| *name != master);
+        Ok(Ok(Reading { node_name, .. })) if host.is_node(&node_name) => {
+            let others = nodes.iter().filter(|(name, _)| *name != node_name);
             let readings = others.map(|(name, node)| {
-                tokio::time::timeout(MASTER_TIME_MAX, read(host, client, name, *node))
+                tokio::time::timeout(READ_TIMEOUT, read_clock(host, client, name, *node))
             });
             let readings = join_all(readings).await.into_iter().flatten().flatten();
             let wrong =
-                readings.map(|reading| judge(&reading)).find(|finding| finding.advice.is_some());
+                readings.map(|reading| evaluate(&reading)).find(|finding| finding.advice.is_some());
             wrong.unwrap_or_else(|| ok(CHECK, "this node is the master"))
         }
-        Ok(Ok(reading)) => judge(&reading),
+        Ok(Ok(reading)) => evaluate(&reading),
         Ok(Err(error)) => {
             let advice = "see `gnt-cluster info`, and the log of the daemon";
             warning(CHECK, format!("no answer: {}", ErrorChain(&error)), advice)
         }
         Err(_) => {
-            let text = format!("no answer within {} s", MASTER_TIME_MAX.as_secs());
+            let text = format!("no answer within {} s", READ_TIMEOUT.as_secs());
             warning(CHECK, text, "check the network connection to the master")
         }
     }
@@ -83,54 +83,57 @@ pub(super) async fn of_master(
 
 /// One reading of another node's clock.
 struct Reading {
-    master: String,
+    node_name: String,
     /// The other node's time, since the Unix epoch.
-    there: Duration,
+    remote: Duration,
     /// The local time when the reply arrived.
-    here: Duration,
+    local: Duration,
     /// Time from sending the request to receiving the reply.
-    took: Duration,
+    round_trip: Duration,
 }
 
-async fn ask(host: &Subject, client: &Client) -> Result<Reading, gantry_client::ClientError> {
+async fn read_master_clock(
+    host: &Host,
+    client: &Client,
+) -> Result<Reading, gantry_client::ClientError> {
     let master = client.cluster().await?.master;
-    read(host, client, master.name.as_str(), master.uuid).await
+    read_clock(host, client, master.name.as_str(), master.uuid).await
 }
 
-async fn read(
-    host: &Subject,
+async fn read_clock(
+    host: &Host,
     client: &Client,
     name: &str,
     node: NodeUuid,
 ) -> Result<Reading, gantry_client::ClientError> {
     let sent_at = Instant::now();
     let reply = client.links(node).await?;
-    let took = sent_at.elapsed();
-    let here = (host.clock)();
-    let there = Duration::from_micros(reply.now.0);
-    Ok(Reading { master: name.to_owned(), there, here, took })
+    let round_trip = sent_at.elapsed();
+    let local = (host.clock)();
+    let remote = Duration::from_micros(reply.now.0);
+    Ok(Reading { node_name: name.to_owned(), remote, local, round_trip })
 }
 
-fn judge(reading: &Reading) -> Finding {
-    let Reading { master, there, here, took } = reading;
+fn evaluate(reading: &Reading) -> Finding {
+    let Reading { node_name: master, remote, local, round_trip } = reading;
     // Assume that the reply took half of the round trip.
-    let there = *there + *took / 2;
-    let (skew, direction) = match there.checked_sub(*here) {
+    let there = *remote + *round_trip / 2;
+    let (skew, direction) = match there.checked_sub(*local) {
         Some(skew) => (skew, "behind"),
-        None => (here.saturating_sub(there), "ahead of"),
+        None => (local.saturating_sub(there), "ahead of"),
     };
-    let text = if skew.saturating_sub(*took / 2).is_zero() {
+    let text = if skew.saturating_sub(*round_trip / 2).is_zero() {
         format!("no measurable difference from {master}")
     } else {
         format!("{:.3} s {direction} {master}", skew.as_secs_f64())
     };
     let advice = "correct the wrong clock, and synchronise both with chrony or systemd-timesyncd";
-    match skew.saturating_sub(*took / 2) {
+    match skew.saturating_sub(*round_trip / 2) {
         skew if skew > SKEW_MAX => {
             let limit = SKEW_MAX.as_secs();
             failed(CHECK, format!("{text}, more than the {limit} s that are tolerated"), advice)
         }
-        skew if skew > SKEW_SEEN => warning(CHECK, text, advice),
+        skew if skew > SKEW_WARNING => warning(CHECK, text, advice),
         _ => ok(CHECK, text),
     }
 }
@@ -143,12 +146,12 @@ mod tests {
 
     fn evaluate_ms(local_ms: u64, remote_ms: u64, round_trip_ms: u64) -> (Verdict, String) {
         let reading = Reading {
-            master: "node1.example".to_owned(),
-            there: Duration::from_millis(remote_ms),
-            here: Duration::from_millis(local_ms),
-            took: Duration::from_millis(round_trip_ms),
+            node_name: "node1.example".to_owned(),
+            remote: Duration::from_millis(remote_ms),
+            local: Duration::from_millis(local_ms),
+            round_trip: Duration::from_millis(round_trip_ms),
         };
-        let finding = judge(&reading);
+        let finding = evaluate(&reading);
         assert_eq!(finding.advice.is_none(), finding.verdict == Verdict::Ok, "{finding:?}");
         (finding.verdict, finding.detail)
     }

@@ -18,14 +18,14 @@ use gantry_model::units::Timestamp;
 use gantry_wire::{BootId, ErrorChain, Role};
 use uuid::Uuid;
 
-use super::{Subject, failed, ok, show, warning};
+use super::{Host, display_path, failed, ok, warning};
 
 /// Timeout for connecting to the daemon. If it takes longer, the daemon or the machine is stuck.
-const HELLO_TIME_MAX: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for the master's reply. A shorter one would blame a master that is only busy; a longer
 /// one would delay troubleshooting.
-const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const DAY_S: u64 = 24 * 3600;
 
@@ -41,7 +41,7 @@ const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node
                       for `gantry join` here";
 
 /// Checks that the state directory belongs to a node.
-pub(super) fn identity(host: &Subject) -> Finding {
+pub(super) fn identity(host: &Host) -> Finding {
     const CHECK: &str = "node";
     match host.state_dir.load_node() {
         Ok(Some(node)) => ok(CHECK, format!("{} of cluster {}", node.name, node.cluster_name)),
@@ -58,7 +58,7 @@ pub(super) fn identity(host: &Subject) -> Finding {
 }
 
 /// Checks that the node's certificates exist and do not expire soon.
-pub(super) fn certificates(host: &Subject) -> Finding {
+pub(super) fn certificates(host: &Host) -> Finding {
     const CHECK: &str = "certificates";
     let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
     let node_role = if node.holds_log { Role::Candidate } else { Role::Node };
@@ -88,12 +88,12 @@ pub(super) fn certificates(host: &Subject) -> Finding {
         }
     }
     match soonest {
-        Some((role, until)) => judge_expiry(role, until, (host.clock)().as_secs(), renew),
+        Some((role, until)) => evaluate_expiry(role, until, (host.clock)().as_secs(), renew),
         None => failed(CHECK, "there are none", renew),
     }
 }
 
-fn judge_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> Finding {
+fn evaluate_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> Finding {
     const CHECK: &str = "certificates";
     let Some(left) = until_unix_s.checked_sub(now_unix_s) else {
         return failed(CHECK, format!("the {role} certificate has expired"), renew);
@@ -103,45 +103,48 @@ fn judge_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> 
 }
 
 /// The result of connecting to the local daemon as this user.
-pub(super) struct Reached {
+pub(super) struct DaemonProbe {
     path: PathBuf,
-    hello: Result<Answers, LocalDialError>,
+    connection: Result<Connection, LocalDialError>,
 }
 
 /// An open connection to the daemon.
-struct Answers {
+struct Connection {
     pid: Option<u32>,
     client: Client,
 }
 
-impl Reached {
-    pub(super) async fn of(host: &Subject) -> Self {
+impl DaemonProbe {
+    pub(super) async fn connect(host: &Host) -> Self {
         let path = host.state_dir.socket();
-        let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), HELLO_TIME_MAX).await;
-        let hello = hello.map(|socket| {
+        let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), CONNECT_TIMEOUT).await;
+        let connection = hello.map(|socket| {
             let pid = socket.daemon_pid();
-            Answers { pid, client: Client::with_transport(Arc::new(LocalTransport::new(socket))) }
+            Connection {
+                pid,
+                client: Client::with_transport(Arc::new(LocalTransport::new(socket))),
+            }
         });
-        Self { path, hello }
+        Self { path, connection }
     }
 
     pub(super) fn pid(&self) -> Option<u32> {
-        self.hello.as_ref().ok()?.pid
+        self.connection.as_ref().ok()?.pid
     }
 
     pub(super) fn client(&self) -> Option<&Client> {
-        Some(&self.hello.as_ref().ok()?.client)
+        Some(&self.connection.as_ref().ok()?.client)
     }
 
     /// Checks that the daemon is running and accepts this user.
-    pub(super) fn judged(&self, host: &Subject) -> Finding {
+    pub(super) fn check(&self, host: &Host) -> Finding {
         const CHECK: &str = "daemon";
         let start = format!(
             "`systemctl start gantry`, or `gantry daemon --state-dir {}`",
-            show(host.state_dir.path())
+            display_path(host.state_dir.path())
         );
-        match &self.hello {
-            Ok(_) => ok(CHECK, format!("answers on {}", show(&self.path))),
+        match &self.connection {
+            Ok(_) => ok(CHECK, format!("answers on {}", display_path(&self.path))),
             Err(LocalDialError::Absent { .. }) if host.node.is_none() => {
                 warning(CHECK, "not running", BECOME_NODE)
             }
@@ -171,7 +174,7 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
         return (ok(CHECK, "skipped: no daemon answers here"), None);
     };
     let finding = match client
-        .ask(&cluster_path(), &QueryCluster { at: None }, MASTER_TIME_MAX)
+        .ask(&cluster_path(), &QueryCluster { at: None }, MASTER_TIMEOUT)
         .await
     {
         Ok(Ok(info)) => {
@@ -201,7 +204,7 @@ pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUu
 }
 
 /// Checks that the other Raft members answer the master, and that there are enough voters.
-pub(super) fn others(cluster: &ClusterInfo, n_online: usize) -> Finding {
+pub(super) fn raft_members(cluster: &ClusterInfo, n_online: usize) -> Finding {
     const CHECK: &str = "other nodes";
     match cluster.holders.silent.as_slice() {
         [] if cluster.holders.voters.len() == 1 && n_online >= 3 => warning(
@@ -273,7 +276,7 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the watcher is not paused.
-pub(super) fn watcher(host: &Subject, cluster: &ClusterInfo) -> Finding {
+pub(super) fn watcher(host: &Host, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
     let now = Timestamp((host.clock)().as_secs().saturating_mul(1_000_000));
     let pause = cluster.cluster.settings.watcher_pause;
@@ -289,7 +292,7 @@ pub(super) fn watcher(host: &Subject, cluster: &ClusterInfo) -> Finding {
 }
 
 /// Checks that the node's address belongs to this machine.
-pub(super) async fn port(host: &Subject) -> Finding {
+pub(super) async fn port(host: &Host) -> Finding {
     const CHECK: &str = "address";
     let Some(node) = &host.node else { return ok(CHECK, "none needed yet") };
     let address = &node.address;
@@ -327,7 +330,7 @@ mod tests {
             (now + 10 * DAY_S, Verdict::Warning),
             (now - 1, Verdict::Failed),
         ] {
-            assert_eq!(judge_expiry(Role::Node, until, now, "renew").verdict, expected);
+            assert_eq!(evaluate_expiry(Role::Node, until, now, "renew").verdict, expected);
         }
     }
 }

@@ -6,17 +6,17 @@ use std::io::ErrorKind;
 use gantry_framework::machine::{Finding, Verdict};
 
 use super::programs::QEMU;
-use super::{Subject, ok, warning};
-use crate::bridges::bridges_in;
+use super::{Host, ok, warning};
+use crate::bridges::list_bridges;
 
 /// Tries to open a device for reading and writing.
-fn open(host: &Subject, path: &str) -> Result<(), ErrorKind> {
+fn open(host: &Host, path: &str) -> Result<(), ErrorKind> {
     let opened = OpenOptions::new().read(true).write(true).open(host.file(path));
     opened.map(drop).map_err(|error| error.kind())
 }
 
-fn device(
-    host: &Subject,
+fn check_device(
+    host: &Host,
     check: &'static str,
     path: &str,
     consequence: &str,
@@ -38,15 +38,16 @@ fn device(
 }
 
 /// Checks that hardware virtualization works.
-pub(super) async fn kvm(host: &Subject) -> Finding {
+pub(super) async fn kvm(host: &Host) -> Finding {
     const CHECK: &str = "kvm";
     let consequence = "guests are emulated, many times slower";
-    let device = device(host, CHECK, "/dev/kvm", consequence, "kvm_intel` or `modprobe kvm_amd");
+    let device =
+        check_device(host, CHECK, "/dev/kvm", consequence, "kvm_intel` or `modprobe kvm_amd");
     // The probe needs QEMU. Another check reports if it is missing.
-    if device.verdict != Verdict::Ok || !host.is_there(QEMU) {
+    if device.verdict != Verdict::Ok || !host.has_file(QEMU) {
         return device;
     }
-    match (host.kvm_trial)(host).await {
+    match (host.kvm_probe)(host).await {
         Ok(()) => ok(CHECK, "a test guest runs with /dev/kvm"),
         Err(reason) => warning(
             CHECK,
@@ -58,20 +59,20 @@ pub(super) async fn kvm(host: &Subject) -> Finding {
 }
 
 /// Checks that tap devices can be created, which bridged NICs need.
-pub(super) fn tun(host: &Subject) -> Finding {
-    device(host, "tun", "/dev/net/tun", "guests cannot be connected to a bridge", "tun")
+pub(super) fn tun(host: &Host) -> Finding {
+    check_device(host, "tun", "/dev/net/tun", "guests cannot be connected to a bridge", "tun")
 }
 
 /// Checks that vhost-net is available, which speeds up guest networking.
-pub(super) fn vhost_net(host: &Subject) -> Finding {
+pub(super) fn vhost_net(host: &Host) -> Finding {
     let consequence = "the network of guests is slower";
-    device(host, "vhost_net", "/dev/vhost-net", consequence, "vhost_net")
+    check_device(host, "vhost_net", "/dev/vhost-net", consequence, "vhost_net")
 }
 
 /// Checks that the machine has a bridge.
-pub(super) fn bridges(host: &Subject) -> Finding {
+pub(super) fn bridges(host: &Host) -> Finding {
     const CHECK: &str = "bridges";
-    let names = bridges_in(&host.file("/sys/class/net"));
+    let names = list_bridges(&host.file("/sys/class/net"));
     if names.is_empty() {
         warning(
             CHECK,
@@ -84,15 +85,15 @@ pub(super) fn bridges(host: &Subject) -> Finding {
 }
 
 /// Checks that guests can run in their own cgroups.
-pub(super) fn cgroup(host: &Subject) -> Finding {
+pub(super) fn cgroup(host: &Host) -> Finding {
     const CHECK: &str = "cgroup";
-    if !host.is_there("/sys/fs/cgroup/cgroup.controllers") {
+    if !host.has_file("/sys/fs/cgroup/cgroup.controllers") {
         let advice = "boot with systemd.unified_cgroup_hierarchy=1; without it guests are only \
                       separated by process group";
         return warning(CHECK, "no unified hierarchy (version 2)", advice);
     }
-    let has_systemd = host.is_there("/run/systemd/system");
-    if has_systemd && host.is_there("/usr/bin/systemd-run") {
+    let has_systemd = host.has_file("/run/systemd/system");
+    if has_systemd && host.has_file("/usr/bin/systemd-run") {
         ok(CHECK, "version 2, with systemd scopes")
     } else {
         ok(CHECK, "version 2, without systemd: guests share the daemon's cgroup")

@@ -12,11 +12,11 @@ use gantry_model::config::Cluster;
 use gantry_storage::{AllowedPaths, LvmStorage, SharedMark, Storage as _};
 use gantry_wire::ErrorChain;
 
-use super::{Subject, failed, ok, show, warning};
+use super::{Host, display_path, failed, ok, warning};
 
 /// Number of flushes to measure. Fewer would be unreliable on a disk with a cache; more would take
 /// too long on a slow disk.
-const FLUSHES: usize = 32;
+const N_FLUSHES: usize = 32;
 
 /// Bytes written before each flush: about one Raft log entry.
 const FLUSHED_BYTES: usize = 4096;
@@ -28,13 +28,13 @@ const FLUSH_SLOW: Duration = Duration::from_millis(20);
 const FLUSH_TOO_SLOW: Duration = Duration::from_millis(500);
 
 /// Enough for a few days of a small cluster's log and job history.
-const SPACE_WANTED_BYTES: u64 = 1 << 30;
+const SPACE_RECOMMENDED_BYTES: u64 = 1 << 30;
 
 /// Below this the log cannot be compacted.
-const SPACE_NEEDED_BYTES: u64 = 100 << 20;
+const SPACE_REQUIRED_BYTES: u64 = 100 << 20;
 
 /// Returns `path` if it is a directory, or else its nearest existing ancestor.
-fn nearest(path: &Path) -> &Path {
+fn nearest_existing_dir(path: &Path) -> &Path {
     path.ancestors().find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("/"))
 }
 
@@ -47,10 +47,10 @@ fn try_write(dir: &Path) -> io::Result<File> {
 }
 
 /// Checks that the state directory is writable, and that other users cannot read or write it.
-pub(super) fn state_dir(host: &Subject) -> Finding {
+pub(super) fn state_dir(host: &Host) -> Finding {
     const CHECK: &str = "state directory";
     let path = host.state_dir.path();
-    let shown = show(path);
+    let shown = display_path(path);
     if !path.is_dir() {
         let advice = "`gantry cluster init` or `gantry join` creates it";
         return warning(CHECK, format!("{shown} does not exist yet"), advice);
@@ -72,10 +72,10 @@ pub(super) fn state_dir(host: &Subject) -> Finding {
 }
 
 /// Checks that there is enough free space for the log.
-pub(super) fn space(host: &Subject) -> Finding {
+pub(super) fn space(host: &Host) -> Finding {
     const CHECK: &str = "free space";
-    let dir = nearest(host.state_dir.path());
-    let shown = show(dir);
+    let dir = nearest_existing_dir(host.state_dir.path());
+    let shown = display_path(dir);
     let free = match DiskSpace::of(dir) {
         Ok(space) => space.free_bytes,
         Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "check with `df`"),
@@ -84,26 +84,26 @@ pub(super) fn space(host: &Subject) -> Finding {
     let advice =
         "free some space: the daemon stops accepting changes when the disk of its log is full";
     match free {
-        0..SPACE_NEEDED_BYTES => failed(CHECK, text, advice),
-        SPACE_NEEDED_BYTES..SPACE_WANTED_BYTES => warning(CHECK, text, advice),
-        SPACE_WANTED_BYTES.. => ok(CHECK, text),
+        0..SPACE_REQUIRED_BYTES => failed(CHECK, text, advice),
+        SPACE_REQUIRED_BYTES..SPACE_RECOMMENDED_BYTES => warning(CHECK, text, advice),
+        SPACE_RECOMMENDED_BYTES.. => ok(CHECK, text),
     }
 }
 
 /// Checks the flush latency of the state directory's disk.
-pub(super) fn speed(host: &Subject) -> Finding {
+pub(super) fn flush_latency(host: &Host) -> Finding {
     const CHECK: &str = "disk flush";
-    let dir = nearest(host.state_dir.path());
-    match measure(dir) {
-        Ok(times) => judge_speed(times),
+    let dir = nearest_existing_dir(host.state_dir.path());
+    match measure_flushes(dir) {
+        Ok(times) => evaluate_latency(times),
         Err(error) => {
-            let text = format!("could not be measured in {}: {error}", show(dir));
+            let text = format!("could not be measured in {}: {error}", display_path(dir));
             warning(CHECK, text, "run it as the user of the daemon, often root")
         }
     }
 }
 
-fn judge_speed(mut times: Vec<Duration>) -> Finding {
+fn evaluate_latency(mut times: Vec<Duration>) -> Finding {
     const CHECK: &str = "disk flush";
     times.sort();
     let median = times[times.len() / 2];
@@ -122,12 +122,12 @@ fn judge_speed(mut times: Vec<Duration>) -> Finding {
 }
 
 #[expect(clippy::disallowed_methods, reason = "measures the real disk of this machine")]
-fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
+fn measure_flushes(dir: &Path) -> io::Result<Vec<Duration>> {
     let mut file = try_write(dir)?;
     file.write_all(&[0; FLUSHED_BYTES])?;
     file.sync_all()?;
-    let mut times = Vec::with_capacity(FLUSHES);
-    for number in 0..FLUSHES {
+    let mut times = Vec::with_capacity(N_FLUSHES);
+    for number in 0..N_FLUSHES {
         let began = std::time::Instant::now();
         file.write_all_at(&[number as u8; FLUSHED_BYTES], 0)?;
         file.sync_data()?;
@@ -137,20 +137,20 @@ fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
 }
 
 /// Checks that the file storage directory exists and is writable.
-pub(super) fn file_storage(host: &Subject) -> Finding {
+pub(super) fn file_storage(host: &Host) -> Finding {
     const CHECK: &str = "file storage";
     let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = Path::new(&node.file_storage_dir);
     if !dir.is_dir() {
-        let advice = format!("`mkdir -p {}`, if you use file-based disks", show(dir));
-        return warning(CHECK, format!("{} is missing", show(dir)), advice);
+        let advice = format!("`mkdir -p {}`, if you use file-based disks", display_path(dir));
+        return warning(CHECK, format!("{} is missing", display_path(dir)), advice);
     }
     match try_write(dir) {
-        Ok(_) => ok(CHECK, show(dir)),
+        Ok(_) => ok(CHECK, display_path(dir)),
         Err(error) => {
-            let text = format!("{} cannot be written: {error}", show(dir));
+            let text = format!("{} cannot be written: {error}", display_path(dir));
             failed(CHECK, text, "make the daemon's user its owner")
         }
     }
@@ -167,7 +167,7 @@ pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
 }
 
 /// Checks that this node has the cluster's volume group.
-pub(super) async fn volume_group(host: &Subject, cluster: &Cluster) -> Finding {
+pub(super) async fn volume_group(host: &Host, cluster: &Cluster) -> Finding {
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
@@ -183,7 +183,7 @@ pub(super) async fn volume_group(host: &Subject, cluster: &Cluster) -> Finding {
 }
 
 /// Checks that the node's list of allowed paths covers the file storage directory.
-pub(super) fn allowed_paths(host: &Subject) -> Finding {
+pub(super) fn allowed_paths(host: &Host) -> Finding {
     const CHECK: &str = "allowed paths";
     let Some(node) = &host.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
@@ -191,10 +191,12 @@ pub(super) fn allowed_paths(host: &Subject) -> Finding {
     let dir = &node.file_storage_dir;
     let list = host.state_dir.storage_paths();
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
-        Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", show(&list))),
+        Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", display_path(&list))),
         Err(error) => {
-            let advice =
-                format!("add the line `{dir}` to {}, if you use file-based disks", show(&list));
+            let advice = format!(
+                "add the line `{dir}` to {}, if you use file-based disks",
+                display_path(&list)
+            );
             warning(CHECK, ErrorChain(&error).to_string(), advice)
         }
     }
@@ -240,14 +242,14 @@ mod tests {
         for (median_ms, expected) in
             [(1, Verdict::Ok), (25, Verdict::Warning), (600, Verdict::Failed)]
         {
-            assert_eq!(judge_speed(times(median_ms)).verdict, expected, "{median_ms} ms");
+            assert_eq!(evaluate_latency(times(median_ms)).verdict, expected, "{median_ms} ms");
         }
     }
 
     #[test]
     fn measuring_leaves_nothing_behind() {
         let dir = tempfile::tempdir().expect("a directory");
-        assert_eq!(measure(dir.path()).expect("measured").len(), FLUSHES);
+        assert_eq!(measure_flushes(dir.path()).expect("measured").len(), N_FLUSHES);
         assert_eq!(std::fs::read_dir(dir.path()).expect("read").count(), 0);
     }
 }

@@ -18,15 +18,15 @@ const UNLIMITED: u64 = u64::MAX;
 /// The resource limits of one process, and a label that names the process.
 pub(super) struct Limits {
     label: &'static str,
-    found: Result<Option<ProcessLimits>, ProcessError>,
+    values: Result<Option<ProcessLimits>, ProcessError>,
 }
 
 impl Limits {
     /// Reads the limits of the daemon, or of this process if the daemon's pid is unknown.
     pub(super) fn read(daemon_pid: Option<u32>) -> Self {
         match daemon_pid {
-            Some(pid) => Self { label: "of the daemon", found: limits_of(pid) },
-            None => Self { label: "of this shell", found: limits_of(std::process::id()) },
+            Some(pid) => Self { label: "of the daemon", values: limits_of(pid) },
+            None => Self { label: "of this shell", values: limits_of(std::process::id()) },
         }
     }
 
@@ -37,7 +37,7 @@ impl Limits {
              `ulimit -n {FILES_MIN}` before it is started by hand"
         );
         let select = |limits: ProcessLimits| (limits.open_files, FILES_MIN);
-        self.judge("open files", select, "guests and commands", &advice)
+        self.evaluate("open files", select, "guests and commands", &advice)
     }
 
     /// Checks the limit on locked memory.
@@ -45,17 +45,17 @@ impl Limits {
         let advice = "LimitMEMLOCK=infinity in the unit of the daemon (`gantry install` \
                       installs it), or `ulimit -l unlimited` before it is started by hand";
         let select = |limits: ProcessLimits| (limits.locked_memory_bytes, UNLIMITED);
-        self.judge("locked memory", select, "guests that lock their memory", advice)
+        self.evaluate("locked memory", select, "guests that lock their memory", advice)
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         check: &'static str,
         select: impl Fn(ProcessLimits) -> (u64, u64),
         purpose: &str,
         advice: &str,
     ) -> Finding {
-        let (soft, required) = match &self.found {
+        let (soft, required) = match &self.values {
             Ok(Some(limits)) => select(*limits),
             Ok(None) => return warning(check, "the daemon has just ended", "look again"),
             Err(error) => {
@@ -82,8 +82,8 @@ mod tests {
     use super::*;
 
     fn limits(open_files: u64, locked_memory_bytes: u64) -> Limits {
-        let found = Ok(Some(ProcessLimits { open_files, locked_memory_bytes }));
-        Limits { label: "of the daemon", found }
+        let values = Ok(Some(ProcessLimits { open_files, locked_memory_bytes }));
+        Limits { label: "of the daemon", values }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `gantry doctor`: checks that this machine has everything that a node needs.
 //!
-//! Each check is a function from a [`Subject`] to one [`Finding`], and makes no lasting change.
+//! Each check is a function from a [`Host`] to one [`Finding`], and makes no lasting change.
 //! Checks read files below a root directory and run programs through a `CommandRunner`, so that
 //! tests can fake the machine.
 
@@ -25,10 +25,10 @@ use gantry_model::config::DiskTemplate;
 use self::limits::Limits;
 
 /// Runs a test guest under KVM.
-type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), TrialError>>;
+type KvmProbe = fn(&Host) -> BoxFuture<'_, Result<(), TrialError>>;
 
 /// The machine to check.
-pub(crate) struct Subject {
+pub(crate) struct Host {
     /// `/`, except in tests.
     root: PathBuf,
     runner: Arc<dyn CommandRunner>,
@@ -37,24 +37,24 @@ pub(crate) struct Subject {
     node: Option<NodeFile>,
     /// Returns the wall clock time since the Unix epoch.
     clock: fn() -> Duration,
-    kvm_trial: KvmTrial,
+    kvm_probe: KvmProbe,
 }
 
-impl Subject {
+impl Host {
     /// The real machine that this process runs on.
-    pub(crate) fn here(state_dir: StateDir, clock: fn() -> Duration) -> Self {
+    pub(crate) fn local(state_dir: StateDir, clock: fn() -> Duration) -> Self {
         // A separate check reports a damaged node file.
         let node = state_dir.load_node().ok().flatten();
         let root = "/".into();
         let runner = Arc::new(RealRunner);
-        let kvm_trial: KvmTrial = |host| {
+        let kvm_probe: KvmProbe = |host| {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
             let runner = host.runner.clone();
             let program = Path::new(programs::QEMU);
             Box::pin(async move { try_kvm(&*runner, program, &scratch).await })
         };
-        Self { root, runner, state_dir, node, clock, kvm_trial }
+        Self { root, runner, state_dir, node, clock, kvm_probe }
     }
 
     /// Resolves an absolute path below the root directory.
@@ -62,7 +62,7 @@ impl Subject {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    fn is_there(&self, path: &str) -> bool {
+    fn has_file(&self, path: &str) -> bool {
         self.file(path).exists()
     }
 
@@ -84,45 +84,45 @@ fn failed(check: &'static str, found: impl Into<String>, advice: impl Into<Strin
     Finding { verdict: Verdict::Failed, ..warning(check, found, advice) }
 }
 
-fn show(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     path.display().to_string()
 }
 
 /// Runs all checks, and reports each finding as soon as it is available.
-pub(crate) async fn examine(host: &Subject, report: &mut (dyn FnMut(Finding) + Send)) {
+pub(crate) async fn run_checks(host: &Host, report: &mut (dyn FnMut(Finding) + Send)) {
     report(programs::qemu(host).await);
     report(devices::kvm(host).await);
     report(devices::tun(host));
     report(devices::vhost_net(host));
     report(devices::bridges(host));
     report(devices::cgroup(host));
-    let daemon = daemon::Reached::of(host).await;
+    let daemon = daemon::DaemonProbe::connect(host).await;
     let limits = Limits::read(daemon.pid());
     report(limits.open_files());
     report(limits.locked_memory());
     report(disks::state_dir(host));
     report(disks::space(host));
-    report(disks::speed(host));
+    report(disks::flush_latency(host));
     report(disks::file_storage(host));
     report(disks::allowed_paths(host));
     report(daemon::identity(host));
     report(daemon::certificates(host));
-    report(daemon.judged(host));
+    report(daemon.check(host));
     report(daemon::port(host).await);
-    report(clock::kept(host).await);
+    report(clock::synchronisation(host).await);
     let (master, info) = daemon::master(daemon.client()).await;
     report(master);
     if let Some(info) = info {
         let cluster = &info.cluster;
         let nodes = daemon::online_nodes(daemon.client()).await;
-        report(daemon::others(&info, nodes.len()));
+        report(daemon::raft_members(&info, nodes.len()));
         report(daemon::guests(daemon.client()).await);
         if let Some(client) = daemon.client() {
             report(daemon::instances(client).await);
         }
         report(daemon::cluster_key(&info));
         report(daemon::watcher(host, &info));
-        report(clock::of_master(host, daemon.client(), &nodes).await);
+        report(clock::skew_to_master(host, daemon.client(), &nodes).await);
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
             report(disks::shared_storage(cluster));
         }

@@ -6,7 +6,7 @@ use gantry_framework::machine::Finding;
 use gantry_host::{Command, CommandError};
 use gantry_wire::ErrorChain;
 
-use super::{Subject, failed, ok, warning};
+use super::{Host, failed, ok, warning};
 
 /// Debian's path, and the default of `kvm_path`.
 pub(super) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -15,13 +15,13 @@ pub(super) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 const QEMU_MAJOR_MIN: u32 = 5;
 
 /// Timeout for a trivial command such as `--version`. If it takes longer, a disk is hanging.
-pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that QEMU is installed and recent enough.
-pub(super) async fn qemu(host: &Subject) -> Finding {
+pub(super) async fn qemu(host: &Host) -> Finding {
     const CHECK: &str = "qemu";
     let install = "install the Debian package qemu-system-x86, or use the fake hypervisor only";
-    let command = Command::new(QEMU).args(["--version"]).timeout(ANSWER_TIME_MAX);
+    let command = Command::new(QEMU).args(["--version"]).timeout(COMMAND_TIMEOUT);
     let text = match host.runner.run(command).await {
         Ok(output) => output.text(),
         Err(CommandError::NotFound { .. }) => {

@@ -8,34 +8,34 @@ use super::*;
 const QEMU: &str = "/usr/bin/qemu-system-x86_64 --version";
 const CLOCK: &str = "/usr/bin/timedatectl show --property=NTPSynchronized --value";
 
-fn subject(root: &Path, script: ScriptedRunner) -> Subject {
+fn fake_host(root: &Path, script: ScriptedRunner) -> Host {
     let state_dir = StateDir::new(root.join("state"));
     let root = root.to_owned();
     let runner = Arc::new(script);
-    let kvm_trial: KvmTrial = |_| std::future::ready(Ok(())).boxed();
-    Subject {
+    let kvm_probe: KvmProbe = |_| std::future::ready(Ok(())).boxed();
+    Host {
         root,
         runner,
         state_dir,
         node: None,
         clock: || Duration::from_secs(1_000_000),
-        kvm_trial,
+        kvm_probe,
     }
 }
 
-fn make(root: &Path, file: &str) {
+fn create_file(root: &Path, file: &str) {
     let path = root.join(file);
     std::fs::create_dir_all(path.parent().expect("below the root")).expect("made");
     std::fs::write(path, "").expect("made");
 }
 
-async fn all(host: &Subject) -> Vec<Finding> {
+async fn collect_findings(host: &Host) -> Vec<Finding> {
     let mut findings = Vec::new();
-    examine(host, &mut |finding| findings.push(finding)).await;
+    run_checks(host, &mut |finding| findings.push(finding)).await;
     findings
 }
 
-fn of<'a>(findings: &'a [Finding], check: &str) -> &'a Finding {
+fn finding_for<'a>(findings: &'a [Finding], check: &str) -> &'a Finding {
     findings.iter().find(|finding| finding.check == check).expect("it is checked")
 }
 
@@ -53,28 +53,28 @@ async fn a_machine_with_everything_passes() {
         "run/systemd/system/x",
         "usr/bin/systemd-run",
     ] {
-        make(root.path(), file);
+        create_file(root.path(), file);
     }
     let script = ScriptedRunner::new()
         .prints(QEMU, "QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7)\nCopyright\n")
         .prints(CLOCK, "yes\n");
-    let findings = all(&subject(root.path(), script)).await;
+    let findings = collect_findings(&fake_host(root.path(), script)).await;
     for check in ["qemu", "kvm", "tun", "vhost_net", "bridges", "cgroup", "clock"] {
-        let finding = of(&findings, check);
+        let finding = finding_for(&findings, check);
         assert_eq!((finding.verdict, &finding.advice), (Verdict::Ok, &None), "{finding:?}");
     }
-    assert_eq!(of(&findings, "bridges").detail, "br0");
-    assert!(of(&findings, "qemu").detail.contains("7.2.15"));
-    assert!(of(&findings, "kvm").detail.contains("guest runs"));
+    assert_eq!(finding_for(&findings, "bridges").detail, "br0");
+    assert!(finding_for(&findings, "qemu").detail.contains("7.2.15"));
+    assert!(finding_for(&findings, "kvm").detail.contains("guest runs"));
 }
 
 #[tokio::test]
 async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
     let root = tempfile::tempdir().expect("a directory");
-    make(root.path(), "dev/kvm");
-    make(root.path(), "usr/bin/qemu-system-x86_64");
-    let kvm_trial: KvmTrial = |_| std::future::ready(Err(TrialError::TooSlow)).boxed();
-    let host = Subject { kvm_trial, ..subject(root.path(), ScriptedRunner::new()) };
+    create_file(root.path(), "dev/kvm");
+    create_file(root.path(), "usr/bin/qemu-system-x86_64");
+    let kvm_probe: KvmProbe = |_| std::future::ready(Err(TrialError::TooSlow)).boxed();
+    let host = Host { kvm_probe, ..fake_host(root.path(), ScriptedRunner::new()) };
     let finding = devices::kvm(&host).await;
     assert_eq!(finding.verdict, Verdict::Warning);
     assert!(finding.detail.contains(&TrialError::TooSlow.to_string()), "{}", finding.detail);
@@ -83,7 +83,7 @@ async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
 #[test]
 fn a_storage_directory_outside_the_allowed_paths_is_reported() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut host = subject(root.path(), ScriptedRunner::new());
+    let mut host = fake_host(root.path(), ScriptedRunner::new());
     assert_eq!(disks::allowed_paths(&host).verdict, Verdict::Ok);
     host.state_dir.create().expect("made");
     let file = root.path().join("disks").display().to_string();
@@ -103,10 +103,10 @@ async fn every_problem_of_a_bare_machine_comes_with_advice() {
     let root = tempfile::tempdir().expect("a directory");
     let missing = gantry_host::CommandError::NotFound { program: "/usr/bin/qemu".into() };
     let script = ScriptedRunner::new().run_line(QEMU, Err(missing)).prints(CLOCK, "no\n");
-    let findings = all(&subject(root.path(), script)).await;
-    assert_eq!(of(&findings, "qemu").verdict, Verdict::Failed);
+    let findings = collect_findings(&fake_host(root.path(), script)).await;
+    assert_eq!(finding_for(&findings, "qemu").verdict, Verdict::Failed);
     for check in ["kvm", "tun", "vhost_net", "bridges", "cgroup", "clock", "node", "daemon"] {
-        assert_eq!(of(&findings, check).verdict, Verdict::Warning, "{check}");
+        assert_eq!(finding_for(&findings, check).verdict, Verdict::Warning, "{check}");
     }
     for finding in findings.iter().filter(|finding| finding.verdict != Verdict::Ok) {
         assert!(finding.advice.is_some(), "{finding:?}");
@@ -117,7 +117,7 @@ async fn every_problem_of_a_bare_machine_comes_with_advice() {
 async fn an_old_qemu_version_fails() {
     let root = tempfile::tempdir().expect("a directory");
     let script = ScriptedRunner::new().prints(QEMU, "QEMU emulator version 2.11.1(Debian)\n");
-    let finding = programs::qemu(&subject(root.path(), script)).await;
+    let finding = programs::qemu(&fake_host(root.path(), script)).await;
     assert_eq!(finding.verdict, Verdict::Failed);
     assert!(finding.advice.expect("advice").contains("version 5"));
 }
@@ -126,7 +126,7 @@ async fn an_old_qemu_version_fails() {
 async fn a_state_directory_that_is_open_to_others_fails() {
     use std::os::unix::fs::PermissionsExt;
     let root = tempfile::tempdir().expect("a directory");
-    let host = subject(root.path(), ScriptedRunner::new());
+    let host = fake_host(root.path(), ScriptedRunner::new());
     host.state_dir.create().expect("made");
     assert_eq!(disks::state_dir(&host).verdict, Verdict::Ok);
     let open = PermissionsExt::from_mode(0o755);
