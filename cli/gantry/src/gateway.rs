@@ -66,7 +66,7 @@ pub(crate) fn read_certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>
 
 pub(crate) fn make_key(requested: GatewayKey) -> Result<Vec<u8>, GatewayError> {
     match requested {
-        GatewayKey::Confd => Ok(format!("{}\n", gantry_gateway::secret()).into()),
+        GatewayKey::Confd => Ok(format!("{}\n", gantry_gateway::random_secret()).into()),
         GatewayKey::NewCertificate(cluster, hosts) => {
             gantry_gateway::new_certificate(&cluster, hosts).map(Into::into)
         }
@@ -94,7 +94,7 @@ pub(crate) async fn ask_confd(
         .map_or_else(|| read_key(key_file), |key| Ok(key.into()))
         .map_err(to_machine_error)?;
     let (kind, query) = query;
-    gantry_gateway::ask_confd(address, &key, kind, query).await.map_err(|error| MachineError {
+    gantry_gateway::query_confd(address, &key, kind, query).await.map_err(|error| MachineError {
         kind: MachineErrorKind::Failed,
         message: format!("confd at {address} does not answer: {error}"),
         source: None,

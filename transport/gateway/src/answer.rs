@@ -15,43 +15,43 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
-pub(crate) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
-pub(crate) type Outcome<T = Answer> = Result<T, Refusal>;
+pub(crate) type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type ApiResult<T = HttpResponse> = Result<T, ApiError>;
 
 pub(crate) const JSON: &str = "application/json";
 
-pub(crate) fn bytes(media_type: &'static str, body: impl Into<Bytes>) -> Answer {
-    Response::new(Full::new(body.into()).boxed_unsync()).with(CONTENT_TYPE, media_type)
+pub(crate) fn bytes(media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    Response::new(Full::new(body.into()).boxed_unsync()).with_header(CONTENT_TYPE, media_type)
 }
 
-pub(crate) fn empty(status: StatusCode) -> Answer {
-    Answer::default().with_status(status)
+pub(crate) fn empty(status: StatusCode) -> HttpResponse {
+    HttpResponse::default().with_status(status)
 }
 
 /// A response that streams server-sent events.
-pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Answer {
+pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> HttpResponse {
     let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync();
     // nginx would otherwise buffer the events.
     let unbuffered = HeaderName::from_static("x-accel-buffering");
-    Response::new(body).with(CONTENT_TYPE, "text/event-stream").with(unbuffered, "no")
+    Response::new(body).with_header(CONTENT_TYPE, "text/event-stream").with_header(unbuffered, "no")
 }
 
 /// A JSON response in the format of API version 2.
-pub(crate) fn python(value: &Value) -> Answer {
+pub(crate) fn python_json(value: &Value) -> HttpResponse {
     let mut body = Vec::new();
-    write_python(&mut body, value);
+    write_python_json(&mut body, value);
     body.push(b'\n');
     bytes(JSON, body)
 }
 
-pub(crate) trait With {
+pub(crate) trait ResponseExt {
     /// Adds a header, unless `value` is not a valid header value.
-    fn with(self, name: HeaderName, value: &str) -> Self;
+    fn with_header(self, name: HeaderName, value: &str) -> Self;
     fn with_status(self, status: StatusCode) -> Self;
 }
 
-impl With for Answer {
-    fn with(mut self, name: HeaderName, value: &str) -> Self {
+impl ResponseExt for HttpResponse {
+    fn with_header(mut self, name: HeaderName, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers_mut().append(name, value);
         }
@@ -65,14 +65,14 @@ impl With for Answer {
 }
 
 /// Writes JSON as Python does: with a space after each comma and colon, and only ASCII.
-pub(crate) fn write_python(out: &mut Vec<u8>, value: &Value) {
-    let mut serializer = serde_json::Serializer::with_formatter(out, Python);
+pub(crate) fn write_python_json(out: &mut Vec<u8>, value: &Value) {
+    let mut serializer = serde_json::Serializer::with_formatter(out, PythonFormatter);
     serde::Serialize::serialize(value, &mut serializer).expect("memory takes any value");
 }
 
-struct Python;
+struct PythonFormatter;
 
-impl serde_json::ser::Formatter for Python {
+impl serde_json::ser::Formatter for PythonFormatter {
     fn begin_array_value<W: io::Write + ?Sized>(
         &mut self,
         out: &mut W,
@@ -110,19 +110,19 @@ impl serde_json::ser::Formatter for Python {
 
 /// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     /// A machine-readable code. It is Ganeti's ECODE where one exists.
     pub(crate) code: &'static str,
     pub(crate) text: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, text: impl ToString) -> Self {
         Self { status, code, text: text.to_string() }
     }
 
-    pub(crate) fn bad(text: impl ToString) -> Self {
+    pub(crate) fn bad_request(text: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "wrong_input", text)
     }
 
@@ -138,7 +138,7 @@ impl Refusal {
         Self::new(StatusCode::NOT_FOUND, "unknown_entity", text)
     }
 
-    pub(crate) fn too_many(text: impl ToString) -> Self {
+    pub(crate) fn too_many_requests(text: impl ToString) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
     }
 
@@ -155,7 +155,7 @@ impl Refusal {
     }
 
     /// The error in Ganeti's RAPI format, whose text is escaped for HTML.
-    pub(crate) fn in_version_2(&self) -> Answer {
+    pub(crate) fn to_v2_response(&self) -> HttpResponse {
         let escapes =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&#x27;")];
         let explain = escapes
@@ -164,7 +164,7 @@ impl Refusal {
         let code = self.status.as_u16();
         let message = self.title();
         let mut text = Vec::new();
-        write_python(&mut text, &explain.into());
+        write_python_json(&mut text, &explain.into());
         let text = String::from_utf8_lossy(&text);
         let body =
             format!("{{\"code\": {code}, \"message\": \"{message}\", \"explain\": {text}}}\n");
@@ -172,7 +172,7 @@ impl Refusal {
     }
 
     /// The error as problem details (RFC 9457).
-    pub(crate) fn in_version_3(&self) -> Answer {
+    pub(crate) fn to_v3_response(&self) -> HttpResponse {
         let Self { status, code, text } = self;
         let number = status.as_u16();
         let title = self.title();
@@ -181,7 +181,7 @@ impl Refusal {
     }
 }
 
-impl From<Fault> for Refusal {
+impl From<Fault> for ApiError {
     fn from(fault: Fault) -> Self {
         use FaultCode as Code;
         let status = match fault.code {
@@ -213,7 +213,7 @@ impl From<Fault> for Refusal {
     }
 }
 
-impl From<ClientError> for Refusal {
+impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
         match (error.fault(), error.ask_error()) {
             (Some(fault), _) => fault.clone().into(),
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn version_2_is_written_as_python_writes_it() {
         let mut out = Vec::new();
-        write_python(&mut out, &json!({ "a": [1, null, 0.5], "b": "é\n😀" }));
+        write_python_json(&mut out, &json!({ "a": [1, null, 0.5], "b": "é\n😀" }));
         assert_eq!(out, br#"{"a": [1, null, 0.5], "b": "\u00e9\n\ud83d\ude00"}"#);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use gantry_model::config::images::without_secrets;
 use serde_json::Value;
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::{GatewayError, lock};
 
 /// The size at which the file is rotated. With [`FILES_KEPT`], this keeps about half a million
@@ -16,66 +16,66 @@ use crate::{GatewayError, lock};
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const FILES_KEPT: u32 = 8;
 
-pub(crate) struct Audit {
+pub(crate) struct AuditLog {
     changes: Arc<Mutex<PathBuf>>,
     /// A separate file, so that unauthenticated peers cannot rotate the changes out of the log.
-    refusals: Arc<Mutex<PathBuf>>,
+    rejections: Arc<Mutex<PathBuf>>,
 }
 
-impl Audit {
+impl AuditLog {
     pub(crate) fn open(directory: &Path) -> Result<Self, GatewayError> {
         let changes = directory.join("audit.log");
         let rejections = directory.join("refused.log");
         append(&changes, b"", false).map_err(GatewayError::file(&changes))?;
-        Ok(Self { changes: Arc::new(changes.into()), refusals: Arc::new(rejections.into()) })
+        Ok(Self { changes: Arc::new(changes.into()), rejections: Arc::new(rejections.into()) })
     }
 
     /// Writes `description` durably, runs `change`, and records its outcome. Both lines include the
     /// fields of `entry`.
-    pub(crate) async fn around(
+    pub(crate) async fn record_change(
         &self,
         mut entry: Value,
         description: Value,
-        change: impl Future<Output = Outcome<Value>>,
-    ) -> Outcome<Value> {
+        change: impl Future<Output = ApiResult<Value>>,
+    ) -> ApiResult<Value> {
         let mut intent = entry.clone();
         intent["change"] = description;
         let message = "the audit log cannot be written, so nothing is changed";
-        write(&self.changes, intent, true).await.map_err(|_| Refusal::unavailable(message))?;
+        write(&self.changes, intent, true).await.map_err(|_| ApiError::unavailable(message))?;
         let outcome = change.await;
         match &outcome {
             Ok(result) => entry["result"] = result.clone(),
             Err(error) => entry["error"] = error.text.as_str().into(),
         }
-        self.note(entry).await;
+        self.record(entry).await;
         outcome
     }
 
     /// Records a login.
-    pub(crate) async fn note(&self, entry: Value) {
+    pub(crate) async fn record(&self, entry: Value) {
         let _logged = write(&self.changes, entry, false).await;
     }
 
     /// Records a failed login, or a change that was not allowed.
-    pub(crate) async fn refused(&self, entry: Value) {
-        let _logged = write(&self.refusals, entry, false).await;
+    pub(crate) async fn record_rejection(&self, entry: Value) {
+        let _logged = write(&self.rejections, entry, false).await;
     }
 }
 
 /// Removes credentials from URLs. The master rejects a URL with a password, but only after the
 /// request has been logged.
-fn hide_logins(value: &mut Value) {
+fn redact_credentials(value: &mut Value) {
     match value {
         Value::String(text) => *text = without_secrets(text),
-        Value::Array(values) => values.iter_mut().for_each(hide_logins),
-        Value::Object(values) => values.values_mut().for_each(hide_logins),
+        Value::Array(values) => values.iter_mut().for_each(redact_credentials),
+        Value::Object(values) => values.values_mut().for_each(redact_credentials),
         _ => {}
     }
 }
 
 async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -> io::Result<()> {
-    hide_logins(&mut entry);
-    entry["time"] = crate::tables::time(crate::now());
+    redact_credentials(&mut entry);
+    entry["time"] = crate::tables::format_time(crate::now());
     let file = Arc::clone(file);
     let line = format!("{entry}\n");
     let writing = move || append(&lock(&file), line.as_bytes(), is_durable);

@@ -10,20 +10,20 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 
 /// Longer than any request waits. Without this timeout, a job that never ends would block all
 /// later requests.
-const MAKE_TIME: Duration = Duration::from_secs(120);
+const COMPUTE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Caches {
     /// The response to `/2/instances?bulk=1`.
-    pub(crate) instances: Cached<Bytes>,
+    pub(crate) instances: StampCache<Bytes>,
     /// The number of instances with each status.
-    pub(crate) counts: Cached<Value>,
-    pub(crate) usage: Recent<Arc<Vec<crate::v3::usage::OfNode>>>,
-    pub(crate) systems: Recent<Value>,
-    pub(crate) configuration: Cached<Arc<crate::compat::Configuration>>,
+    pub(crate) counts: StampCache<Value>,
+    pub(crate) usage: TtlCache<Arc<Vec<crate::v3::usage::NodeWithUsage>>>,
+    pub(crate) operating_systems: TtlCache<Value>,
+    pub(crate) configuration: StampCache<Arc<crate::compat::Configuration>>,
     /// Balancing uses all CPUs, so only one search runs at a time.
     pub(crate) balancing: Arc<Semaphore>,
 }
@@ -31,32 +31,32 @@ pub(crate) struct Caches {
 impl Default for Caches {
     fn default() -> Self {
         Self {
-            instances: Cached::default(),
-            counts: Cached::default(),
-            usage: Recent::default(),
-            systems: Recent::default(),
-            configuration: Cached::default(),
+            instances: StampCache::default(),
+            counts: StampCache::default(),
+            usage: TtlCache::default(),
+            operating_systems: TtlCache::default(),
+            configuration: StampCache::default(),
             balancing: Arc::new(Semaphore::new(1)),
         }
     }
 }
 
 /// A value that is cached until the cluster changes. One request at a time computes it.
-pub(crate) struct Cached<T>(Mutex<Option<(Instant, Stamp, T)>>);
+pub(crate) struct StampCache<T>(Mutex<Option<(Instant, Stamp, T)>>);
 
-impl<T> Default for Cached<T> {
+impl<T> Default for StampCache<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Clone> Cached<T> {
+impl<T: Clone> StampCache<T> {
     /// Returns the current value. The value may depend only on state that a [`Stamp`] covers.
     pub(crate) async fn current(
         &self,
         client: &Client,
-        compute: impl Future<Output = Outcome<T>>,
-    ) -> Outcome<T> {
+        compute: impl Future<Output = ApiResult<T>>,
+    ) -> ApiResult<T> {
         let arrived = Instant::now();
         let stamp = client.change_stamp().await?;
         let mut entry = self.0.lock().await;
@@ -73,24 +73,24 @@ impl<T: Clone> Cached<T> {
 }
 
 /// A value that is cached for a fixed time, because computing it puts load on the nodes.
-pub(crate) struct Recent<T>(Arc<Mutex<Option<Made<T>>>>);
+pub(crate) struct TtlCache<T>(Arc<Mutex<Option<TtlEntry<T>>>>);
 
-type Made<T> = (Instant, Outcome<T>);
+type TtlEntry<T> = (Instant, ApiResult<T>);
 
-impl<T> Default for Recent<T> {
+impl<T> Default for TtlCache<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T: Clone + Send + 'static> Recent<T> {
+impl<T: Clone + Send + 'static> TtlCache<T> {
     /// Returns a result that is at most `max_age` old. Neither a failure nor a disconnecting client
     /// causes `compute` to run more often.
     pub(crate) async fn get(
         &self,
         max_age: Duration,
-        compute: impl Future<Output = Outcome<T>> + Send + 'static,
-    ) -> Outcome<T> {
+        compute: impl Future<Output = ApiResult<T>> + Send + 'static,
+    ) -> ApiResult<T> {
         let arrived = Instant::now();
         let mut entry = Arc::clone(&self.0).lock_owned().await;
         if let Some((_, result)) =
@@ -100,11 +100,11 @@ impl<T: Clone + Send + 'static> Recent<T> {
         }
         let task = async move {
             let started = Instant::now();
-            let result = timeout(MAKE_TIME, compute).await;
-            let result = result.unwrap_or_else(|_| Err(Refusal::unavailable("no answer in time")));
+            let result = timeout(COMPUTE_TIMEOUT, compute).await;
+            let result = result.unwrap_or_else(|_| Err(ApiError::unavailable("no answer in time")));
             entry.insert((started, result)).1.clone()
         };
-        tokio::spawn(task).await.map_err(Refusal::internal)?
+        tokio::spawn(task).await.map_err(ApiError::internal)?
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn computation_continues_after_client_disconnects() {
-        let recent = Recent::default();
+        let recent = TtlCache::default();
         let slow = tokio::time::sleep(AGE / 2).map(|()| Ok("first"));
         assert_eq!(recent.get(AGE, slow).now_or_never(), None);
         assert_eq!(recent.get(AGE, async { Ok("second") }).await, Ok("first"));
@@ -126,8 +126,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failure_is_cached_as_long_as_a_value() {
-        let recent = Recent::default();
-        let failed = recent.get(AGE, async { Err(Refusal::internal("no")) }).await;
+        let recent = TtlCache::default();
+        let failed = recent.get(AGE, async { Err(ApiError::internal("no")) }).await;
         assert_eq!(recent.get(AGE, async { Ok(()) }).await, failed);
         tokio::time::advance(AGE).await;
         assert_eq!(recent.get(AGE, async { Ok(()) }).await, Ok(()));

@@ -11,7 +11,7 @@ use hyper::header::AsHeaderName;
 use hyper::upgrade::OnUpgrade;
 use serde_json::{Value, json};
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::auth::Caller;
 use crate::auth::rights::{Level, Subject};
 use crate::routes::{ArgumentKind, Route};
@@ -23,7 +23,7 @@ pub(crate) struct Call {
     pub(crate) client: Client,
     pub(crate) route: &'static Route,
     pub(crate) caller: Caller,
-    pub(crate) from: IpAddr,
+    pub(crate) client_address: IpAddr,
     pub(crate) path: String,
     pub(crate) parameters: Vec<(&'static str, String)>,
     /// The query arguments that were given, parsed according to the route's definition.
@@ -38,26 +38,33 @@ pub(crate) struct Call {
 
 /// Parses the query string. API version 2 ignores unknown arguments, as in Ganeti; version 3
 /// rejects them.
-pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<String, Value>> {
+pub(crate) fn parse_arguments(
+    route: &Route,
+    query: &str,
+) -> ApiResult<serde_json::Map<String, Value>> {
     let mut parsed = serde_json::Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
         let Some(argument) = route.arguments.iter().find(|argument| argument.name == name) else {
             // Ganeti would ignore the argument on this route and make the change anyway.
             if ["dry-run", "dry_run"].contains(&&*name) && text != "0" && route.method != "GET" {
-                return Err(Refusal::bad(format!(
+                return Err(ApiError::bad_request(format!(
                     "this request has no argument {name:?}; nothing was changed"
                 )));
             }
             // OIDC providers add their own arguments to the callback.
             if route.is_version_3() && route.path != "/3/oidc/callback" {
-                return Err(Refusal::bad(format!("this request has no argument {name:?}")));
+                return Err(ApiError::bad_request(format!(
+                    "this request has no argument {name:?}"
+                )));
             }
             continue;
         };
         let expected =
             if matches!(argument.kind, ArgumentKind::Flag) { "0 or 1" } else { "a number" };
         let invalid = || {
-            Refusal::bad(format!("Invalid value for the '{name}' parameter: it must be {expected}"))
+            ApiError::bad_request(format!(
+                "Invalid value for the '{name}' parameter: it must be {expected}"
+            ))
         };
         let value = match (argument.kind, &*text) {
             (ArgumentKind::Flag, "true" | "false") if route.is_version_3() => json!(text == "true"),
@@ -80,10 +87,10 @@ pub(crate) async fn authorize(
     caller: &Caller,
     name: &str,
     level: Level,
-) -> Outcome<Subject> {
-    let unknown = || Refusal::not_found(format!("Instance '{name}' not known"));
+) -> ApiResult<Subject> {
+    let unknown = || ApiError::not_found(format!("Instance '{name}' not known"));
     let forbidden = || {
-        Refusal::forbidden(format!(
+        ApiError::forbidden(format!(
             "this request needs the right {} for this instance",
             level.as_str()
         ))
@@ -99,7 +106,7 @@ pub(crate) async fn authorize(
     // Reject abbreviations: a user could detect hidden instances with the same prefix.
     let subject =
         subject.filter(|subject| subject.name.eq_ignore_ascii_case(name) || subject.uuid == name);
-    match subject.map(|subject| (caller.rights.on(&subject), subject)) {
+    match subject.map(|subject| (caller.rights.level_for(&subject), subject)) {
         Some((Some(granted), subject)) if granted >= level => Ok(subject),
         Some((Some(_), _)) => Err(forbidden()),
         _ => Err(unknown()),
@@ -107,7 +114,7 @@ pub(crate) async fn authorize(
 }
 
 /// Truncates text for the audit log. The limit fits a path with the longest name.
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn truncate_for_audit(text: &str) -> String {
     text.chars().take(320).collect()
 }
 
@@ -123,8 +130,8 @@ impl Call {
         self.subject.as_ref().map_or(self.name(), |subject| &subject.uuid)
     }
 
-    pub(crate) fn job_id(&self) -> Outcome<JobId> {
-        self.name().parse().map_err(|_| Refusal::not_found(format!("{:?} is no job", self.name())))
+    pub(crate) fn job_id(&self) -> ApiResult<JobId> {
+        self.name().parse().map_err(|_| ApiError::not_found(format!("{:?} is no job", self.name())))
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
@@ -136,7 +143,7 @@ impl Call {
     }
 
     /// Splits a comma-separated argument.
-    pub(crate) fn words(&self, name: &str) -> Option<Vec<String>> {
+    pub(crate) fn comma_list(&self, name: &str) -> Option<Vec<String>> {
         Some(self.text(name)?.split(',').map(|word| word.trim().to_owned()).collect())
     }
 
@@ -145,18 +152,22 @@ impl Call {
     }
 
     /// Queries `fields` of the object that the path names.
-    pub(crate) async fn object(&self, resource: Resource, fields: &[&str]) -> Outcome<Value> {
+    pub(crate) async fn query_object(
+        &self,
+        resource: Resource,
+        fields: &[&str],
+    ) -> ApiResult<Value> {
         let names = Vec::from_iter(self.parameters.first().map(|_| self.key().to_owned()));
         let found = tables::objects(self.client.query(resource, fields, &names).await?).next();
-        found.ok_or_else(|| Refusal::not_found("Nothing matches the given URI"))
+        found.ok_or_else(|| ApiError::not_found("Nothing matches the given URI"))
     }
 
     /// The fields that all audit log entries for this request share.
     pub(crate) fn audit_entry(&self) -> Value {
         json!({
             "user": self.caller.name,
-            "address": self.from,
-            "request": format!("{} {}", self.route.method, shortened(&self.path)),
+            "address": self.client_address,
+            "request": format!("{} {}", self.route.method, truncate_for_audit(&self.path)),
             "trace": self.client.trace().0.simple().to_string(),
         })
     }
@@ -166,8 +177,8 @@ impl Call {
     pub(crate) async fn change(
         &self,
         details: Value,
-        change: impl Future<Output = Outcome<Value>>,
-    ) -> Outcome<Value> {
+        change: impl Future<Output = ApiResult<Value>>,
+    ) -> ApiResult<Value> {
         // Some routes ignore their body and some changes are not jobs, so they cannot do a dry run.
         let is_set = |value: &Value| !value.is_null() && *value != false && *value != 0;
         let wants_dry_run =
@@ -175,11 +186,11 @@ impl Call {
         let is_dry_run =
             details.as_array().is_some_and(|ops| ops.iter().all(|op| op["dry_run"] == true));
         if wants_dry_run && !is_dry_run {
-            return Err(Refusal::bad(
+            return Err(ApiError::bad_request(
                 "dry_run: this request has no such field; nothing was changed",
             ));
         }
         self.gateway.access.count_change(&self.caller)?;
-        self.gateway.audit.around(self.audit_entry(), details, change).await
+        self.gateway.audit.record_change(self.audit_entry(), details, change).await
     }
 }

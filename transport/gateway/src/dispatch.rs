@@ -13,22 +13,22 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
-use crate::answer::{Answer, JSON, Outcome, Refusal, With as _};
+use crate::answer::{ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
 use crate::auth::Caller;
 use crate::auth::oidc::is_secure;
 use crate::auth::rights::Level;
 use crate::auth::users::REALM;
 use crate::call::{self, Call};
-use crate::routes::{Action, Need, ROUTES, Route, is_version_3};
+use crate::routes::{Action, Permission, ROUTES, Route, is_version_3};
 use crate::server::Peer;
 use crate::{Gateway, web};
 
 /// Longer than the client retries a submission, whose outcome would otherwise be unknown.
-const ANSWER_TIME: Duration = Duration::from_secs(90);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A lower value cuts off large bodies on slow links. A higher value lets a client hold a permit
 /// by sending slowly.
-const BODY_TIME: Duration = Duration::from_secs(20);
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Body size limit for users with write access. Enough for a few thousand new instances.
 const WRITER_BODY_BYTES_MAX: usize = 4 << 20;
@@ -40,39 +40,45 @@ pub(crate) async fn respond(
     gateway: Arc<Gateway>,
     request: Request<Incoming>,
     peer: Arc<Peer>,
-) -> Answer {
+) -> HttpResponse {
     let is_v3 = is_version_3(request.uri().path());
     let is_script = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
     let timed_out =
-        || Refusal::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
-    let result = match web::file(&request) {
+        || ApiError::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
+    let result = match web::serve_file(&request) {
         Some(file) => Ok(file),
-        None => timeout(ANSWER_TIME, routed(gateway, request, &peer))
+        None => timeout(RESPONSE_TIMEOUT, route_request(gateway, request, &peer))
             .await
             .unwrap_or_else(|_| Err(timed_out())),
     };
     let response = result.unwrap_or_else(|error| {
-        let response = if is_v3 { error.in_version_3() } else { error.in_version_2() };
+        let response = if is_v3 { error.to_v3_response() } else { error.to_v2_response() };
         match error.status {
             // With this header, a browser would show its own login dialog over the web interface.
             StatusCode::UNAUTHORIZED if !is_script => {
-                response.with(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
+                response.with_header(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
             }
-            StatusCode::TOO_MANY_REQUESTS => response.with(header::RETRY_AFTER, "6"),
+            StatusCode::TOO_MANY_REQUESTS => response.with_header(header::RETRY_AFTER, "6"),
             _ => response,
         }
     });
     let is_cacheable = response.headers().contains_key(header::ETAG);
     response
-        .with(header::SERVER, concat!("Gantry ", env!("CARGO_PKG_VERSION")))
-        .with(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
-        .with(header::CACHE_CONTROL, if is_cacheable { "private, no-cache" } else { "no-store" })
+        .with_header(header::SERVER, concat!("Gantry ", env!("CARGO_PKG_VERSION")))
+        .with_header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
+        .with_header(
+            header::CACHE_CONTROL,
+            if is_cacheable { "private, no-cache" } else { "no-store" },
+        )
 }
 
-fn find(method: &str, path: &str) -> Outcome<(&'static Route, Vec<(&'static str, String)>)> {
+fn find_route(
+    method: &str,
+    path: &str,
+) -> ApiResult<(&'static Route, Vec<(&'static str, String)>)> {
     let mut allowed_methods = Vec::new();
     for route in ROUTES.iter() {
-        match route.read(path) {
+        match route.match_path(path) {
             Some(parameters) if route.method == method => return Ok((route, parameters)),
             Some(_) => allowed_methods.push(route.method),
             None => {}
@@ -83,14 +89,14 @@ fn find(method: &str, path: &str) -> Outcome<(&'static Route, Vec<(&'static str,
         allowed_methods.join(" or ")
     );
     Err(match (allowed_methods.is_empty(), is_version_3(path)) {
-        (true, _) => Refusal::not_found("Nothing matches the given URI"),
-        (false, true) => Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_input", text),
-        (false, false) => Refusal::new(StatusCode::NOT_IMPLEMENTED, "wrong_input", text),
+        (true, _) => ApiError::not_found("Nothing matches the given URI"),
+        (false, true) => ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_input", text),
+        (false, false) => ApiError::new(StatusCode::NOT_IMPLEMENTED, "wrong_input", text),
     })
 }
 
 /// Detects CSRF: browsers attach cookies and saved passwords to requests that other sites trigger.
-fn is_from_another_site(headers: &HeaderMap) -> bool {
+fn is_cross_site(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match (text("sec-fetch-site"), text("origin")) {
         (Some(site), _) => site != "same-origin" && site != "none",
@@ -102,10 +108,14 @@ fn is_from_another_site(headers: &HeaderMap) -> bool {
     }
 }
 
-async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Peer) -> Outcome {
-    let (route, parameters) = find(request.method().as_str(), request.uri().path())?;
-    if is_from_another_site(request.headers()) && !route.path.starts_with("/3/oidc/") {
-        return Err(Refusal::forbidden("requests from other web sites are not accepted"));
+async fn route_request(
+    gateway: Arc<Gateway>,
+    mut request: Request<Incoming>,
+    peer: &Peer,
+) -> ApiResult {
+    let (route, parameters) = find_route(request.method().as_str(), request.uri().path())?;
+    if is_cross_site(request.headers()) && !route.path.starts_with("/3/oidc/") {
+        return Err(ApiError::forbidden("requests from other web sites are not accepted"));
     }
     let upgrade = request.extensions_mut().remove();
     let (head, body) = request.into_parts();
@@ -113,8 +123,8 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         client: gateway.client.clone().with_request_ids(Arc::new(Uuid::new_v4)),
         gateway: Arc::clone(&gateway),
         route,
-        caller: Caller::nobody(),
-        from: peer.address,
+        caller: Caller::anonymous(),
+        client_address: peer.address,
         path: head.uri.path().to_owned(),
         parameters,
         arguments: serde_json::Map::new(),
@@ -125,17 +135,17 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     };
     let permit = match admit(&mut call).await {
         Ok(permit) => permit,
-        Err(error) => return Err(recorded(&call, error).await),
+        Err(error) => return Err(audit_denial(&call, error).await),
     };
     // Users without read access stay under the connection limit for unauthenticated peers.
     if call.caller.rights.has(Level::Read) {
-        peer.has_logged_in();
+        peer.mark_authenticated();
     }
-    call.arguments = call::arguments(route, head.uri.query().unwrap_or_default())?;
+    call.arguments = call::parse_arguments(route, head.uri.query().unwrap_or_default())?;
     call.body = read_body(&call, body).await?;
     // The client can delay getting the permit and sending the body, and lose its rights meanwhile.
-    if let Err(error) = admit_again(&mut call).await {
-        return Err(recorded(&call, error).await);
+    if let Err(error) = recheck_rights(&mut call).await {
+        return Err(audit_denial(&call, error).await);
     }
     // Long-polling requests count as streams instead.
     let permit = permit.filter(|_| !route.path.ends_with("/wait"));
@@ -154,9 +164,9 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         let _permit = permit;
         let result = match &route.action {
             Action::Job(template) => crate::submit::handle(&call, template).await,
-            Action::Handle(handle) => within_scope(call, handle).await,
+            Action::Handle(handle) => handle_within_scope(call, handle).await,
         };
-        let status = result.as_ref().map_or_else(|error| error.status, Answer::status);
+        let status = result.as_ref().map_or_else(|error| error.status, HttpResponse::status);
         tracing::Span::current().record("status", status.as_u16());
         result
     };
@@ -165,20 +175,21 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         ("GET", Action::Handle(_)) => tokio::select! {
             biased;
             result = handler.instrument(span) => result,
-            error = gateway.outage.begun(), if route.permission != Need::Nothing => Err(error),
+            error = gateway.outage.wait_for_outage(), if route.permission != Permission::Nothing => Err(error),
         },
-        _ => tokio::spawn(handler.instrument(span)).await.map_err(Refusal::internal)?,
+        _ => tokio::spawn(handler.instrument(span)).await.map_err(ApiError::internal)?,
     };
-    Ok(result?.with(HeaderName::from_static("gantry-trace"), &trace))
+    Ok(result?.with_header(HeaderName::from_static("gantry-trace"), &trace))
 }
 
 /// Runs the handler and checks the scope again, because the instance may have been given to
 /// another user between the first check and the read.
-async fn within_scope<F: Future<Output = Outcome>>(
+async fn handle_within_scope<F: Future<Output = ApiResult>>(
     call: Call,
     handle: impl Fn(Call) -> F,
-) -> Outcome {
-    let (Some(subject), Need::Instance(level)) = (&call.subject, call.route.permission) else {
+) -> ApiResult {
+    let (Some(subject), Permission::Instance(level)) = (&call.subject, call.route.permission)
+    else {
         return handle(call).await;
     };
     let client = call.client.clone();
@@ -189,42 +200,43 @@ async fn within_scope<F: Future<Output = Outcome>>(
 }
 
 /// Authenticates the user, waits for a request permit and checks the rights.
-async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePermit>> {
+async fn admit(call: &mut Call) -> ApiResult<Option<tokio::sync::OwnedSemaphorePermit>> {
     let access = &call.gateway.access;
     let permission = call.route.permission;
-    if permission == Need::Nothing {
+    if permission == Permission::Nothing {
         return Ok(None);
     }
-    call.caller = access.identify(&call.headers, call.from).await?;
+    call.caller = access.identify(&call.headers, call.client_address).await?;
     call.gateway.outage.check()?;
-    let permit = access.turn(&call.caller).await?;
+    let permit = access.request_permit(&call.caller).await?;
     check_rights(call).await?;
     Ok(Some(permit))
 }
 
-async fn admit_again(call: &mut Call) -> Outcome<()> {
-    if call.route.permission != Need::Nothing {
-        call.caller = call.gateway.access.again(&call.caller).await?;
+async fn recheck_rights(call: &mut Call) -> ApiResult<()> {
+    if call.route.permission != Permission::Nothing {
+        call.caller = call.gateway.access.revalidate(&call.caller).await?;
     }
     check_rights(call).await
 }
 
-async fn check_rights(call: &mut Call) -> Outcome<()> {
+async fn check_rights(call: &mut Call) -> ApiResult<()> {
     call.subject = None;
     match call.route.permission {
-        Need::Nothing | Need::Login => {}
-        Need::Cluster(level) | Need::Instance(level) if call.caller.rights.has(level) => {}
-        Need::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
-        _ if call.caller.is_anonymous() => return Err(Refusal::unauthorized("log in for this")),
-        Need::Cluster(level) => {
+        Permission::Nothing | Permission::Login => {}
+        Permission::Cluster(level) | Permission::Instance(level)
+            if call.caller.rights.has(level) => {}
+        Permission::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
+        _ if call.caller.is_anonymous() => return Err(ApiError::unauthorized("log in for this")),
+        Permission::Cluster(level) => {
             let text = format!("this request needs the right {} for the cluster", level.as_str());
-            return Err(Refusal::forbidden(text));
+            return Err(ApiError::forbidden(text));
         }
-        Need::SomeInstances(level) => {
+        Permission::SomeInstances(level) => {
             let text = format!("this request needs the right {}", level.as_str());
-            return Err(Refusal::forbidden(text));
+            return Err(ApiError::forbidden(text));
         }
-        Need::Instance(level) => {
+        Permission::Instance(level) => {
             let subject = call::authorize(&call.client, &call.caller, call.name(), level).await?;
             call.parameters[0].1.clone_from(&subject.name);
             call.subject = Some(subject);
@@ -234,7 +246,7 @@ async fn check_rights(call: &mut Call) -> Outcome<()> {
 }
 
 /// Records wrong credentials and forbidden changes in the audit log, and returns the error.
-pub(crate) async fn recorded(call: &Call, error: Refusal) -> Refusal {
+pub(crate) async fn audit_denial(call: &Call, error: ApiError) -> ApiError {
     let has_credentials = call.headers.contains_key(header::AUTHORIZATION) || !call.body.is_null();
     let should_log = match error.status {
         StatusCode::UNAUTHORIZED => has_credentials,
@@ -242,22 +254,22 @@ pub(crate) async fn recorded(call: &Call, error: Refusal) -> Refusal {
         _ => false,
     };
     let access = &call.gateway.access;
-    if should_log && access.count_refusal(call.from) {
+    if should_log && access.count_denial(call.client_address) {
         let mut entry = call.audit_entry();
-        entry["error"] = json!(call::shortened(&error.text));
+        entry["error"] = json!(call::truncate_for_audit(&error.text));
         if error.status == StatusCode::UNAUTHORIZED {
-            entry["user"] = json!(access.user_tried(&call.headers, call.body["user"].as_str()));
+            entry["user"] = json!(access.attempted_user(&call.headers, call.body["user"].as_str()));
         }
-        call.gateway.audit.refused(entry).await;
+        call.gateway.audit.record_rejection(entry).await;
     }
     error
 }
 
-async fn read_body(call: &Call, body: Incoming) -> Outcome<Value> {
+async fn read_body(call: &Call, body: Incoming) -> ApiResult<Value> {
     let bytes_max =
         if call.caller.rights.has(Level::Write) { WRITER_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
-    let reject = |status, text: &str| Refusal::new(status, "wrong_input", text);
-    let read = timeout(BODY_TIME, Limited::new(body, bytes_max).collect()).await;
+    let reject = |status, text: &str| ApiError::new(status, "wrong_input", text);
+    let read = timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await;
     let read = read.map_err(|_| reject(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;
     let text = format!("the body is incomplete, or has more than {bytes_max} bytes");
     let bytes = read.map_err(|_| reject(StatusCode::PAYLOAD_TOO_LARGE, &text))?.to_bytes();
@@ -270,7 +282,7 @@ async fn read_body(call: &Call, body: Incoming) -> Outcome<Value> {
         return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     serde_json::from_slice(&bytes)
-        .map_err(|error| Refusal::bad(format!("Unable to parse JSON data: {error}")))
+        .map_err(|error| ApiError::bad_request(format!("Unable to parse JSON data: {error}")))
 }
 
 #[cfg(test)]
@@ -283,7 +295,7 @@ mod tests {
             let pairs = [("host", "a.example:5080")].iter().chain(pairs);
             let pair =
                 |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
-            is_from_another_site(&pairs.map(pair).collect())
+            is_cross_site(&pairs.map(pair).collect())
         };
         assert!(!is_rejected(&[]) && !is_rejected(&[("origin", "https://a.example:5080")]));
         assert!(!is_rejected(&[("sec-fetch-site", "same-origin"), ("origin", "https://proxy")]));
@@ -297,7 +309,8 @@ mod tests {
     // covers: X5
     #[test]
     fn wrong_method_is_501_in_v2_and_405_in_v3() {
-        let status = |method, path| find(method, path).err().map(|error| error.status.as_u16());
+        let status =
+            |method, path| find_route(method, path).err().map(|error| error.status.as_u16());
         assert_eq!(status("HEAD", "/2/info"), Some(501));
         assert_eq!(status("PUT", "/3/nodes"), Some(405));
         assert_eq!(status("GET", "/2/info/"), Some(404));

@@ -55,14 +55,14 @@ pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> 
 type Version = Option<(u64, u64, i64, i64)>;
 
 /// A cached, parsed file. Each access checks the file, so a change applies to the next request.
-pub(crate) struct Watched<T> {
+pub(crate) struct WatchedFile<T> {
     path: PathBuf,
-    known: Mutex<Option<(Version, Arc<T>)>>,
+    cached: Mutex<Option<(Version, Arc<T>)>>,
 }
 
-impl<T> Watched<T> {
+impl<T> WatchedFile<T> {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, known: Mutex::new(None) }
+        Self { path, cached: Mutex::new(None) }
     }
 
     /// If the file has changed, calls `read` with the path, the content and the previous value.
@@ -74,7 +74,7 @@ impl<T> Watched<T> {
         let version = metadata.map(|metadata| {
             (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
         });
-        let mut cached = lock(&self.known);
+        let mut cached = lock(&self.cached);
         if let Some((_, value)) =
             cached.as_ref().filter(|(cached_version, _)| *cached_version == version)
         {

@@ -42,7 +42,7 @@ use tokio::task::JoinSet;
 
 pub use self::auth::oidc::OidcOptions;
 pub use self::auth::users::{ListedUser, UserChange, change_user, check_user, list_users};
-pub use self::compat::confd_client::ask_confd;
+pub use self::compat::confd_client::query_confd;
 pub use self::compat::mond::collect_once;
 pub use self::error::GatewayError;
 pub use self::tls::{check_certificate, new_certificate};
@@ -81,10 +81,10 @@ struct Gateway {
     client: Client,
     options: Options,
     access: auth::Access,
-    audit: audit::Audit,
+    audit: audit::AuditLog,
     caches: cache::Caches,
     events: v3::events::Hub,
-    jobs: v3::jobs::Followed,
+    jobs: v3::jobs::FollowedJobs,
     outage: outage::Outage,
 }
 
@@ -104,10 +104,10 @@ pub async fn run(
     files::prepare(&options.directory)?;
     let gateway = Arc::new(Gateway {
         access: auth::Access::new(&options)?,
-        audit: audit::Audit::open(&options.directory)?,
+        audit: audit::AuditLog::open(&options.directory)?,
         caches: cache::Caches::default(),
         events: v3::events::Hub::default(),
-        jobs: v3::jobs::Followed::default(),
+        jobs: v3::jobs::FollowedJobs::default(),
         outage: outage::Outage::default(),
         client,
         options,
@@ -160,6 +160,6 @@ fn sha256(parts: &[&[u8]]) -> [u8; 32] {
 
 /// Generates 244 random bits as 64 hexadecimal digits.
 #[must_use]
-pub fn secret() -> String {
+pub fn random_secret() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
 }

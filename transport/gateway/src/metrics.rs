@@ -16,12 +16,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 
-use crate::answer::{self, Outcome, Refusal};
+use crate::answer::{self, ApiError, ApiResult};
 use crate::call::Call;
 use crate::tables::{self, text};
-use crate::v3::usage::OfNode;
+use crate::v3::usage::NodeWithUsage;
 
-const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPENMETRICS_MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const MIB: f64 = 1_048_576.0;
 
 /// A metric's name, help text, type and the function that extracts its value.
@@ -31,32 +31,36 @@ fn flag(is_set: bool) -> Option<f64> {
     Some(f64::from(u8::from(is_set)))
 }
 
-fn bytes(mib: &Value) -> Option<f64> {
+fn mib_to_bytes(mib: &Value) -> Option<f64> {
     Some(mib.as_f64()? * MIB)
 }
 
-const OF_NODES: [Metric<Value>; 8] = [
+const NODE_METRICS: [Metric<Value>; 8] = [
     ("up", "Whether it is connected to the master", Gauge, |node| flag(!node["mtotal"].is_null())),
     ("offline", "Whether it is marked offline", Gauge, |node| flag(node["offline"] == true)),
     ("drained", "Whether it takes no new instances", Gauge, |node| flag(node["drained"] == true)),
     ("cpus", "Its processors", Gauge, |node| node["ctotal"].as_f64()),
-    ("memory_size_bytes", "All its memory", Gauge, |node| bytes(&node["mtotal"])),
-    ("memory_free_bytes", "Memory for more instances", Gauge, |node| bytes(&node["mfree"])),
-    ("storage_size_bytes", "All its space for disks", Gauge, |node| bytes(&node["dtotal"])),
-    ("storage_free_bytes", "Space for more disks", Gauge, |node| bytes(&node["dfree"])),
+    ("memory_size_bytes", "All its memory", Gauge, |node| mib_to_bytes(&node["mtotal"])),
+    ("memory_free_bytes", "Memory for more instances", Gauge, |node| mib_to_bytes(&node["mfree"])),
+    ("storage_size_bytes", "All its space for disks", Gauge, |node| mib_to_bytes(&node["dtotal"])),
+    ("storage_free_bytes", "Space for more disks", Gauge, |node| mib_to_bytes(&node["dfree"])),
 ];
 
-const OF_GUESTS: [Metric<Value>; 5] = [
+const GUEST_METRICS: [Metric<Value>; 5] = [
     ("running", "Whether it runs, if its node answers", Gauge, |guest| {
         flag(guest["oper_state"].as_bool()?)
     }),
     ("wanted", "Whether it should run", Gauge, |guest| flag(guest["admin_state"] == "up")),
     ("vcpus", "Its virtual processors", Gauge, |guest| guest["be/vcpus"].as_f64()),
-    ("memory_size_bytes", "The most memory it may have", Gauge, |guest| bytes(&guest["be/maxmem"])),
-    ("storage_size_bytes", "The space of its disks", Gauge, |guest| bytes(&guest["disk_usage"])),
+    ("memory_size_bytes", "The most memory it may have", Gauge, |guest| {
+        mib_to_bytes(&guest["be/maxmem"])
+    }),
+    ("storage_size_bytes", "The space of its disks", Gauge, |guest| {
+        mib_to_bytes(&guest["disk_usage"])
+    }),
 ];
 
-const OF_USAGE: [Metric<Usage>; 6] = [
+const USAGE_METRICS: [Metric<Usage>; 6] = [
     ("cpu_seconds", "CPU time", Counter, |usage| Some(usage.cpu_us as f64 / 1e6)),
     ("memory_used_bytes", "Memory in use", Gauge, |usage| Some(usage.memory_bytes as f64)),
     ("disk_read_bytes", "Bytes read", Counter, |usage| Some(usage.disk_bytes[0] as f64)),
@@ -71,14 +75,14 @@ const OF_USAGE: [Metric<Usage>; 6] = [
 type Labels = Vec<(&'static str, String)>;
 
 #[derive(Debug)]
-struct Page {
-    nodes: Arc<Vec<OfNode>>,
+struct ClusterMetrics {
+    nodes: Arc<Vec<NodeWithUsage>>,
     instances: Vec<Value>,
     /// Job counts by status, and problem counts by severity.
     counts: [Vec<(Labels, u32)>; 2],
 }
 
-fn write<T>(
+fn encode_metrics<T>(
     out: &mut DescriptorEncoder<'_>,
     prefix: &str,
     metrics: &[Metric<T>],
@@ -100,7 +104,7 @@ fn write<T>(
     Ok(())
 }
 
-impl Collector for Page {
+impl Collector for ClusterMetrics {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let node_labels =
             |node: &Value| vec![("node", text(&node["name"])), ("group", text(&node["group"]))];
@@ -125,13 +129,13 @@ impl Collector for Page {
         }
         let instances =
             Vec::from_iter(self.instances.iter().map(|guest| (guest_labels(guest), guest.clone())));
-        write(&mut out, "node", &OF_NODES, &nodes)?;
-        write(&mut out, "node", &OF_USAGE, &machines)?;
-        write(&mut out, "guest", &OF_GUESTS, &instances)?;
-        write(&mut out, "guest", &OF_USAGE, &guests)?;
+        encode_metrics(&mut out, "node", &NODE_METRICS, &nodes)?;
+        encode_metrics(&mut out, "node", &USAGE_METRICS, &machines)?;
+        encode_metrics(&mut out, "guest", &GUEST_METRICS, &instances)?;
+        encode_metrics(&mut out, "guest", &USAGE_METRICS, &guests)?;
         let names = [("jobs", "Jobs that are not archived"), ("problems", "What `verify` finds")];
         for ((name, help), counts) in names.into_iter().zip(&self.counts) {
-            write(
+            encode_metrics(
                 &mut out,
                 "cluster",
                 &[(name, help, Gauge, |count| Some(f64::from(*count)))],
@@ -142,7 +146,7 @@ impl Collector for Page {
     }
 }
 
-fn counted(
+fn count_by_label(
     label: &'static str,
     known: &[&str],
     values: impl Iterator<Item = String>,
@@ -154,28 +158,28 @@ fn counted(
     counts.into_iter().map(|(value, count)| (vec![(label, value)], count)).collect()
 }
 
-pub(crate) async fn show(call: Call) -> Outcome {
+pub(crate) async fn show(call: Call) -> ApiResult {
     let client = &call.client;
-    let nodes = crate::v3::usage::of_all(&call).await?;
+    let nodes = crate::v3::usage::fetch_node_usage(&call).await?;
     let fields =
         ["name", "pnode", "oper_state", "admin_state", "be/vcpus", "be/maxmem", "disk_usage"];
     let instances = client.query(Resource::Instance, &fields, &[]).await?;
     let jobs = tables::objects(client.query(Resource::Job, &["status"], &[]).await?);
     let statuses = gantry_model::opcodes::JobStatus::ALL.map(|status| status.as_str());
-    let jobs = counted("status", &statuses, jobs.map(|job| text(&job["status"])));
+    let jobs = count_by_label("status", &statuses, jobs.map(|job| text(&job["status"])));
     let findings = client.health(None).await?.parts.into_iter().flat_map(|part| part.findings);
     let severities = ["warning", "error"];
     let problems = findings.map(|finding| {
         if finding.problem.is_error { "error".to_owned() } else { "warning".to_owned() }
     });
-    let counts = [jobs, counted("severity", &severities, problems)];
+    let counts = [jobs, count_by_label("severity", &severities, problems)];
     let render = move || {
         let mut registry = Registry::default();
         let mut page = String::new();
         let instances = tables::objects(instances).collect();
-        registry.register_collector(Box::new(Page { nodes, instances, counts }));
+        registry.register_collector(Box::new(ClusterMetrics { nodes, instances, counts }));
         encode(&mut page, &registry).map(|()| page)
     };
-    let page = tokio::task::spawn_blocking(render).await.map_err(Refusal::internal)?;
-    Ok(answer::bytes(TEXT, page.map_err(Refusal::internal)?))
+    let page = tokio::task::spawn_blocking(render).await.map_err(ApiError::internal)?;
+    Ok(answer::bytes(OPENMETRICS_MEDIA_TYPE, page.map_err(ApiError::internal)?))
 }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::answer::Answer;
+use crate::answer::HttpResponse;
 use crate::tls::Tls;
 use crate::{Gateway, GatewayError, lock};
 
@@ -28,56 +28,56 @@ const CONNECTIONS_MAX: usize = 16_384;
 
 /// Unauthenticated connections per address. A lower value rejects busy scripts or users behind a
 /// proxy; with a higher value, fewer attackers can use up all connections.
-const STRANGERS_MAX: usize = 256;
+const UNAUTHENTICATED_MAX: usize = 256;
 
 /// Applies to the TLS handshake, the request head, and the idle time between requests.
-const HEAD_TIME: Duration = Duration::from_secs(20);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Size limit for a request head. A filter in a URL can take a few KiB.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// A client that does not read data for this long is disconnected.
-const STALL_MS: u32 = 60_000;
+const STALL_TIMEOUT_MS: u32 = 60_000;
 
 /// Delay after a failed `accept`, which happens when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-const USE_TLS: &str = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
+const USE_TLS_RESPONSE: &str = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
     This port uses TLS. Begin the address with https://.\n";
 
 /// Returns the address that limits are counted by. An IPv6 customer has a whole /64, so that
 /// prefix counts as one address.
-pub(crate) fn site_of(address: IpAddr) -> IpAddr {
+pub(crate) fn rate_limit_address(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
         address => address,
     }
 }
 
-type Strangers = Arc<Mutex<HashMap<IpAddr, usize>>>;
+type UnauthenticatedCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// The remote end of a connection.
 pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// The table that counts this connection until it authenticates.
-    counted: Mutex<Option<Strangers>>,
+    counted_in: Mutex<Option<UnauthenticatedCounts>>,
 }
 
 impl Peer {
-    fn admit(address: IpAddr, unauthenticated: &Strangers) -> Option<Self> {
+    fn admit(address: IpAddr, unauthenticated: &UnauthenticatedCounts) -> Option<Self> {
         let mut counts = lock(unauthenticated);
-        let count = counts.entry(site_of(address)).or_default();
-        *count = Some(*count + 1).filter(|count| *count <= STRANGERS_MAX)?;
+        let count = counts.entry(rate_limit_address(address)).or_default();
+        *count = Some(*count + 1).filter(|count| *count <= UNAUTHENTICATED_MAX)?;
         Some(Self {
             address: address.to_canonical(),
-            counted: Mutex::new(Some(unauthenticated.clone())),
+            counted_in: Mutex::new(Some(unauthenticated.clone())),
         })
     }
 
-    pub(crate) fn has_logged_in(&self) {
-        let Some(unauthenticated) = lock(&self.counted).take() else { return };
+    pub(crate) fn mark_authenticated(&self) {
+        let Some(unauthenticated) = lock(&self.counted_in).take() else { return };
         let mut counts = lock(&unauthenticated);
-        let site = site_of(self.address);
+        let site = rate_limit_address(self.address);
         match counts.get_mut(&site) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(counts.remove(&site)),
@@ -87,7 +87,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        self.has_logged_in();
+        self.mark_authenticated();
     }
 }
 
@@ -122,20 +122,20 @@ pub(crate) async fn start(
 }
 
 /// Serves HTTP on at most `connections_max` connections at a time.
-pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
+pub(crate) async fn serve<F: Future<Output = HttpResponse> + Send + 'static>(
     listener: TcpListener,
     connections_max: usize,
     tls: Option<Tls>,
     respond: impl Fn(Request<Incoming>, Arc<Peer>) -> F + Clone + Send + Sync + 'static,
 ) {
     let permits = Arc::new(Semaphore::new(connections_max));
-    let unauthenticated = Strangers::default();
+    let unauthenticated = UnauthenticatedCounts::default();
     loop {
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -149,7 +149,8 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
         tokio::spawn(async move {
             let _permit = permit;
             if let Err(error) =
-                connection(stream, acceptor, move |request| respond(request, peer.clone())).await
+                serve_connection(stream, acceptor, move |request| respond(request, peer.clone()))
+                    .await
             {
                 tracing::debug!(%address, %error, "a connection has ended");
             }
@@ -168,22 +169,22 @@ async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStr
     if !first[0].is_ascii_uppercase() {
         return tls.accept(stream).await;
     }
-    stream.write_all(USE_TLS.as_bytes()).await?;
+    stream.write_all(USE_TLS_RESPONSE.as_bytes()).await?;
     stream.shutdown().await?;
     // Closing a socket with unread data resets it, and the client would lose the response.
     tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX as u64), &mut tokio::io::sink()).await?;
     Err(io::Error::other("the client does not use TLS"))
 }
 
-async fn connection<F: Future<Output = Answer> + Send + 'static>(
+async fn serve_connection<F: Future<Output = HttpResponse> + Send + 'static>(
     stream: TcpStream,
     acceptor: Option<Result<TlsAcceptor, String>>,
     respond: impl Fn(Request<Incoming>) -> F + Send + Sync + 'static,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
-    setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_MS)?;
+    setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_TIMEOUT_MS)?;
     let stream: Box<dyn Stream> = match acceptor.transpose()? {
-        Some(tls) => Box::new(timeout(HEAD_TIME, Box::pin(handshake(tls, stream))).await??),
+        Some(tls) => Box::new(timeout(HEAD_TIMEOUT, Box::pin(handshake(tls, stream))).await??),
         None => Box::new(stream),
     };
     let service = hyper::service::service_fn(move |request| {
@@ -191,7 +192,7 @@ async fn connection<F: Future<Output = Answer> + Send + 'static>(
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_BYTES_MAX);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     // Scripts search for `Content-Type:` in the capitalization that Ganeti uses.
     builder.title_case_headers(true);
     Ok(builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await?)
@@ -203,13 +204,13 @@ mod tests {
 
     #[test]
     fn unauthenticated_connections_are_limited_per_network() {
-        let unauthenticated = Strangers::default();
+        let unauthenticated = UnauthenticatedCounts::default();
         let admit =
             |address: String| Peer::admit(address.parse().expect("valid"), &unauthenticated);
         let peers = Vec::from_iter((0..1_000).filter_map(|n| admit(format!("2001:db8::{n}"))));
-        assert_eq!(peers.len(), STRANGERS_MAX);
+        assert_eq!(peers.len(), UNAUTHENTICATED_MAX);
         assert!(admit("2001:db8:1::1".into()).is_some());
-        peers[0].has_logged_in();
+        peers[0].mark_authenticated();
         assert!(admit("2001:db8::1".into()).is_some());
         drop(peers);
         assert!(lock(&unauthenticated).is_empty());

@@ -12,14 +12,14 @@ use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
 
-use crate::answer::{self, Outcome, Refusal, With as _};
+use crate::answer::{self, ApiError, ApiResult, ResponseExt as _};
 use crate::auth::rights::{Level, Scope};
 use crate::call::Call;
-use crate::routes::{Fields, JobForm};
+use crate::routes::{Fields, JobTemplate};
 
 /// The fields that a user without write access may set. Hypervisor parameters would give that user
 /// control of the node, and `force` could lose data.
-const HARMLESS: [&str; 8] = [
+const UNPRIVILEGED_FIELDS: [&str; 8] = [
     "timeout",
     "shutdown_timeout",
     "reboot_type",
@@ -37,29 +37,29 @@ const TIMEOUT_MAX_S: f64 = 300.0;
 /// Size limit for `reason` and `comment`, which are stored with the job in the Raft log.
 const REASON_BYTES_MAX: usize = 1_024;
 
-pub(crate) fn rename(fields: &mut Fields, renames: &[(&str, &str)]) -> Outcome<()> {
+pub(crate) fn rename(fields: &mut Fields, renames: &[(&str, &str)]) -> ApiResult<()> {
     for (old, new) in renames {
         if let Some(value) = fields.remove(*old)
             && fields.insert((*new).to_owned(), value).is_some()
         {
             let text = format!("Parameter '{old}' was renamed to '{new}', but both are specified");
-            return Err(Refusal::bad(text));
+            return Err(ApiError::bad_request(text));
         }
     }
     Ok(())
 }
 
-pub(crate) fn fields_of(body: &Value) -> Outcome<Fields> {
+pub(crate) fn body_fields(body: &Value) -> ApiResult<Fields> {
     match body {
         Value::Null => Ok(Fields::new()),
         Value::Object(fields) => Ok(fields.clone()),
-        _ => Err(Refusal::bad("Body contents: it must be a JSON object")),
+        _ => Err(ApiError::bad_request("Body contents: it must be a JSON object")),
     }
 }
 
 /// Merges the opcode fields from the body, path and arguments. A field may be set only once.
-fn fields(call: &Call, template: &JobForm) -> Outcome<Fields> {
-    let mut fields = if template.ignores_body { Fields::new() } else { fields_of(&call.body)? };
+fn collect_fields(call: &Call, template: &JobTemplate) -> ApiResult<Fields> {
+    let mut fields = if template.ignores_body { Fields::new() } else { body_fields(&call.body)? };
     rename(&mut fields, template.renames)?;
     let path_fields = call.parameters.iter().map(|(name, text)| {
         let value = text.parse::<u32>().ok().filter(|_| *name == "disk");
@@ -74,24 +74,26 @@ fn fields(call: &Call, template: &JobForm) -> Outcome<Fields> {
     }
     for (name, value) in fixed {
         if fields.insert(name.clone(), value).is_some() {
-            return Err(Refusal::bad(format!("Can't overwrite static parameters: {name}")));
+            return Err(ApiError::bad_request(format!(
+                "Can't overwrite static parameters: {name}"
+            )));
         }
     }
     // Null and false are allowed, because clients send the defaults explicitly.
     let is_privileged = |(name, value): &(&String, &Value)| {
-        !HARMLESS.contains(&name.as_str()) && !value.is_null() && **value != false
+        !UNPRIVILEGED_FIELDS.contains(&name.as_str()) && !value.is_null() && **value != false
     };
     if let Some((name, _)) =
         fields.iter().find(is_privileged).filter(|_| !call.caller.rights.has(Level::Write))
     {
-        return Err(Refusal::forbidden(format!("{name:?} needs the right write")));
+        return Err(ApiError::forbidden(format!("{name:?} needs the right write")));
     }
     let is_long = |name: &&str| fields.get(*name).and_then(Value::as_f64) > Some(TIMEOUT_MAX_S);
     if let Some(name) = ["timeout", "shutdown_timeout"].into_iter().find(is_long)
         && !call.caller.rights.has(Level::Write)
     {
         let text = format!("{name:?} above {TIMEOUT_MAX_S} needs the right write");
-        return Err(Refusal::forbidden(text));
+        return Err(ApiError::forbidden(text));
     }
     for (name, text) in template.defaults {
         fields.entry(*name).or_insert(json!(text));
@@ -103,20 +105,20 @@ fn fields(call: &Call, template: &JobForm) -> Outcome<Fields> {
 }
 
 /// Parses an opcode in the format of Ganeti 3.1 or 3.0.
-pub(crate) fn read(fields: Fields) -> Outcome<OpRequest> {
+pub(crate) fn parse_opcode(fields: Fields) -> ApiResult<OpRequest> {
     let parsed = OpRequest::from_ganeti(&fields.into());
-    parsed.map_err(|error| Refusal::bad(format!("Invalid body parameters: {error}")))
+    parsed.map_err(|error| ApiError::bad_request(format!("Invalid body parameters: {error}")))
 }
 
 /// Builds an opcode with the user's name in its reason trail.
-pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<OpRequest> {
+pub(crate) fn build_opcode(call: &Call, op_id: &str, mut fields: Fields) -> ApiResult<OpRequest> {
     if fields.contains_key("reason") || fields.insert("OP_ID".into(), op_id.into()).is_some() {
-        return Err(Refusal::bad("Can't overwrite static parameters: OP_ID, reason"));
+        return Err(ApiError::bad_request("Can't overwrite static parameters: OP_ID, reason"));
     }
-    let mut request = read(fields)?;
+    let mut request = parse_opcode(fields)?;
     // As in Ganeti, this is forbidden because nodes would run the named programs.
     if matches!(&request.op, OpCode::ClusterSetParams(op) if op.compression_tools.is_some()) {
-        return Err(Refusal::forbidden("The parameter compression_tools cannot be set via RAPI"));
+        return Err(ApiError::forbidden("The parameter compression_tools cannot be set via RAPI"));
     }
     let user_reason = call.text("reason").filter(|text| !text.is_empty());
     if user_reason
@@ -124,7 +126,7 @@ pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<Op
         .chain(request.common.comment.as_deref())
         .any(|text| text.len() > REASON_BYTES_MAX)
     {
-        return Err(Refusal::bad(format!(
+        return Err(ApiError::bad_request(format!(
             "reason and comment must not have more than {REASON_BYTES_MAX} bytes"
         )));
     }
@@ -155,15 +157,15 @@ pub(crate) fn reason(source: &str, text: &str) -> Reason {
 }
 
 /// Returns the conditions that must still hold when the job has acquired its locks.
-fn expected(call: &Call) -> Outcome<Vec<Expected>> {
-    let name = || call.name().parse().map_err(Refusal::bad);
+fn preconditions(call: &Call) -> ApiResult<Vec<Expected>> {
+    let name = || call.name().parse().map_err(ApiError::bad_request);
     let mut conditions = Vec::new();
     if let Some(subject) = &call.subject {
-        let uuid = subject.uuid.parse().map_err(Refusal::internal)?;
+        let uuid = subject.uuid.parse().map_err(ApiError::internal)?;
         conditions.push(Expected::Instance { name: name()?, uuid });
         // The instance may get another owner while the job waits.
         let instance = name()?;
-        conditions.extend(match call.caller.rights.scope_of(subject).cloned() {
+        conditions.extend(match call.caller.rights.scope_for(subject).cloned() {
             Some(Scope::Tag(tag)) => Some(Expected::Tagged { instance, tag }),
             Some(Scope::Group(group)) => Some(Expected::InGroup { instance, group }),
             Some(Scope::Name(_)) | None => None,
@@ -172,8 +174,9 @@ fn expected(call: &Call) -> Outcome<Vec<Expected>> {
     if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
         let is_instance =
             call.parameters.first().is_some_and(|parameter| parameter.0 == "instance_name");
-        let version = crate::v3::lists::version_in(tag).filter(|_| is_instance);
-        let invalid = || Refusal::bad("If-Match must be one ETag of the instance in the path");
+        let version = crate::v3::lists::parse_etag(tag).filter(|_| is_instance);
+        let invalid =
+            || ApiError::bad_request("If-Match must be one ETag of the instance in the path");
         let (uuid, serial) = version.ok_or_else(invalid)?;
         conditions.push(Expected::Serial { instance: name()?, uuid, serial });
     }
@@ -192,15 +195,15 @@ pub(crate) fn use_idempotency_key(call: &mut Call) {
     call.client = call.client.clone().with_request_ids(Arc::new(move || base));
 }
 
-pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> Outcome<JobId> {
+pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> ApiResult<JobId> {
     let results = client.submit(vec![NewJob { ops }]).await?;
     Ok(results.into_iter().next().expect("the client has counted them")?)
 }
 
 /// Submits a job, or with `?plan` returns what the job would do.
-pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
+pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> ApiResult {
     if let Some(first) = ops.first_mut() {
-        first.common.expected.extend(expected(call)?);
+        first.common.expected.extend(preconditions(call)?);
     }
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
@@ -211,41 +214,43 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
                 op.nodes.clear();
             }
         }
-        return Ok(crate::v3::json(call, &crate::v3::jobs::plan(plan)));
+        return Ok(crate::v3::json(call, &crate::v3::jobs::plan_json(plan)));
     }
     let details = ops.iter().map(OpRequest::input_fields).collect();
     let submission = async { Ok(json!(submit_one(&call.client, ops).await?)) };
     let job = call.change(details, submission).await?;
     if !call.route.is_version_3() {
-        return Ok(answer::python(&job));
+        return Ok(answer::python_json(&job));
     }
     let response = answer::bytes(answer::JSON, format!("{}\n", json!({ "job": job })));
-    Ok(response.with_status(StatusCode::ACCEPTED).with(LOCATION, &format!("/3/jobs/{job}")))
+    Ok(response.with_status(StatusCode::ACCEPTED).with_header(LOCATION, &format!("/3/jobs/{job}")))
 }
 
-pub(crate) async fn handle(call: &Call, template: &JobForm) -> Outcome {
+pub(crate) async fn handle(call: &Call, template: &JobTemplate) -> ApiResult {
     // For an unknown object, version 3 returns 404. Version 2 returns a failing job, as in Ganeti.
     let target = call.parameters.first().filter(|_| call.route.is_version_3());
     if let Some(resource) =
         target.and_then(|parameter| Resource::from_word(parameter.0.strip_suffix("_name")?))
     {
-        call.object(resource, &["uuid"]).await?;
+        call.query_object(resource, &["uuid"]).await?;
     }
-    match fields(call, template).and_then(|fields| opcode(call, template.op_id, fields)) {
+    match collect_fields(call, template)
+        .and_then(|fields| build_opcode(call, template.op_id, fields))
+    {
         Ok(op) => submit(call, vec![op]).await,
-        Err(error) => Err(crate::dispatch::recorded(call, error).await),
+        Err(error) => Err(crate::dispatch::audit_denial(call, error).await),
     }
 }
 
 /// Runs a read-only opcode, archives its job and returns the result.
-pub(crate) async fn ask(client: &Client, op: impl Into<OpRequest>) -> Outcome<Value> {
+pub(crate) async fn run_read_only(client: &Client, op: impl Into<OpRequest>) -> ApiResult<Value> {
     let mut op = op.into();
     op.common.reason.push(reason("gantry:api", ""));
     // The job must be archived even if the client disconnects.
-    tokio::spawn(run_and_archive(client.clone(), op)).await.map_err(Refusal::internal)?
+    tokio::spawn(run_and_archive(client.clone(), op)).await.map_err(ApiError::internal)?
 }
 
-async fn run_and_archive(client: Client, op: OpRequest) -> Outcome<Value> {
+async fn run_and_archive(client: Client, op: OpRequest) -> ApiResult<Value> {
     let job = submit_one(&client, vec![op]).await?;
     let mut watch = client.watch(job);
     let mut last = None;
@@ -255,5 +260,5 @@ async fn run_and_archive(client: Client, op: OpRequest) -> Outcome<Value> {
     let _best_effort = client.archive(vec![job]).await;
     let last = last.expect("a watch ends with a change");
     let result = last.fault.map_or(Ok(last.results.into_iter().next()), Err)?;
-    result.ok_or_else(|| Refusal::unavailable(format!("job {job} was canceled")))
+    result.ok_or_else(|| ApiError::unavailable(format!("job {job} was canceled")))
 }

@@ -15,17 +15,17 @@ use gantry_model::units::{Millis, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::auth::rights::Subject;
 
 /// Formats a timestamp as RFC 3339, in UTC.
-pub(crate) fn time(at: Timestamp) -> Value {
+pub(crate) fn format_time(at: Timestamp) -> Value {
     let at =
         i64::try_from(at.0).ok().and_then(|micros| jiff::Timestamp::from_microsecond(micros).ok());
     json!(at.map(|at| at.to_string()))
 }
 
-pub(crate) fn question<T: ToString>(
+pub(crate) fn table_query<T: ToString>(
     resource: Resource,
     fields: &[T],
     names: Vec<String>,
@@ -71,7 +71,7 @@ pub(crate) fn subject(instance: &Value) -> Subject {
 }
 
 /// Returns the instances that `query` selects.
-pub(crate) async fn subjects_in(client: &Client, query: &QueryTable) -> Outcome<Vec<Subject>> {
+pub(crate) async fn query_subjects(client: &Client, query: &QueryTable) -> ApiResult<Vec<Subject>> {
     let query = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..query.clone() };
     Ok(objects(client.table(&query).await?).map(|row| subject(&row)).collect())
 }
@@ -81,8 +81,8 @@ pub(crate) async fn subjects(
     client: &Client,
     names: Vec<String>,
     filter: Option<Filter>,
-) -> Outcome<Vec<Subject>> {
-    subjects_in(client, &question(Resource::Instance, &SUBJECT_FIELDS, names, filter)).await
+) -> ApiResult<Vec<Subject>> {
+    query_subjects(client, &table_query(Resource::Instance, &SUBJECT_FIELDS, names, filter)).await
 }
 
 /// Wraps a filter so that an unknown name matches nothing instead of causing an error.
@@ -90,12 +90,13 @@ pub(crate) fn lenient(filter: Filter) -> Filter {
     Filter::Not(Box::new(Filter::Not(Box::new(filter))))
 }
 
-pub(crate) fn filter(value: &Value) -> Outcome<Option<Filter>> {
-    serde::Deserialize::deserialize(value).map_err(|error| Refusal::bad(format!("filter: {error}")))
+pub(crate) fn parse_filter(value: &Value) -> ApiResult<Option<Filter>> {
+    serde::Deserialize::deserialize(value)
+        .map_err(|error| ApiError::bad_request(format!("filter: {error}")))
 }
 
 /// Queries a table and converts job logs to Ganeti's format, which has only the kind `message`.
-pub(crate) async fn table(client: &Client, query: &QueryTable) -> Outcome<Table> {
+pub(crate) async fn table(client: &Client, query: &QueryTable) -> ApiResult<Table> {
     let mut table = client.table(query).await?;
     let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
     for column in Vec::from_iter(logs.map(|(column, _)| column)) {
@@ -112,9 +113,9 @@ pub(crate) async fn table(client: &Client, query: &QueryTable) -> Outcome<Table>
     Ok(table)
 }
 
-fn resource(word: &str) -> Outcome<Resource> {
+fn parse_resource(word: &str) -> ApiResult<Resource> {
     let text = || format!("Query '{word}' not supported; use the opcode for it");
-    Resource::from_word(word).ok_or_else(|| Refusal::bad(text()))
+    Resource::from_word(word).ok_or_else(|| ApiError::bad_request(text()))
 }
 
 fn export_fields(names: &[String]) -> Fields {
@@ -137,10 +138,13 @@ pub(crate) async fn exports(
     client: &Client,
     fields: &[String],
     nodes: Vec<String>,
-) -> Outcome<Table> {
+) -> ApiResult<Table> {
     let nodes = nodes.iter().map(|name| name.parse()).collect::<Result<_, _>>();
-    let pairs =
-        crate::submit::ask(client, BackupQuery { nodes: nodes.map_err(Refusal::bad)? }).await?;
+    let pairs = crate::submit::run_read_only(
+        client,
+        BackupQuery { nodes: nodes.map_err(ApiError::bad_request)? },
+    )
+    .await?;
     let Fields { fields, unknown_fields } = export_fields(fields);
     let row = |pair: &Value| {
         let cell = |field: &FieldDef| match field.name.as_str() {
@@ -160,36 +164,37 @@ pub(crate) async fn query(
     kind: &str,
     fields: Vec<String>,
     filter: Option<Filter>,
-) -> Outcome<Value> {
+) -> ApiResult<Value> {
     if kind != "export" {
-        let request = question(resource(kind)?, &fields, Vec::new(), filter);
+        let request = table_query(parse_resource(kind)?, &fields, Vec::new(), filter);
         return Ok(compat::table(table(client, &request).await?));
     }
     let nodes = filter.as_ref().map(|filter| filter.asks_only_for("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
-    let nodes = nodes.ok_or_else(|| Refusal::bad("exports can only be filtered by node"))?;
+    let nodes =
+        nodes.ok_or_else(|| ApiError::bad_request("exports can only be filtered by node"))?;
     let nodes = nodes.into_iter().map(|node| text(&json!(node))).collect();
     Ok(compat::table(exports(client, &fields, nodes).await?))
 }
 
 /// Ganeti's `QueryFields`.
-pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> Outcome<Value> {
+pub(crate) async fn fields(client: &Client, kind: &str, names: Vec<String>) -> ApiResult<Value> {
     Ok(compat::fields(&match kind {
         "export" => export_fields(&names),
-        _ => client.fields(resource(kind)?, &names).await?,
+        _ => client.fields(parse_resource(kind)?, &names).await?,
     }))
 }
 
 /// Returns the values of a job's `fields`, followed by its status and its log.
-async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<Value>> {
+async fn job_row(client: &Client, job: JobId, fields: &[String]) -> ApiResult<Vec<Value>> {
     let fields = Vec::from_iter(fields.iter().map(String::as_str).chain(["status", "oplog"]));
     let result =
-        table(client, &question(Resource::Job, &fields, vec![job.to_string()], None)).await?;
+        table(client, &table_query(Resource::Job, &fields, vec![job.to_string()], None)).await?;
     let cells = result.rows.into_iter().flatten().zip(result.fields);
     let row = Vec::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)));
     match row.last() {
         Some(Value::Array(_)) => Ok(row),
-        _ => Err(Refusal::not_found(format!("job {job} does not exist"))),
+        _ => Err(ApiError::not_found(format!("job {job} does not exist"))),
     }
 }
 
@@ -202,7 +207,7 @@ pub(crate) async fn wait_for_job(
     known: &Value,
     log_after: u64,
     timeout: Duration,
-) -> Outcome<Option<[Value; 2]>> {
+) -> ApiResult<Option<[Value; 2]>> {
     let deadline = Instant::now() + timeout;
     loop {
         let mut values = job_row(client, job, fields).await?;
@@ -211,7 +216,7 @@ pub(crate) async fn wait_for_job(
         let lines = items(&logs).iter().flat_map(items);
         let lines =
             Vec::from_iter(lines.filter(|line| line[0].as_u64() > Some(log_after)).cloned());
-        let status: JobStatus = serde_json::from_value(status).map_err(Refusal::internal)?;
+        let status: JobStatus = serde_json::from_value(status).map_err(ApiError::internal)?;
         if status.is_final() || !lines.is_empty() || known.as_array() != Some(&values) {
             return Ok(Some([values.into(), lines.into()]));
         }
@@ -247,15 +252,17 @@ pub(crate) fn job_filter(
     uuid: Option<&str>,
     parts: [&Value; 4],
     author: &str,
-) -> Outcome<(FilterUuid, ChangeQueue)> {
+) -> ApiResult<(FilterUuid, ChangeQueue)> {
     let [priority, predicates, action, trail] = parts;
     let uuid = uuid.map_or(Ok(FilterUuid(uuid::Uuid::new_v4())), str::parse);
-    let uuid = uuid.map_err(|_| Refusal::bad("Unable to parse UUID"))?;
+    let uuid = uuid.map_err(|_| ApiError::bad_request("Unable to parse UUID"))?;
     let text_or = |value: &Value, default: &str| {
         if value.is_null() { default.to_owned() } else { text(value) }
     };
     let trail: Option<Vec<(String, String, u64)>> = serde::Deserialize::deserialize(trail)
-        .map_err(|_| Refusal::bad("reason must be a list of [source, text, nanoseconds]"))?;
+        .map_err(|_| {
+            ApiError::bad_request("reason must be a list of [source, text, nanoseconds]")
+        })?;
     let trail = trail.into_iter().flatten();
     let trail =
         trail.map(|(source, text, at_ns)| gantry_model::reasons::Reason { source, text, at_ns });
@@ -264,11 +271,11 @@ pub(crate) fn job_filter(
         uuid,
         priority: text_or(priority, "0")
             .parse()
-            .map_err(|_| Refusal::bad("priority must be 0 or more"))?,
+            .map_err(|_| ApiError::bad_request("priority must be 0 or more"))?,
         // The master sets the watermark.
         watermark: JobId(0),
-        predicates: text_or(predicates, "[]").parse().map_err(Refusal::bad)?,
-        action: text_or(action, "CONTINUE").parse().map_err(Refusal::bad)?,
+        predicates: text_or(predicates, "[]").parse().map_err(ApiError::bad_request)?,
+        action: text_or(action, "CONTINUE").parse().map_err(ApiError::bad_request)?,
         reason: trail.chain([author_entry]).collect(),
     };
     Ok((uuid, ChangeQueue::SetFilter(Box::new(filter))))

@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
 use crate::GatewayError;
-use crate::files::{self, Watched};
+use crate::files::{self, WatchedFile};
 
 const FILE: &str = "rapi.pem";
 
@@ -21,7 +21,7 @@ const FILE: &str = "rapi.pem";
 /// often.
 const VALID_YEARS: i32 = 5;
 
-pub(crate) struct Tls(Watched<Result<TlsAcceptor, String>>);
+pub(crate) struct Tls(WatchedFile<Result<TlsAcceptor, String>>);
 
 impl Tls {
     /// Loads the certificate, and creates a self-signed one if there is none.
@@ -37,7 +37,7 @@ impl Tls {
             files::replace(&path, pem.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
             tracing::info!(path = %path.display(), "created a self-signed certificate");
         }
-        let tls = Self(Watched::new(path));
+        let tls = Self(WatchedFile::new(path));
         tls.acceptor().map_err(GatewayError::Input)?;
         Ok(tls)
     }
@@ -45,7 +45,7 @@ impl Tls {
     /// Reloads a changed file. If the new file is invalid, the previous certificate stays in use.
     pub(crate) fn acceptor(&self) -> Result<TlsAcceptor, String> {
         let read = |path: &Path, pem: io::Result<Vec<u8>>, previous: Option<&Result<_, _>>| {
-            pem.map_err(Into::into).and_then(|pem| acceptor(&pem)).or_else(|error| {
+            pem.map_err(Into::into).and_then(|pem| build_acceptor(&pem)).or_else(|error| {
                 let text =
                     format!("{} must have a key and its certificate: {error}", path.display());
                 previous.inspect(|_| tracing::error!("{text}")).cloned().unwrap_or(Err(text))
@@ -55,7 +55,7 @@ impl Tls {
     }
 }
 
-fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
+fn build_acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -73,7 +73,7 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
 pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
     let hint = "it needs a certificate with its unencrypted key, which must be ECDSA, Ed25519, or \
                  RSA with at least 2048 bits";
-    acceptor(pem).map(drop).map_err(|error| GatewayError::Input(format!("{hint} ({error})")))
+    build_acceptor(pem).map(drop).map_err(|error| GatewayError::Input(format!("{hint} ({error})")))
 }
 
 /// Creates a key and a self-signed certificate in PEM for the cluster, loopback and `hosts`.

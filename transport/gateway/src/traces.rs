@@ -20,10 +20,10 @@ use tracing_subscriber::registry::LookupSpan;
 pub const TARGET: &str = "gantry_trace";
 
 /// Capacity of the span queue, at about 1 KiB per span. Further spans are dropped.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_SPANS_MAX: usize = 4_096;
 
 /// How long spans are batched before they are sent.
-const BATCH_TIME: Duration = Duration::from_millis(500);
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// A `tracing` layer that exports spans on its own thread.
 pub struct TraceExport(SyncSender<Value>);
@@ -42,7 +42,7 @@ impl Visit for Fields {
 }
 
 /// A span that is not closed yet. IDs are hexadecimal.
-struct Open {
+struct OpenSpan {
     trace: String,
     id: String,
     parent: Option<String>,
@@ -73,20 +73,21 @@ impl TraceExport {
         let identity = [("service.name", &*service), ("host.name", &host.to_string_lossy())];
         let identity = attributes(identity.map(|(key, value)| (key.to_owned(), value)));
         let resource = json!({ "attributes": identity });
-        let (sender, spans) = sync_channel(WAITING_MAX);
+        let (sender, spans) = sync_channel(QUEUED_SPANS_MAX);
         let thread = std::thread::Builder::new().name("traces".into());
-        thread.spawn(move || send(&spans, &url, &headers, &resource)).ok()?;
+        thread.spawn(move || export_loop(&spans, &url, &headers, &resource)).ok()?;
         Some(Self(sender))
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "this thread does nothing else")]
-fn send(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Value) {
+fn export_loop(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Value) {
     let agent = crate::outbound::agent();
     let mut has_failed = false;
     while let Ok(first) = spans.recv() {
-        std::thread::sleep(BATCH_TIME);
-        let batch = Value::from_iter([first].into_iter().chain(spans.try_iter().take(WAITING_MAX)));
+        std::thread::sleep(BATCH_DELAY);
+        let batch =
+            Value::from_iter([first].into_iter().chain(spans.try_iter().take(QUEUED_SPANS_MAX)));
         let scopes = json!([{ "scope": { "name": "gantry" }, "spans": batch }]);
         let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
         let mut request = agent.post(url).content_type(crate::answer::JSON);
@@ -108,7 +109,7 @@ fn send(spans: &Receiver<Value>, url: &str, headers: &str, resource: &Value) {
 }
 
 /// Returns the trace, span and parent IDs for a span that has its own `trace` field.
-fn place(kind: &str, fields: &Fields) -> Option<(String, Option<String>, Option<String>)> {
+fn span_ids(kind: &str, fields: &Fields) -> Option<(String, Option<String>, Option<String>)> {
     let fields = &fields.0;
     let trace = fields.get("trace")?.parse::<uuid::Uuid>().ok()?.simple().to_string();
     let request = trace[..16].to_owned();
@@ -128,22 +129,22 @@ impl<S: tracing::Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceExport {
         let inherited = || {
             span.scope().skip(1).find_map(|ancestor| {
                 let extensions = ancestor.extensions();
-                let ancestor = extensions.get::<Open>()?;
+                let ancestor = extensions.get::<OpenSpan>()?;
                 Some((ancestor.trace.clone(), None, Some(ancestor.id.clone())))
             })
         };
-        let Some((trace, id, parent)) = place(span.name(), &fields).or_else(inherited) else {
+        let Some((trace, id, parent)) = span_ids(span.name(), &fields).or_else(inherited) else {
             return;
         };
-        let id = id.unwrap_or_else(|| crate::secret().split_off(48));
+        let id = id.unwrap_or_else(|| crate::random_secret().split_off(48));
         let began_us = fields.0.remove("began_us").and_then(|text| text.parse().ok());
         let began_us = began_us.unwrap_or(crate::now().0);
-        span.extensions_mut().insert(Open { trace, id, parent, began_us, fields });
+        span.extensions_mut().insert(OpenSpan { trace, id, parent, began_us, fields });
     }
 
     fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
         if let Some(span) = context.span(id)
-            && let Some(open) = span.extensions_mut().get_mut::<Open>()
+            && let Some(open) = span.extensions_mut().get_mut::<OpenSpan>()
         {
             values.record(&mut open.fields);
         }
@@ -151,14 +152,14 @@ impl<S: tracing::Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceExport {
 
     fn on_close(&self, id: Id, context: Context<'_, S>) {
         let Some(span) = context.span(&id) else { return };
-        if let Some(open) = span.extensions_mut().remove::<Open>() {
-            let _dropped_if_full = self.0.try_send(finished(span.name(), open));
+        if let Some(open) = span.extensions_mut().remove::<OpenSpan>() {
+            let _dropped_if_full = self.0.try_send(encode_span(span.name(), open));
         }
     }
 }
 
-fn finished(kind: &str, span: Open) -> Value {
-    let Open { trace, id, parent, began_us, fields: Fields(mut fields) } = span;
+fn encode_span(kind: &str, span: OpenSpan) -> Value {
+    let OpenSpan { trace, id, parent, began_us, fields: Fields(mut fields) } = span;
     let name = fields.remove("name").or(fields.remove("call")).unwrap_or_default();
     // Link to the caller's trace instead of continuing it, because our trace IDs identify requests.
     let link = fields.remove("traceparent").and_then(|header| {

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use hyper::header::{self, HeaderName};
 use hyper::{Method, Request, StatusCode};
 
-use crate::answer::{self, Answer, With as _};
+use crate::answer::{self, HttpResponse, ResponseExt as _};
 
 /// Nothing is loaded from other origins, and no other site may frame the page. The terminal needs
 /// inline styles, and the VNC viewer draws images from data URLs.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
 
@@ -44,7 +44,7 @@ fn gzip(content: &[u8]) -> Bytes {
 }
 
 /// Returns the response if the request is for the web interface. These files need no login.
-pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
+pub(crate) fn serve_file<B>(request: &Request<B>) -> Option<HttpResponse> {
     let path = request.uri().path();
     let headers = request.headers();
     let accepts = |name: HeaderName, word| {
@@ -58,7 +58,7 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     }
     // Clients other than browsers get Ganeti's response for `/`.
     if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
-        return Some(answer::empty(StatusCode::SEE_OTHER).with(header::LOCATION, "/ui/"));
+        return Some(answer::empty(StatusCode::SEE_OTHER).with_header(header::LOCATION, "/ui/"));
     }
     let name =
         Some(path.strip_prefix("/ui/")?).filter(|name| !name.is_empty()).unwrap_or("index.html");
@@ -72,17 +72,17 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     };
     let tag = || format!("\"{}\"", gantry_wire::hex(&crate::sha256(&[content])[..12]));
     let (tag, gzipped) = prepared.get_or_init(|| (tag(), gzip(content)));
-    let response = crate::v3::unless_known(headers, tag, || {
+    let response = crate::v3::respond_if_modified(headers, tag, || {
         if accepts(header::ACCEPT_ENCODING, "gzip") {
-            answer::bytes(media_type, gzipped.clone()).with(header::CONTENT_ENCODING, "gzip")
+            answer::bytes(media_type, gzipped.clone()).with_header(header::CONTENT_ENCODING, "gzip")
         } else {
             answer::bytes(media_type, *content)
         }
     });
     Some(
         response
-            .with(header::VARY, "Accept-Encoding")
-            .with(header::CONTENT_SECURITY_POLICY, POLICY)
-            .with(header::REFERRER_POLICY, "same-origin"),
+            .with_header(header::VARY, "Accept-Encoding")
+            .with_header(header::CONTENT_SECURITY_POLICY, CSP)
+            .with_header(header::REFERRER_POLICY, "same-origin"),
     )
 }

@@ -25,7 +25,7 @@ impl WebInterface {
     /// Starts the gateway and waits until it accepts connections.
     pub(super) async fn start(cluster: &DemoCluster) -> Result<Self, DaemonError> {
         let directory = cluster.directory().join("gateway");
-        let password = gantry_gateway::secret();
+        let password = gantry_gateway::random_secret();
         let user = UserChange::Set { password: Some(password.clone()), rights: "write".into() };
         change_user(&directory, USER, user).map_err(DaemonError::context("add the web user"))?;
 

@@ -23,16 +23,16 @@ use self::oidc::{Grant, Oidc};
 use self::rights::{Level, Rights};
 use self::throttle::Throttle;
 use self::users::{Password, Users};
-use crate::answer::{Outcome, Refusal};
-use crate::files::Watched;
-use crate::server::site_of;
+use crate::answer::{ApiError, ApiResult};
+use crate::files::WatchedFile;
+use crate::server::rate_limit_address;
 use crate::{GatewayError, Options, lock, sha256};
 
 /// Browsers accept a cookie with the `__Host-` prefix only over HTTPS and only for this exact host.
 pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
 
 /// One working day. A higher value leaves a forgotten browser logged in for longer.
-const SESSION_TIME: Duration = Duration::from_secs(12 * 3_600);
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 
 /// Sessions per user. A further login ends the user's oldest session.
 const SESSIONS_MAX: usize = 64;
@@ -41,14 +41,14 @@ const SESSIONS_MAX: usize = 64;
 const VERIFIED_MAX: usize = 10_000;
 
 /// Each Argon2 hash takes 19 MiB and a CPU, and each request to the OIDC provider takes a thread.
-const VERIFICATIONS_AT_ONCE: usize = 2;
+const CONCURRENT_VERIFICATIONS_MAX: usize = 2;
 
 /// How often an open stream checks that its user still has the required rights.
-pub(crate) const RECHECK: Duration = Duration::from_secs(5);
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a user has logged in.
 #[derive(Clone)]
-enum Proof {
+enum Credential {
     Anonymous,
     /// Valid as long as the users file contains this password.
     Password(Password),
@@ -61,21 +61,21 @@ pub(crate) struct Caller {
     /// Names of OIDC users start with `oidc:`, which no name of a local user can.
     pub(crate) name: String,
     pub(crate) rights: Rights,
-    proof: Proof,
+    credential: Credential,
     session: Option<[u8; 32]>,
 }
 
 impl Caller {
-    pub(crate) fn nobody() -> Self {
-        Self::new("anonymous:".to_owned(), Proof::Anonymous)
+    pub(crate) fn anonymous() -> Self {
+        Self::new("anonymous:".to_owned(), Credential::Anonymous)
     }
 
-    fn new(name: String, proof: Proof) -> Self {
-        Self { name, rights: Rights::default(), proof, session: None }
+    fn new(name: String, credential: Credential) -> Self {
+        Self { name, rights: Rights::default(), credential, session: None }
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {
-        matches!(self.proof, Proof::Anonymous)
+        matches!(self.credential, Credential::Anonymous)
     }
 
     /// The user name that jobs record. The suffix distinguishes it from a Unix account on a node.
@@ -85,13 +85,13 @@ impl Caller {
 }
 
 /// Limits one user's concurrent requests and streams.
-struct Places {
+struct UserPermits {
     requests: Arc<Semaphore>,
     streams: Arc<Semaphore>,
 }
 
 pub(crate) struct Access {
-    users: Watched<Users>,
+    users: WatchedFile<Users>,
     pub(crate) oidc: Option<Oidc>,
     allows_anonymous: bool,
     /// The expiry time and user of each session, keyed by the hash of its cookie.
@@ -102,31 +102,31 @@ pub(crate) struct Access {
     /// Separate from passwords, so that a hanging OIDC provider cannot block local users.
     token_verifications: Arc<Semaphore>,
     /// Hashes of credentials that await verification and are already counted as a guess.
-    waiting: Mutex<HashSet<[u8; 32]>>,
+    pending: Mutex<HashSet<[u8; 32]>>,
     /// Failed logins per address and user name.
-    guesses: Throttle<(IpAddr, [u8; 32])>,
+    guesses_by_name: Throttle<(IpAddr, [u8; 32])>,
     /// Failed logins per address.
-    all_guesses: Throttle<IpAddr>,
+    guesses_by_address: Throttle<IpAddr>,
     /// Audit log entries for denied requests, per address.
-    refusals: Throttle<IpAddr>,
+    denials: Throttle<IpAddr>,
     /// Changes per user with write access.
     writer_changes: Throttle<String>,
     /// Changes per user without write access.
     other_changes: Throttle<String>,
-    permits: Mutex<HashMap<(String, bool), Places>>,
+    permits: Mutex<HashMap<(String, bool), UserPermits>>,
 }
 
 /// Removes a hash from the set of pending credentials when dropped.
-struct Waiting<'a>(&'a Mutex<HashSet<[u8; 32]>>, [u8; 32]);
+struct PendingGuard<'a>(&'a Mutex<HashSet<[u8; 32]>>, [u8; 32]);
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         lock(self.0).remove(&self.1);
     }
 }
 
 /// Parses the user name and password from a Basic `Authorization` header.
-fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, rest) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?;
     let text = String::from_utf8(decoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -139,34 +139,34 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-fn wrong_login() -> Refusal {
-    Refusal::unauthorized("wrong user name or password")
+fn wrong_login() -> ApiError {
+    ApiError::unauthorized("wrong user name or password")
 }
 
 impl Access {
     pub(crate) fn new(options: &Options) -> Result<Self, GatewayError> {
         let oidc = options.oidc.clone().map(|oidc| Oidc::new(oidc, &options.directory));
-        let users = Watched::new(options.directory.join(users::FILE));
+        let users = WatchedFile::new(options.directory.join(users::FILE));
         if options.listen.is_some() {
             // Log problems with the users file at startup, not only at the first login.
             users.get(Users::read);
         }
-        Ok(Self::with(users, oidc.transpose()?, options.allows_anonymous))
+        Ok(Self::from_parts(users, oidc.transpose()?, options.allows_anonymous))
     }
 
-    fn with(users: Watched<Users>, oidc: Option<Oidc>, allows_anonymous: bool) -> Self {
+    fn from_parts(users: WatchedFile<Users>, oidc: Option<Oidc>, allows_anonymous: bool) -> Self {
         Self {
             users,
             oidc,
             allows_anonymous,
             sessions: Mutex::default(),
             verified: Mutex::default(),
-            password_verifications: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
-            token_verifications: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
-            waiting: Mutex::default(),
-            guesses: Throttle::new(10, Duration::from_secs(6)),
-            all_guesses: Throttle::new(100, Duration::from_secs(1)),
-            refusals: Throttle::new(1_000, Duration::from_secs(1)),
+            password_verifications: Arc::new(Semaphore::new(CONCURRENT_VERIFICATIONS_MAX)),
+            token_verifications: Arc::new(Semaphore::new(CONCURRENT_VERIFICATIONS_MAX)),
+            pending: Mutex::default(),
+            guesses_by_name: Throttle::new(10, Duration::from_secs(6)),
+            guesses_by_address: Throttle::new(100, Duration::from_secs(1)),
+            denials: Throttle::new(1_000, Duration::from_secs(1)),
             writer_changes: Throttle::new(2_000, Duration::from_millis(5)),
             other_changes: Throttle::new(100, Duration::from_secs(1)),
             permits: Mutex::default(),
@@ -174,89 +174,89 @@ impl Access {
     }
 
     /// Authenticates a request by its `Authorization` header or its session cookie.
-    pub(crate) async fn identify(&self, headers: &HeaderMap, from: IpAddr) -> Outcome<Caller> {
+    pub(crate) async fn identify(&self, headers: &HeaderMap, from: IpAddr) -> ApiResult<Caller> {
         let header = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
         if let Some((scheme, rest)) =
             header.map(|value| value.split_once(' ').unwrap_or((value, "")))
         {
             if scheme.eq_ignore_ascii_case("bearer") {
-                return self.by_token(rest.trim(), from).await;
+                return self.authenticate_token(rest.trim(), from).await;
             }
-            let (name, password) = basic(headers).ok_or_else(wrong_login)?;
-            return self.by_password(&name, &password, from).await;
+            let (name, password) = basic_credentials(headers).ok_or_else(wrong_login)?;
+            return self.authenticate_password(&name, &password, from).await;
         }
         let key = cookie(headers, SESSION_COOKIE).map(|token| sha256(&[token.as_bytes()]));
         let caller =
             key.and_then(|key| lock(&self.sessions).get(&key).map(|(_, caller)| caller.clone()));
-        self.again(&caller.unwrap_or_else(Caller::nobody)).await
+        self.revalidate(&caller.unwrap_or_else(Caller::anonymous)).await
     }
 
     /// Checks that the login is still valid and returns the caller with its current rights.
-    pub(crate) async fn again(&self, caller: &Caller) -> Outcome<Caller> {
-        let ended = || Refusal::unauthorized("the login has ended; log in again");
+    pub(crate) async fn revalidate(&self, caller: &Caller) -> ApiResult<Caller> {
+        let ended = || ApiError::unauthorized("the login has ended; log in again");
         let is_open =
             |key| lock(&self.sessions).get(key).is_some_and(|(expiry, _)| *expiry > Instant::now());
         if !caller.session.as_ref().is_none_or(is_open) {
             return Err(ended());
         }
-        let rights = match (&caller.proof, &self.oidc) {
-            (Proof::Anonymous, _) if self.allows_anonymous => Rights::of_anyone(),
-            (Proof::Password(password), _) => {
+        let rights = match (&caller.credential, &self.oidc) {
+            (Credential::Anonymous, _) if self.allows_anonymous => Rights::anonymous(),
+            (Credential::Password(password), _) => {
                 let users = self.users.get(Users::read);
                 let user = users.local.get(&caller.name).filter(|(stored, _)| stored == password);
                 user.ok_or_else(ended)?.1.clone()
             }
-            (Proof::Provider(grant), Some(oidc)) => {
+            (Credential::Provider(grant), Some(oidc)) => {
                 let names = oidc.names(grant).await?;
                 let users = self.users.get(Users::read);
                 let mut rights = Rights::default();
-                for granted in names.iter().filter_map(|name| users.of_provider.get(name)) {
+                for granted in names.iter().filter_map(|name| users.oidc.get(name)) {
                     rights.add(granted);
                 }
                 if rights.highest().is_none() {
                     let text = format!("{} has no rights in this cluster", caller.name);
-                    return Err(Refusal::forbidden(text));
+                    return Err(ApiError::forbidden(text));
                 }
                 rights
             }
-            _ => return Err(Refusal::unauthorized("this request needs a login")),
+            _ => return Err(ApiError::unauthorized("this request needs a login")),
         };
         Ok(Caller { rights, ..caller.clone() })
     }
 
     /// Counts a login attempt as failed until the returned closure is called. Over the limit, even
     /// the correct password is rejected; otherwise the response would still reveal it.
-    fn begin_guess(&self, name: &str, from: IpAddr) -> Outcome<impl FnOnce() + '_> {
-        let key = (site_of(from), sha256(&[name.as_bytes()]));
+    fn begin_guess(&self, name: &str, from: IpAddr) -> ApiResult<impl FnOnce() + '_> {
+        let key = (rate_limit_address(from), sha256(&[name.as_bytes()]));
         // The per-address limit comes first, so that one address cannot fill the table with names.
-        let is_address_allowed = self.all_guesses.take(&key.0);
-        if !(is_address_allowed && self.guesses.take(&key)) {
+        let is_address_allowed = self.guesses_by_address.take(&key.0);
+        if !(is_address_allowed && self.guesses_by_name.take(&key)) {
             if is_address_allowed {
-                self.all_guesses.give_back(&key.0);
+                self.guesses_by_address.refund(&key.0);
             }
-            return Err(Refusal::too_many(
+            return Err(ApiError::too_many_requests(
                 "too many failed logins from this address; wait a few seconds",
             ));
         }
         Ok(move || {
-            self.guesses.give_back(&key);
-            self.all_guesses.give_back(&key.0);
+            self.guesses_by_name.refund(&key);
+            self.guesses_by_address.refund(&key.0);
         })
     }
 
     /// Verifies credentials with `check`, unless they are cached and still valid.
-    async fn verify<F: Future<Output = Outcome<Caller>>>(
+    async fn verify<F: Future<Output = ApiResult<Caller>>>(
         &self,
         name: &str,
         secret: &str,
         from: IpAddr,
         check: impl FnOnce(OwnedSemaphorePermit) -> F,
-    ) -> Outcome<Caller> {
+    ) -> ApiResult<Caller> {
         let key = sha256(&[name.as_bytes(), secret.as_bytes()]);
         let find_cached = async || {
             let caller = lock(&self.verified).get(&key).cloned();
             match caller {
-                Some(caller) => match self.again(&caller).await {
+                Some(caller) => match self.revalidate(&caller).await {
                     Err(error) if error.code == "unauthorized" => Ok(None),
                     result => result.map(Some),
                 },
@@ -270,7 +270,8 @@ impl Access {
         }
         // The guess stays counted if the client disconnects, because the delay has told it that the
         // credentials are not cached. Concurrent requests with the same credentials count once.
-        let pending_guard = lock(&self.waiting).insert(key).then(|| Waiting(&self.waiting, key));
+        let pending_guard =
+            lock(&self.pending).insert(key).then(|| PendingGuard(&self.pending, key));
         let counted = match pending_guard {
             Some(_) => Some(refund_guess),
             None => {
@@ -283,7 +284,7 @@ impl Access {
         } else {
             &self.password_verifications
         };
-        let permit = Arc::clone(permits).acquire_owned().await.map_err(Refusal::internal)?;
+        let permit = Arc::clone(permits).acquire_owned().await.map_err(ApiError::internal)?;
         if let Some(caller) = find_cached().await? {
             if let Some(refund_guess) = counted {
                 refund_guess();
@@ -303,15 +304,15 @@ impl Access {
             }
             verified.insert(key, caller.clone());
         }
-        self.again(&caller).await
+        self.revalidate(&caller).await
     }
 
-    pub(crate) async fn by_password(
+    pub(crate) async fn authenticate_password(
         &self,
         name: &str,
         candidate: &str,
         from: IpAddr,
-    ) -> Outcome<Caller> {
+    ) -> ApiResult<Caller> {
         if name.contains(':') {
             return Err(wrong_login());
         }
@@ -331,44 +332,44 @@ impl Access {
             let decoy = any_argon2.filter(|_| !matches!(password, Password::Argon2(_))).cloned();
             // Hashing cannot be canceled, so it keeps its permit even if the client disconnects.
             let compare = move || {
-                std::hint::black_box(decoy.map(|decoy| decoy.is(&user, &attempt)));
-                (password.is(&user, &attempt), permit)
+                std::hint::black_box(decoy.map(|decoy| decoy.verify(&user, &attempt)));
+                (password.verify(&user, &attempt), permit)
             };
             let is_correct =
                 tokio::task::spawn_blocking(compare).await.is_ok_and(|result| result.0);
             let password = stored.filter(|_| is_correct).ok_or_else(wrong_login)?;
-            Ok(Caller::new(name.to_owned(), Proof::Password(password.clone())))
+            Ok(Caller::new(name.to_owned(), Credential::Password(password.clone())))
         };
         self.verify(name, candidate, from, check).await
     }
 
-    async fn by_token(&self, token: &str, from: IpAddr) -> Outcome<Caller> {
-        let no_provider = || Refusal::unauthorized("this gateway has no OIDC provider");
+    async fn authenticate_token(&self, token: &str, from: IpAddr) -> ApiResult<Caller> {
+        let no_provider = || ApiError::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(no_provider)?;
-        let check = async |_permit| Ok(Self::of_grant(oidc.accept(token).await?));
-        // `by_password` rejects names with a colon, so a password is never mistaken for a token.
+        let check = async |_permit| Ok(Self::caller_from_grant(oidc.accept(token).await?));
+        // `authenticate_password` rejects names with a colon, so a password is never mistaken for a token.
         self.verify(&format!(":{token}"), "", from, check).await
     }
 
     /// Authenticates a user who returns from the OIDC provider with an authorization code.
-    pub(crate) async fn by_code(
+    pub(crate) async fn authenticate_code(
         &self,
-        grant: impl Future<Output = Outcome<Grant>>,
+        grant: impl Future<Output = ApiResult<Grant>>,
         from: IpAddr,
-    ) -> Outcome<Caller> {
+    ) -> ApiResult<Caller> {
         let refund_guess = self.begin_guess(":code", from)?;
-        let caller = self.again(&Self::of_grant(grant.await?)).await?;
+        let caller = self.revalidate(&Self::caller_from_grant(grant.await?)).await?;
         refund_guess();
         Ok(caller)
     }
 
-    fn of_grant(grant: Grant) -> Caller {
-        Caller::new(format!("oidc:{}", grant.user), Proof::Provider(Arc::new(grant)))
+    fn caller_from_grant(grant: Grant) -> Caller {
+        Caller::new(format!("oidc:{}", grant.user), Credential::Provider(Arc::new(grant)))
     }
 
     /// Starts a session and returns the value of the `Set-Cookie` header.
     pub(crate) fn open_session(&self, caller: &Caller) -> String {
-        let token = crate::secret();
+        let token = crate::random_secret();
         let now = Instant::now();
         let key = sha256(&[token.as_bytes()]);
         let mut sessions = lock(&self.sessions);
@@ -378,7 +379,8 @@ impl Access {
         if let Some(oldest) = oldest.filter(|_| user_sessions().count() >= SESSIONS_MAX) {
             sessions.remove(&oldest);
         }
-        sessions.insert(key, (now + SESSION_TIME, Caller { session: Some(key), ..caller.clone() }));
+        sessions
+            .insert(key, (now + SESSION_LIFETIME, Caller { session: Some(key), ..caller.clone() }));
         format!("{SESSION_COOKIE}={token}; Path=/; Secure; HttpOnly; SameSite=Strict")
     }
 
@@ -392,19 +394,23 @@ impl Access {
 
     /// Returns the user name of a failed login if that user exists. Any other text could be a
     /// password that was typed into the wrong field.
-    pub(crate) fn user_tried(&self, headers: &HeaderMap, in_body: Option<&str>) -> Option<String> {
-        let name = in_body.map(str::to_owned).or(basic(headers).map(|(name, _)| name));
+    pub(crate) fn attempted_user(
+        &self,
+        headers: &HeaderMap,
+        in_body: Option<&str>,
+    ) -> Option<String> {
+        let name = in_body.map(str::to_owned).or(basic_credentials(headers).map(|(name, _)| name));
         name.filter(|name| self.users.get(Users::read).local.contains_key(name))
     }
 
     /// Returns whether a denied request may be logged. One address must not be able to push other
     /// entries out of the audit log.
-    pub(crate) fn count_refusal(&self, from: IpAddr) -> bool {
-        self.refusals.take(&site_of(from))
+    pub(crate) fn count_denial(&self, from: IpAddr) -> bool {
+        self.denials.take(&rate_limit_address(from))
     }
 
     /// Counts a change or a read-only job against the user's rate limit.
-    pub(crate) fn count_change(&self, caller: &Caller) -> Outcome<()> {
+    pub(crate) fn count_change(&self, caller: &Caller) -> ApiResult<()> {
         let throttle = if caller.rights.has(Level::Write) {
             &self.writer_changes
         } else {
@@ -413,15 +419,15 @@ impl Access {
         if throttle.take(&caller.name) {
             Ok(())
         } else {
-            Err(Refusal::too_many("too many changes in a short time; slow down"))
+            Err(ApiError::too_many_requests("too many changes in a short time; slow down"))
         }
     }
 
-    fn with_permits<T>(&self, caller: &Caller, pick: impl FnOnce(&Places) -> T) -> T {
+    fn with_permits<T>(&self, caller: &Caller, pick: impl FnOnce(&UserPermits) -> T) -> T {
         // The master allows 128 concurrent queries per client, and no user may use them all.
         let is_trusted = caller.rights.has(Level::Read);
         let (n_requests, n_streams) = if is_trusted { (16, 4_096) } else { (4, 64) };
-        let new = || Places {
+        let new = || UserPermits {
             requests: Arc::new(Semaphore::new(n_requests)),
             streams: Arc::new(Semaphore::new(n_streams)),
         };
@@ -429,16 +435,16 @@ impl Access {
     }
 
     /// Waits until the user is below the limit of concurrent requests.
-    pub(crate) async fn turn(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
+    pub(crate) async fn request_permit(&self, caller: &Caller) -> ApiResult<OwnedSemaphorePermit> {
         let semaphore = self.with_permits(caller, |permits| Arc::clone(&permits.requests));
-        semaphore.acquire_owned().await.map_err(Refusal::internal)
+        semaphore.acquire_owned().await.map_err(ApiError::internal)
     }
 
     /// Takes a permit for an event stream, a console or a long-polling request.
-    pub(crate) fn stream(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
+    pub(crate) fn stream_permit(&self, caller: &Caller) -> ApiResult<OwnedSemaphorePermit> {
         let permit =
             self.with_permits(caller, |permits| Arc::clone(&permits.streams)).try_acquire_owned();
-        permit.map_err(|_| Refusal::too_many("this user has too many open streams"))
+        permit.map_err(|_| ApiError::too_many_requests("this user has too many open streams"))
     }
 }
 
@@ -450,12 +456,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn guess_counts_even_if_client_disconnects_before_verification() {
-        let access = Access::with(Watched::new("absent".into()), None, false);
-        let _busy = access.password_verifications.acquire_many(VERIFICATIONS_AT_ONCE as u32).await;
+        let access = Access::from_parts(WatchedFile::new("absent".into()), None, false);
+        let _busy =
+            access.password_verifications.acquire_many(CONCURRENT_VERIFICATIONS_MAX as u32).await;
         let guess = |n: u8| {
             let password = n.to_string();
             let from = IpAddr::from([192, 0, 2, 1]);
-            let result = access.by_password("ann", &password, from).now_or_never();
+            let result = access.authenticate_password("ann", &password, from).now_or_never();
             result.and_then(Result::err).map(|error| error.code)
         };
         assert_eq!(Vec::from_iter((0..10).map(guess)), [None; 10]);

@@ -1,7 +1,7 @@
 //! Login through OpenID Connect: the code flow with PKCE for browsers, and bearer tokens.
 //!
 //! The gateway asks the provider whether a token is valid, so a revocation takes effect within
-//! [`CONFIRMED_FOR`]. Signatures are not checked: ID tokens are accepted only from the provider's
+//! [`CONFIRMATION_TTL`]. Signatures are not checked: ID tokens are accepted only from the provider's
 //! token endpoint over TLS, which OpenID Connect Core 3.1.3.7 allows as an alternative.
 
 use std::path::Path;
@@ -14,14 +14,14 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use crate::GatewayError;
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 
 /// How long a confirmation by the provider is cached. A lower value causes more requests; a higher
 /// value delays revocations.
-const CONFIRMED_FOR: Duration = Duration::from_secs(10);
+const CONFIRMATION_TTL: Duration = Duration::from_secs(10);
 
 /// Size limit for the provider's responses. A user with a thousand groups needs 50 KiB.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// The gateway's registration at an OIDC provider. The client secret is in the file `oidc-secret`.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Oidc {
     /// The `Authorization` header that authenticates the gateway to the provider.
     authorization: String,
     agent: ureq::Agent,
-    discovered: OnceCell<Value>,
+    discovery_document: OnceCell<Value>,
 }
 
 /// The identity and tokens that the provider has issued for one login.
@@ -68,49 +68,55 @@ pub(crate) fn is_secure(url: &str) -> bool {
     url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_local)
 }
 
-fn encoded(pairs: &[(&str, &str)]) -> String {
+fn encode_form(pairs: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
-fn invalid(reason: &str) -> Refusal {
-    Refusal::unauthorized(format!("the token is not accepted: {reason}"))
+fn invalid_token(reason: &str) -> ApiError {
+    ApiError::unauthorized(format!("the token is not accepted: {reason}"))
 }
 
-fn is_among(audience: &Value, client: &str) -> bool {
+fn audience_contains(audience: &Value, client: &str) -> bool {
     audience == client
         || audience.as_array().is_some_and(|entries| entries.iter().any(|entry| entry == client))
 }
 
 /// Returns the subject of an ID token after checking that it was issued for this login.
-fn subject_of(token: &str, options: &OidcOptions, nonce: &str, now_s: u64) -> Outcome<String> {
+fn validate_id_token(
+    token: &str,
+    options: &OidcOptions,
+    nonce: &str,
+    now_s: u64,
+) -> ApiResult<String> {
     let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
     let claims: Value =
         payload.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
     let client = options.client_id.as_str();
     let checks = [
         (claims["iss"] == options.issuer, "it is from another issuer"),
-        (is_among(&claims["aud"], client), "it is for another client"),
+        (audience_contains(&claims["aud"], client), "it is for another client"),
         (claims["azp"].is_null() || claims["azp"] == client, "it is for another client"),
         (claims["exp"].as_f64().is_some_and(|expiry| expiry > now_s as f64), "it has expired"),
         (claims["nonce"] == nonce, "it is for another login"),
     ];
     for (is_valid, reason) in checks {
         if !is_valid {
-            return Err(invalid(reason));
+            return Err(invalid_token(reason));
         }
     }
-    claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid("it names no user"))
+    claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid_token("it names no user"))
 }
 
 /// Returns the user name followed by each `@group`.
-fn names_in(claims: &Value, user_claim: &str) -> Outcome<Vec<String>> {
+fn names_from_claims(claims: &Value, user_claim: &str) -> ApiResult<Vec<String>> {
     if user_claim == "email" && claims["email_verified"] != true {
-        return Err(invalid("the provider has not verified the e-mail address"));
+        return Err(invalid_token("the provider has not verified the e-mail address"));
     }
     // A user who could choose the name `@admins` would otherwise have the rights of that group.
     let user =
         claims[user_claim].as_str().filter(|name| !name.is_empty() && !name.starts_with('@'));
-    let user = user.ok_or_else(|| invalid(&format!("it has no usable claim {user_claim:?}")))?;
+    let user =
+        user.ok_or_else(|| invalid_token(&format!("it has no usable claim {user_claim:?}")))?;
     let groups = claims["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(std::iter::once(user.to_owned()).chain(groups.map(|group| format!("@{group}"))).collect())
 }
@@ -131,17 +137,17 @@ impl Oidc {
             options,
             authorization,
             agent: crate::outbound::agent(),
-            discovered: OnceCell::new(),
+            discovery_document: OnceCell::new(),
         })
     }
 
     /// Sends a GET, or a POST if there is a form. Returns `None` if the provider rejects it.
-    async fn ask(
+    async fn request(
         &self,
         url: &str,
         authorization: &str,
         form: Option<String>,
-    ) -> Outcome<Option<Value>> {
+    ) -> ApiResult<Option<Value>> {
         let agent = self.agent.clone();
         let url = url.to_owned();
         let authorization = authorization.to_owned();
@@ -155,7 +161,7 @@ impl Oidc {
                 None if authorization.is_empty() => agent.get(&url).call(),
                 None => agent.get(&url).header("authorization", authorization).call(),
             }?;
-            let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+            let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
             match response.status().as_u16() {
                 200 => Ok(Some(serde_json::from_slice(&body)?)),
                 400 | 401 | 403 => Ok(None),
@@ -163,29 +169,32 @@ impl Oidc {
             }
         };
         let response =
-            tokio::task::spawn_blocking(send_request).await.map_err(Refusal::internal)?;
+            tokio::task::spawn_blocking(send_request).await.map_err(ApiError::internal)?;
         response.map_err(|error| {
             tracing::warn!(%error, "the OIDC provider does not answer");
-            Refusal::unavailable("the OIDC provider does not answer")
+            ApiError::unavailable("the OIDC provider does not answer")
         })
     }
 
-    async fn endpoint(&self, name: &str) -> Outcome<&str> {
+    async fn endpoint(&self, name: &str) -> ApiResult<&str> {
         let issuer = &self.options.issuer;
         let discover = || async {
             let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-            let document =
-                self.ask(&url, "", None).await?.filter(|document| document["issuer"] == *issuer);
-            document.ok_or_else(|| Refusal::unavailable("the OIDC provider has another issuer"))
+            let document = self
+                .request(&url, "", None)
+                .await?
+                .filter(|document| document["issuer"] == *issuer);
+            document.ok_or_else(|| ApiError::unavailable("the OIDC provider has another issuer"))
         };
-        let url = self.discovered.get_or_try_init(discover).await?[name].as_str();
+        let url = self.discovery_document.get_or_try_init(discover).await?[name].as_str();
         let missing =
-            || Refusal::unavailable(format!("the OIDC provider has no {name} with https"));
+            || ApiError::unavailable(format!("the OIDC provider has no {name} with https"));
         url.filter(|url| is_secure(url)).ok_or_else(missing)
     }
 
-    async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Outcome<Option<Value>> {
-        self.ask(self.endpoint(endpoint).await?, &self.authorization, Some(encoded(form))).await
+    async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> ApiResult<Option<Value>> {
+        self.request(self.endpoint(endpoint).await?, &self.authorization, Some(encode_form(form)))
+            .await
     }
 
     fn redirect_uri(&self) -> String {
@@ -194,15 +203,15 @@ impl Oidc {
 
     /// Returns the provider's login URL. `state`, `nonce` and the PKCE verifier derive from
     /// `secret`, which only the browser holds, so the gateway stores nothing for unfinished logins.
-    pub(crate) async fn login_url(&self, secret: &str) -> Outcome<String> {
+    pub(crate) async fn login_url(&self, secret: &str) -> ApiResult<String> {
         let challenge = ring::digest::digest(&ring::digest::SHA256, secret.as_bytes());
-        let query = encoded(&[
+        let query = encode_form(&[
             ("response_type", "code"),
             ("client_id", &self.options.client_id),
             ("redirect_uri", &self.redirect_uri()),
             ("scope", &self.options.scopes),
-            ("state", &derived(secret, "state")),
-            ("nonce", &derived(secret, "nonce")),
+            ("state", &derive_token(secret, "state")),
+            ("nonce", &derive_token(secret, "nonce")),
             ("code_challenge", &URL_SAFE_NO_PAD.encode(challenge)),
             ("code_challenge_method", "S256"),
         ]);
@@ -211,9 +220,9 @@ impl Oidc {
     }
 
     /// Exchanges the browser's authorization code for tokens.
-    pub(crate) async fn redeem(&self, secret: &str, state: &str, code: &str) -> Outcome<Grant> {
-        if secret.is_empty() || state != derived(secret, "state") {
-            return Err(Refusal::unauthorized("this browser has not started that login"));
+    pub(crate) async fn redeem(&self, secret: &str, state: &str, code: &str) -> ApiResult<Grant> {
+        if secret.is_empty() || state != derive_token(secret, "state") {
+            return Err(ApiError::unauthorized("this browser has not started that login"));
         }
         let form = [
             ("grant_type", "authorization_code"),
@@ -222,25 +231,26 @@ impl Oidc {
             ("code_verifier", secret),
         ];
         let tokens = self.post("token_endpoint", &form).await?;
-        let tokens = tokens.ok_or_else(|| invalid("the provider has refused the code"))?;
+        let tokens = tokens.ok_or_else(|| invalid_token("the provider has refused the code"))?;
         let text = |name| tokens[name].as_str().map(str::to_owned);
-        let nonce = derived(secret, "nonce");
+        let nonce = derive_token(secret, "nonce");
         let now_s = crate::now().seconds();
         let subject =
-            subject_of(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
+            validate_id_token(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
         self.grant(subject, text("access_token").unwrap_or_default(), text("refresh_token")).await
     }
 
     /// Accepts a bearer token whose client or audience is the gateway.
-    pub(super) async fn accept(&self, token: &str) -> Outcome<Grant> {
+    pub(super) async fn accept(&self, token: &str) -> ApiResult<Grant> {
         let info = self.post("introspection_endpoint", &[("token", token)]).await?;
         let info = info.filter(|info| info["active"] == true);
-        let info = info.ok_or_else(|| invalid("it has expired, was revoked, or is unknown"))?;
+        let info =
+            info.ok_or_else(|| invalid_token("it has expired, was revoked, or is unknown"))?;
         let client = self.options.client_id.as_str();
-        if info["client_id"] != client && !is_among(&info["aud"], client) {
-            return Err(invalid("it is for another client"));
+        if info["client_id"] != client && !audience_contains(&info["aud"], client) {
+            return Err(invalid_token("it is for another client"));
         }
-        let subject = info["sub"].as_str().ok_or_else(|| invalid("it names no user"))?;
+        let subject = info["sub"].as_str().ok_or_else(|| invalid_token("it names no user"))?;
         self.grant(subject.to_owned(), token.to_owned(), None).await
     }
 
@@ -249,11 +259,13 @@ impl Oidc {
         subject: String,
         access: String,
         refresh: Option<String>,
-    ) -> Outcome<Grant> {
-        let names = self.user_of(&access, &subject).await?;
-        let user =
-            names.first().ok_or_else(|| invalid("the provider does not name its user"))?.clone();
-        let confirmed_until = Instant::now() + CONFIRMED_FOR;
+    ) -> ApiResult<Grant> {
+        let names = self.fetch_names(&access, &subject).await?;
+        let user = names
+            .first()
+            .ok_or_else(|| invalid_token("the provider does not name its user"))?
+            .clone();
+        let confirmed_until = Instant::now() + CONFIRMATION_TTL;
         Ok(Grant {
             user,
             subject,
@@ -262,20 +274,24 @@ impl Oidc {
     }
 
     /// Fetches the user name and groups. Returns an empty list if the provider rejects the token.
-    async fn user_of(&self, token: &str, subject: &str) -> Outcome<Vec<String>> {
+    async fn fetch_names(&self, token: &str, subject: &str) -> ApiResult<Vec<String>> {
         let url = self.endpoint("userinfo_endpoint").await?;
         let authorization = format!("Bearer {token}");
-        match self.ask(url, &authorization, None).await?.filter(|claims| claims["sub"] == subject) {
-            Some(claims) => names_in(&claims, &self.options.user_claim),
+        match self
+            .request(url, &authorization, None)
+            .await?
+            .filter(|claims| claims["sub"] == subject)
+        {
+            Some(claims) => names_from_claims(&claims, &self.options.user_claim),
             None => Ok(Vec::new()),
         }
     }
 
     /// Returns the user name and each `@group`, and asks the provider again if they are stale.
-    pub(super) async fn names(&self, grant: &Grant) -> Outcome<Vec<String>> {
+    pub(super) async fn names(&self, grant: &Grant) -> ApiResult<Vec<String>> {
         let mut tokens = grant.state.lock().await;
         if Instant::now() >= tokens.confirmed_until && !tokens.names.is_empty() {
-            let mut names = self.user_of(&tokens.access, &grant.subject).await?;
+            let mut names = self.fetch_names(&tokens.access, &grant.subject).await?;
             if let Some(refresh) = tokens.refresh.as_deref().filter(|_| names.is_empty()) {
                 let form = [("grant_type", "refresh_token"), ("refresh_token", refresh)];
                 let refreshed = self.post("token_endpoint", &form).await?.unwrap_or_default();
@@ -283,21 +299,21 @@ impl Oidc {
                     let refresh = refreshed["refresh_token"].as_str().unwrap_or(refresh).to_owned();
                     tokens.access = access.to_owned();
                     tokens.refresh = Some(refresh);
-                    names = self.user_of(access, &grant.subject).await?;
+                    names = self.fetch_names(access, &grant.subject).await?;
                 }
             }
             tokens.names = names;
-            tokens.confirmed_until = Instant::now() + CONFIRMED_FOR;
+            tokens.confirmed_until = Instant::now() + CONFIRMATION_TTL;
         }
         if tokens.names.first() == Some(&grant.user) {
             Ok(tokens.names.clone())
         } else {
-            Err(invalid("it has expired or was revoked"))
+            Err(invalid_token("it has expired or was revoked"))
         }
     }
 }
 
-fn derived(secret: &str, purpose: &str) -> String {
+fn derive_token(secret: &str, purpose: &str) -> String {
     gantry_wire::hex(&crate::sha256(&[secret.as_bytes(), purpose.as_bytes()]))
 }
 
@@ -321,7 +337,7 @@ mod tests {
                 json!({ "iss": "https://id", "aud": "us", "exp": 101, "nonce": "n", "sub": "ann" });
             claims[key] = value;
             let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
-            subject_of(&token, &options, "n", 100).ok()
+            validate_id_token(&token, &options, "n", 100).ok()
         };
         assert_eq!(subject_with("aud", json!(["them", "us"])).as_deref(), Some("ann"));
         for (key, value) in [
@@ -338,10 +354,10 @@ mod tests {
 
     #[test]
     fn rejects_group_like_name_and_unverified_email() {
-        assert!(names_in(&json!({ "sub": "@admins" }), "sub").is_err());
-        assert!(names_in(&json!({ "email": "boss@example.org" }), "email").is_err());
+        assert!(names_from_claims(&json!({ "sub": "@admins" }), "sub").is_err());
+        assert!(names_from_claims(&json!({ "email": "boss@example.org" }), "email").is_err());
         let claims = json!({ "sub": "ann", "groups": ["ops"] });
-        assert_eq!(names_in(&claims, "sub"), Ok(vec!["ann".into(), "@ops".into()]));
+        assert_eq!(names_from_claims(&claims, "sub"), Ok(vec!["ann".into(), "@ops".into()]));
     }
 
     #[test]

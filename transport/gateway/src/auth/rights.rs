@@ -35,9 +35,9 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
-    fn has(&self, instance: &Subject) -> bool {
+    fn contains(&self, instance: &Subject) -> bool {
         match self {
-            Self::Name(pattern) => matches(pattern, &instance.name),
+            Self::Name(pattern) => matches_pattern(pattern, &instance.name),
             Self::Tag(tag) => instance.tags.contains(tag),
             Self::Group(group) => instance.group == *group,
         }
@@ -56,43 +56,46 @@ pub(crate) struct Subject {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rights {
     /// The cluster-wide level. `None` for a user who has access only to some instances.
-    pub(crate) everywhere: Option<Level>,
+    pub(crate) cluster_level: Option<Level>,
     scoped: Vec<(Level, Scope)>,
 }
 
 impl Rights {
-    pub(crate) fn of_anyone() -> Self {
-        Self { everywhere: Some(Level::List), scoped: Vec::new() }
+    pub(crate) fn anonymous() -> Self {
+        Self { cluster_level: Some(Level::List), scoped: Vec::new() }
     }
 
     pub(crate) fn has(&self, level: Level) -> bool {
-        self.everywhere >= Some(level)
+        self.cluster_level >= Some(level)
     }
 
     /// The highest level for any instance.
     pub(crate) fn highest(&self) -> Option<Level> {
-        self.scoped.iter().map(|(level, _)| *level).max().max(self.everywhere)
+        self.scoped.iter().map(|(level, _)| *level).max().max(self.cluster_level)
     }
 
-    pub(crate) fn on(&self, instance: &Subject) -> Option<Level> {
-        let levels =
-            self.scoped.iter().filter(|(_, scope)| scope.has(instance)).map(|(level, _)| *level);
-        levels.max().max(self.everywhere)
+    pub(crate) fn level_for(&self, instance: &Subject) -> Option<Level> {
+        let levels = self
+            .scoped
+            .iter()
+            .filter(|(_, scope)| scope.contains(instance))
+            .map(|(level, _)| *level);
+        levels.max().max(self.cluster_level)
     }
 
     /// The first scope that grants the highest level for the instance.
-    pub(crate) fn scope_of(&self, instance: &Subject) -> Option<&Scope> {
-        let matching = self.scoped.iter().rev().filter(|(_, scope)| scope.has(instance));
+    pub(crate) fn scope_for(&self, instance: &Subject) -> Option<&Scope> {
+        let matching = self.scoped.iter().rev().filter(|(_, scope)| scope.contains(instance));
         matching.max_by_key(|(level, _)| level).map(|(_, scope)| scope)
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        self.everywhere = self.everywhere.max(other.everywhere);
+        self.cluster_level = self.cluster_level.max(other.cluster_level);
         self.scoped.extend_from_slice(&other.scoped);
     }
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(rest) = name.strip_prefix(parts.next().unwrap_or_default()) else { return false };
     let Some(last) = parts.next_back() else { return rest.is_empty() };
@@ -106,7 +109,7 @@ impl FromStr for Rights {
     /// Unlike Ganeti, rejects unknown options: ignoring a mistyped scope would widen the rights.
     fn from_str(options: &str) -> Result<Self, String> {
         if options.is_empty() {
-            return Ok(Self::of_anyone());
+            return Ok(Self::anonymous());
         }
         let mut rights = Self::default();
         for option in options.split(',').map(str::trim) {
@@ -117,7 +120,7 @@ impl FromStr for Rights {
             let level = level
                 .ok_or(format!("{word:?} is not a right; choose list, read, operate or write"))?;
             let Some(scope) = scope else {
-                rights.everywhere = rights.everywhere.max(Some(level));
+                rights.cluster_level = rights.cluster_level.max(Some(level));
                 continue;
             };
             if level == Level::Write {
@@ -156,7 +159,7 @@ mod tests {
             ("a*b*b", "ab", false),
             ("a*b*c", "a.b.b.c", true),
         ] {
-            assert_eq!(matches(pattern, name), expected, "{pattern} {name}");
+            assert_eq!(matches_pattern(pattern, name), expected, "{pattern} {name}");
         }
     }
 
@@ -164,7 +167,7 @@ mod tests {
     fn scope_grants_nothing_on_other_instances() {
         let rights: Rights = "read:group=dev, operate:tag=owner:ann".parse().expect("valid");
         let level_for = |tag: &str, group: &str| {
-            rights.on(&Subject {
+            rights.level_for(&Subject {
                 tags: vec![tag.into()],
                 group: group.into(),
                 ..Subject::default()

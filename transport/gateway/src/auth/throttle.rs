@@ -44,7 +44,7 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
     }
 
     /// Undoes a [`Throttle::take`].
-    pub(crate) fn give_back(&self, key: &K) {
+    pub(crate) fn refund(&self, key: &K) {
         if let Some(free_at) = lock(&self.free_at).get_mut(key) {
             *free_at -= self.interval;
         }

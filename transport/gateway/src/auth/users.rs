@@ -29,7 +29,7 @@ pub(super) enum Password {
 }
 
 impl Password {
-    fn read(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, String> {
         let scheme = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         match scheme.map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
             None => Ok(Self::Plain(text.to_owned())),
@@ -44,7 +44,7 @@ impl Password {
     }
 
     /// Checks a password. Takes tens of milliseconds with Argon2.
-    pub(super) fn is(&self, name: &str, candidate: &str) -> bool {
+    pub(super) fn verify(&self, name: &str, candidate: &str) -> bool {
         let constant_time_eq = |left: &str, right: &str| {
             bool::from(sha256(&[left.as_bytes()]).ct_eq(&sha256(&[right.as_bytes()])))
         };
@@ -63,11 +63,11 @@ impl Password {
 #[derive(Debug, Default)]
 pub(super) struct Users {
     pub(super) local: BTreeMap<String, (Password, Rights)>,
-    pub(super) of_provider: BTreeMap<String, Rights>,
+    pub(super) oidc: BTreeMap<String, Rights>,
 }
 
 /// Splits a line into name, password and options. Returns `None` for comments and blank lines.
-fn words(line: &str) -> Option<[&str; 3]> {
+fn split_line(line: &str) -> Option<[&str; 3]> {
     fn split_first_word(text: &str) -> (&str, &str) {
         let text = text.trim();
         text.split_once(char::is_whitespace).unwrap_or((text, ""))
@@ -83,7 +83,7 @@ impl Users {
         let mut users = Self::default();
         let mut problems = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
-            let problem = words(line)
+            let problem = split_line(line)
                 .and_then(|[name, password, options]| users.add(name, password, options).err());
             problems.extend(problem.map(|reason| format!("line {number}: {reason}")));
         }
@@ -93,8 +93,8 @@ impl Users {
     /// As in Ganeti, the last line for a name wins.
     fn add(&mut self, name: &str, password: &str, options: &str) -> Result<(), String> {
         if password.eq_ignore_ascii_case(OIDC) {
-            self.of_provider.remove(name);
-            self.of_provider.insert(name.to_owned(), options.parse()?);
+            self.oidc.remove(name);
+            self.oidc.insert(name.to_owned(), options.parse()?);
             return Ok(());
         }
         self.local.remove(name);
@@ -107,7 +107,7 @@ impl Users {
         if name.contains(':') || name.starts_with('@') {
             return Err("only a name of the OIDC provider can have a colon, or begin with @".into());
         }
-        self.local.insert(name.to_owned(), (Password::read(password)?, options.parse()?));
+        self.local.insert(name.to_owned(), (Password::parse(password)?, options.parse()?));
         Ok(())
     }
 
@@ -139,7 +139,7 @@ pub enum UserChange {
     Remove,
 }
 
-fn text_of(directory: &Path) -> Result<String, GatewayError> {
+fn read_users_file(directory: &Path) -> Result<String, GatewayError> {
     let path = directory.join(FILE);
     // The gateway's account could plant a symlink here to make root copy another file for it.
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
@@ -202,9 +202,10 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
     // Without the lock, concurrent commands could overwrite each other's change.
     let locked = std::fs::File::open(directory).and_then(|file| file.lock().map(|()| file));
     let _lock = locked.map_err(GatewayError::file(directory))?;
-    let old = text_of(directory)?;
-    let (replaced, others): (Vec<&str>, Vec<&str>) =
-        old.lines().partition(|line| words(line).is_some_and(|[line_name, ..]| line_name == name));
+    let old = read_users_file(directory)?;
+    let (replaced, others): (Vec<&str>, Vec<&str>) = old
+        .lines()
+        .partition(|line| split_line(line).is_some_and(|[line_name, ..]| line_name == name));
     let text = others.iter().map(|line| format!("{line}\n")).collect::<String>() + &new_line;
     let path = directory.join(FILE);
     files::replace(&path, text.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
@@ -229,12 +230,12 @@ pub struct ListedUser {
 /// # Errors
 /// [`GatewayError::File`] if the file cannot be read.
 pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
-    let text = text_of(directory)?;
-    let lines = Vec::from_iter(text.lines().filter_map(words));
+    let text = read_users_file(directory)?;
+    let lines = Vec::from_iter(text.lines().filter_map(split_line));
     let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC);
     let row = |(index, &words): (usize, &[&str; 3])| {
         let [name, password, options] = words;
-        let login = match Password::read(password) {
+        let login = match Password::parse(password) {
             _ if is_oidc(password) => "oidc",
             Ok(Password::Plain(_)) => "cleartext",
             Ok(Password::Ha1(_)) => "HA1",
@@ -268,7 +269,7 @@ mod tests {
         let (users, problems) = Users::parse(&text);
         assert_eq!((users.local.len(), problems), (3, Vec::new()));
         for (name, (password, _)) in &users.local {
-            assert!(password.is(name, "secret") && !password.is(name, "secre"), "{name}");
+            assert!(password.verify(name, "secret") && !password.verify(name, "secre"), "{name}");
         }
         assert!(users.local["c"].1.has(Level::Write) && !users.local["a"].1.has(Level::Read));
     }
@@ -290,10 +291,10 @@ mod tests {
         std::fs::write(dir.path().join(FILE), "# kept\nann old\nbob x").expect("written");
         let change = UserChange::Set { password: Some("new one".into()), rights: "read".into() };
         assert!(change_user(dir.path(), "ann", change).expect("changed"));
-        let text = text_of(dir.path()).expect("there");
+        let text = read_users_file(dir.path()).expect("there");
         assert!(text.starts_with("# kept\nbob x\nann {argon2}$argon2id$"), "{text}");
         let (password, _) = &Users::parse(&text).0.local["ann"];
-        assert!(password.is("ann", "new one") && !password.is("ann", "old"));
+        assert!(password.verify("ann", "new one") && !password.verify("ann", "old"));
     }
 
     #[test]

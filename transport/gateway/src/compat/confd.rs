@@ -17,9 +17,9 @@ use subtle::ConstantTimeEq as _;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
-use super::{Configuration, rows};
-use crate::answer::{Outcome, Refusal};
-use crate::files::Watched;
+use super::{Configuration, query_rows};
+use crate::answer::{ApiError, ApiResult};
+use crate::files::WatchedFile;
 use crate::tables::{self, equals, items, text};
 use crate::{Gateway, GatewayError};
 
@@ -30,21 +30,21 @@ pub(super) const DATAGRAM_BYTES_MAX: usize = 61_440;
 const SKEW_MAX_S: u64 = 300;
 
 /// Limit for concurrent queries. Further queries are dropped, and their clients retry.
-const AT_ONCE: usize = 16;
+const CONCURRENT_QUERIES_MAX: usize = 16;
 
 // Error codes, sent as the `answer` of a failed query.
 const UNKNOWN_ENTRY: u8 = 0;
 const BAD_ARGUMENT: u8 = 2;
 
 #[derive(Deserialize)]
-struct Signed {
+struct SignedMessage {
     msg: String,
     salt: String,
     hmac: String,
 }
 
 #[derive(Debug, PartialEq, Deserialize)]
-struct Question {
+struct ConfdRequest {
     #[serde(rename = "type")]
     kind: u64,
     #[serde(default)]
@@ -56,28 +56,29 @@ fn signature(key: &hmac::Key, salt: &str, message: &str) -> String {
     hex(hmac::sign(key, format!("{salt}{message}").as_bytes()).as_ref())
 }
 
-pub(super) fn seal(key: &hmac::Key, salt: &str, message: &Value) -> Vec<u8> {
+pub(super) fn sign_message(key: &hmac::Key, salt: &str, message: &Value) -> Vec<u8> {
     let message = message.to_string();
     let signed = json!({ "hmac": signature(key, salt, &message), "msg": message, "salt": salt });
     [MAGIC, signed.to_string().as_bytes()].concat()
 }
 
 /// Returns the salt and the message if the datagram is signed with `key`.
-pub(super) fn unseal(key: &hmac::Key, datagram: &[u8]) -> Option<(String, String)> {
-    let Signed { msg, salt, hmac } = serde_json::from_slice(datagram.strip_prefix(MAGIC)?).ok()?;
+pub(super) fn verify_message(key: &hmac::Key, datagram: &[u8]) -> Option<(String, String)> {
+    let SignedMessage { msg, salt, hmac } =
+        serde_json::from_slice(datagram.strip_prefix(MAGIC)?).ok()?;
     let is_signed = signature(key, &salt, &msg).as_bytes().ct_eq(hmac.to_lowercase().as_bytes());
     bool::from(is_signed).then_some((salt, msg))
 }
 
 /// Parses a query. Returns `None` unless it is recent and signed with `key`.
-fn open(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<Question> {
-    let (salt, message) = unseal(key, datagram)?;
+fn parse_request(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<ConfdRequest> {
+    let (salt, message) = verify_message(key, datagram)?;
     let is_recent = salt.parse::<u64>().is_ok_and(|sent_s| sent_s.abs_diff(now_s) <= SKEW_MAX_S);
     is_recent.then(|| serde_json::from_str(&message).ok())?
 }
 
 /// The `answer` field of a successful or failed query.
-type Found = Result<Value, Value>;
+type ConfdAnswer = Result<Value, Value>;
 
 const INSTANCE_FIELDS: &str = "name uuid pnode os hypervisor custom_hvparams custom_beparams \
     custom_osparams admin_state admin_state_source disks_active disk_template network_port \
@@ -86,7 +87,7 @@ const INSTANCE_FIELDS: &str = "name uuid pnode os hypervisor custom_hvparams cus
 
 /// Converts a query row to an object of Ganeti's configuration, which holds only overridden
 /// values and so has no `custom_` prefix. Renaming a key to `""` drops it.
-fn own(object: &Value, renames: &[(&str, &str)]) -> Value {
+fn to_config_object(object: &Value, renames: &[(&str, &str)]) -> Value {
     let pairs = object.as_object().into_iter().flatten().map(|(key, value)| {
         let key =
             renames.iter().find(|rename| rename.0 == key).map_or(key.as_str(), |rename| rename.1);
@@ -102,8 +103,10 @@ impl Configuration {
     }
 
     fn instance(&self, row: &Value) -> Value {
-        let mut instance =
-            own(row, &[("disk.uuids", "disks"), ("pnode", ""), ("custom_nicparams", "")]);
+        let mut instance = to_config_object(
+            row,
+            &[("disk.uuids", "disks"), ("pnode", ""), ("custom_nicparams", "")],
+        );
         instance["primary_node"] =
             self.node(&row["pnode"]).map_or(Value::Null, |node| node["uuid"].clone());
         let nic = |index: usize| {
@@ -124,14 +127,14 @@ impl Configuration {
         nodes.map(|node| node["pip"].clone()).collect()
     }
 
-    fn role(&self, name: &Value) -> Found {
+    fn role(&self, name: &Value) -> ConfdAnswer {
         let node = self.node(name)?;
         let flags = [("master", 0), ("drained", 3), ("offline", 2)];
         let mut roles = flags.into_iter().chain([("master_candidate", 1)]);
         Ok(json!(roles.find(|(flag, _)| node[flag] == true).map_or(4, |(_, role)| role)))
     }
 
-    fn master(&self, query: &Value) -> Found {
+    fn master(&self, query: &Value) -> ConfdAnswer {
         let name = &self.cluster["master"];
         let values = [name, &self.cluster["master_ip"], &self.node(name)?["pip"]];
         let field =
@@ -145,7 +148,7 @@ impl Configuration {
     }
 
     /// Returns the top-level section `name` of Ganeti's configuration.
-    async fn part(&self, gateway: &Gateway, name: &str) -> Outcome<Value> {
+    async fn section(&self, gateway: &Gateway, name: &str) -> ApiResult<Value> {
         let client = &gateway.client;
         let by_id = |objects: Vec<Value>| {
             objects.into_iter().map(|object| (text(&object["uuid"]), object)).collect()
@@ -154,35 +157,41 @@ impl Configuration {
             "version" => json!(VERSION),
             "serial_no" => json!(self.info.revision),
             "cluster" => {
-                let mut cluster = own(&self.cluster, &[("name", "cluster_name"), ("master", "")]);
+                let mut cluster =
+                    to_config_object(&self.cluster, &[("name", "cluster_name"), ("master", "")]);
                 cluster["master_node"] = json!(self.info.master.uuid);
                 cluster
             }
             "nodes" => {
                 let keys =
                     [("pip", "primary_ip"), ("sip", "secondary_ip"), ("group.uuid", "group")];
-                by_id(self.nodes.iter().map(|node| own(node, &keys)).collect())
+                by_id(self.nodes.iter().map(|node| to_config_object(node, &keys)).collect())
             }
             "nodegroups" => {
                 let fields = "name uuid alloc_policy custom_ndparams custom_ipolicy serial_no tags";
-                let groups = rows(client, Resource::Group, fields, None).await?;
-                by_id(groups.iter().map(|group| own(group, &[])).collect())
+                let groups = query_rows(client, Resource::Group, fields, None).await?;
+                by_id(groups.iter().map(|group| to_config_object(group, &[])).collect())
             }
             "instances" => {
-                let instances = rows(client, Resource::Instance, INSTANCE_FIELDS, None).await?;
+                let instances =
+                    query_rows(client, Resource::Instance, INSTANCE_FIELDS, None).await?;
                 by_id(instances.iter().map(|row| self.instance(row)).collect())
             }
-            _ => return Err(Refusal::bad(name)),
+            _ => return Err(ApiError::bad_request(name)),
         })
     }
 
     /// Returns the IP address of each instance NIC on `link`, paired with its node's address.
-    async fn on_link(&self, gateway: &Gateway, link: &Value) -> Outcome<Vec<(Value, Value)>> {
+    async fn addresses_on_link(
+        &self,
+        gateway: &Gateway,
+        link: &Value,
+    ) -> ApiResult<Vec<(Value, Value)>> {
         let link =
             if link.is_null() { &self.cluster["nicparams"]["default"]["link"] } else { link };
         let mut pairs = Vec::new();
         for instance in
-            rows(&gateway.client, Resource::Instance, "pnode nic.ips nic.links", None).await?
+            query_rows(&gateway.client, Resource::Instance, "pnode nic.ips nic.links", None).await?
         {
             let node = self.node(&instance["pnode"]).map_or(&Value::Null, |node| &node["pip"]);
             let nics = items(&instance["nic.ips"]).iter().zip(items(&instance["nic.links"]));
@@ -192,8 +201,8 @@ impl Configuration {
         Ok(pairs)
     }
 
-    async fn node_of_address(&self, gateway: &Gateway, query: &Value) -> Outcome<Found> {
-        let pairs = self.on_link(gateway, &query["0"]).await?;
+    async fn node_of_address(&self, gateway: &Gateway, query: &Value) -> ApiResult<ConfdAnswer> {
+        let pairs = self.addresses_on_link(gateway, &query["0"]).await?;
         let find = |ip: &Value| pairs.iter().find(|pair| pair.0 == *ip).map(|pair| pair.1.clone());
         let lookup_result = |ip| match find(ip) {
             Some(node) => json!([0, node, self.info.revision]),
@@ -209,9 +218,11 @@ impl Configuration {
     }
 
     /// Returns the node's primary instances and its secondary instances.
-    async fn instances_of(&self, gateway: &Gateway, node: &str) -> Outcome<Value> {
-        let filter = tables::filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
-        let instances = rows(&gateway.client, Resource::Instance, INSTANCE_FIELDS, filter).await?;
+    async fn node_instances(&self, gateway: &Gateway, node: &str) -> ApiResult<Value> {
+        let filter =
+            tables::parse_filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
+        let instances =
+            query_rows(&gateway.client, Resource::Instance, INSTANCE_FIELDS, filter).await?;
         let with_role = |is_primary| {
             let matching = instances.iter().filter(|row| (row["pnode"] == node) == is_primary);
             Value::from_iter(matching.map(|row| self.instance(row)))
@@ -219,8 +230,8 @@ impl Configuration {
         Ok(json!([with_role(true), with_role(false)]))
     }
 
-    async fn answer(&self, gateway: &Gateway, request: &Question) -> Outcome<Found> {
-        let Question { kind, query, .. } = request;
+    async fn answer(&self, gateway: &Gateway, request: &ConfdRequest) -> ApiResult<ConfdAnswer> {
+        let ConfdRequest { kind, query, .. } = request;
         let node = self.node(query).map(|node| text(&node["name"]));
         Ok(match (kind, node) {
             (0, _) => Ok(json!(VERSION)),
@@ -229,17 +240,20 @@ impl Configuration {
             (3, _) => self.master(query),
             (4, _) => Ok(self.addresses(None)),
             (5, _) => Ok(self.addresses(Some("master_candidate"))),
-            (6, _) => {
-                Ok(self.on_link(gateway, query).await?.into_iter().map(|pair| pair.0).collect())
-            }
+            (6, _) => Ok(self
+                .addresses_on_link(gateway, query)
+                .await?
+                .into_iter()
+                .map(|pair| pair.0)
+                .collect()),
             (7, Ok(node)) => Ok(super::drbd_minors(&gateway.client, &node).await?.into()),
-            (8, Ok(node)) => Ok(self.instances_of(gateway, &node).await?),
+            (8, Ok(node)) => Ok(self.node_instances(gateway, &node).await?),
             (7 | 8, Err(unknown)) => Err(unknown),
-            (9, _) => Ok(disks(gateway, &text(query)).await?),
+            (9, _) => Ok(instance_disks(gateway, &text(query)).await?),
             (10, _) => {
                 let path = text(query);
                 let mut parts = path.split('/').filter(|part| !part.is_empty());
-                let part = self.part(gateway, parts.next().unwrap_or_default()).await.ok();
+                let part = self.section(gateway, parts.next().unwrap_or_default()).await.ok();
                 let rest: String = parts.map(|part| format!("/{part}")).collect();
                 part.and_then(|section| section.pointer(&rest).cloned()).ok_or(json!(BAD_ARGUMENT))
             }
@@ -254,14 +268,15 @@ impl Configuration {
     }
 }
 
-async fn disks(gateway: &Gateway, instance: &str) -> Outcome<Value> {
+async fn instance_disks(gateway: &Gateway, instance: &str) -> ApiResult<Value> {
     let fields = "disk_template disk.uuids disk.names disk.sizes disk.modes disk.logical_ids";
     let key = if instance.parse::<uuid::Uuid>().is_ok() { "uuid" } else { "name" };
     let found =
-        rows(&gateway.client, Resource::Instance, fields, Some(equals(key, instance))).await?;
+        query_rows(&gateway.client, Resource::Instance, fields, Some(equals(key, instance)))
+            .await?;
     let row = found
         .first()
-        .ok_or_else(|| Refusal::not_found(format!("Instance {instance} not found")))?;
+        .ok_or_else(|| ApiError::not_found(format!("Instance {instance} not found")))?;
     let disk = |index: usize| {
         json!({
             "dev_type": row["disk_template"], "logical_id": row["disk.logical_ids"][index],
@@ -273,17 +288,17 @@ async fn disks(gateway: &Gateway, instance: &str) -> Outcome<Value> {
     Ok((0..items(&row["disk.uuids"]).len()).map(disk).collect())
 }
 
-async fn reply(gateway: &Gateway, key: &hmac::Key, request: &Question) -> Vec<u8> {
+async fn build_reply(gateway: &Gateway, key: &hmac::Key, request: &ConfdRequest) -> Vec<u8> {
     let signed_reply = |status: u8, answer: Value, serial: u64| {
         let reply = json!({ "protocol": 1, "status": status, "answer": answer, "serial": serial });
-        seal(key, &request.rsalt, &reply)
+        sign_message(key, &request.rsalt, &reply)
     };
     if request.kind > 11 {
         return signed_reply(2, json!("not implemented"), 0);
     }
     let lookup = async {
         let configuration = Configuration::current(gateway).await?;
-        Ok::<_, Refusal>((
+        Ok::<_, ApiError>((
             configuration.answer(gateway, request).await?,
             configuration.info.revision,
         ))
@@ -319,7 +334,7 @@ pub(crate) async fn start(
     address: SocketAddr,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let path = gateway.options.directory.join("hmac.key");
-    let key = Watched::new(path.clone());
+    let key = WatchedFile::new(path.clone());
     if key.get(read_key).is_none() {
         return Err(GatewayError::Input(format!(
             "confd needs the key of its clients in {}, readable for the gateway and with at least \
@@ -330,20 +345,21 @@ pub(crate) async fn start(
     let socket = Arc::new(crate::server::bind(address, UdpSocket::bind).await?);
     tracing::info!("serving confd at {}", socket.local_addr().unwrap_or(address));
     let gateway = Arc::clone(gateway);
-    let permits = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX));
     Ok(async move {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
         loop {
             let Ok((length, from)) = socket.recv_from(&mut datagram).await else { continue };
             let Some(key) = Option::clone(&key.get(read_key)) else { continue };
-            let request = open(&key, &datagram[..length], crate::now().seconds());
+            let request = parse_request(&key, &datagram[..length], crate::now().seconds());
             let (Some(request), Ok(permit)) = (request, permits.clone().try_acquire_owned()) else {
                 continue;
             };
             let gateway = gateway.clone();
             let socket = socket.clone();
             tokio::spawn(async move {
-                let _ignored = socket.send_to(&reply(&gateway, &key, &request).await, from).await;
+                let _ignored =
+                    socket.send_to(&build_reply(&gateway, &key, &request).await, from).await;
                 drop(permit);
             });
         }
@@ -361,16 +377,16 @@ mod tests {
     // covers: X170 X171
     #[test]
     fn accepts_only_recent_and_correctly_signed_queries() {
-        let datagram = seal(&key("ours"), "1000", &json!({ "type": 0, "rsalt": "x" }));
-        assert!(open(&key("ours"), &datagram, 1_300).is_some());
-        assert_eq!(open(&key("ours"), &datagram, 1_301), None);
-        assert_eq!(open(&key("theirs"), &datagram, 1_000), None);
+        let datagram = sign_message(&key("ours"), "1000", &json!({ "type": 0, "rsalt": "x" }));
+        assert!(parse_request(&key("ours"), &datagram, 1_300).is_some());
+        assert_eq!(parse_request(&key("ours"), &datagram, 1_301), None);
+        assert_eq!(parse_request(&key("theirs"), &datagram, 1_000), None);
     }
 
     #[test]
     fn arbitrary_bytes_are_rejected() {
         let ours = key("ours");
         bolero::check!()
-            .for_each(|bytes| assert_eq!(open(&ours, &[MAGIC, bytes].concat(), 0), None));
+            .for_each(|bytes| assert_eq!(parse_request(&ours, &[MAGIC, bytes].concat(), 0), None));
     }
 }

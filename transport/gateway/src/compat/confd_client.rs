@@ -9,18 +9,18 @@ use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use super::confd::{DATAGRAM_BYTES_MAX, seal, unseal};
+use super::confd::{DATAGRAM_BYTES_MAX, sign_message, verify_message};
 
 /// Datagrams can get lost, so a query is repeated. The total time equals Ganeti's timeout.
-const TRIES: u32 = 5;
-const TRY_TIME: Duration = Duration::from_secs(2);
+const ATTEMPTS_MAX: u32 = 5;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a confd query of type `kind` to `address` (`HOST:PORT`). If confd rejects the query, the
 /// inner error is its answer.
 ///
 /// # Errors
 /// `TimedOut` if no reply signed with `key` arrives, or the error of the name lookup or socket.
-pub async fn ask_confd(
+pub async fn query_confd(
     address: &str,
     key: &[u8],
     kind: u8,
@@ -33,12 +33,12 @@ pub async fn ask_confd(
     // The socket is not connected, because a node may reply from another of its addresses.
     let socket = UdpSocket::bind((unspecified, 0)).await?;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key);
-    let id = crate::secret();
+    let id = crate::random_secret();
     let request = json!({ "protocol": 1, "type": kind, "query": query, "rsalt": id });
-    let request = seal(&key, &crate::now().seconds().to_string(), &request);
-    for _ in 0..TRIES {
+    let request = sign_message(&key, &crate::now().seconds().to_string(), &request);
+    for _ in 0..ATTEMPTS_MAX {
         socket.send_to(&request, address).await?;
-        if let Ok(reply) = timeout(TRY_TIME, reply(&socket, &key, &id)).await {
+        if let Ok(reply) = timeout(ATTEMPT_TIMEOUT, receive_reply(&socket, &key, &id)).await {
             let mut reply = reply?;
             let answer = reply["answer"].take();
             return Ok(if reply["status"] == 0 { Ok(answer) } else { Err(answer) });
@@ -47,11 +47,12 @@ pub async fn ask_confd(
     Err(io::ErrorKind::TimedOut.into())
 }
 
-async fn reply(socket: &UdpSocket, key: &hmac::Key, id: &str) -> io::Result<Value> {
+async fn receive_reply(socket: &UdpSocket, key: &hmac::Key, id: &str) -> io::Result<Value> {
     let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let (length, _) = socket.recv_from(&mut datagram).await?;
-        if let Some((_, text)) = unseal(key, &datagram[..length]).filter(|message| message.0 == id)
+        if let Some((_, text)) =
+            verify_message(key, &datagram[..length]).filter(|message| message.0 == id)
         {
             return Ok(Value::Object(serde_json::from_str(&text)?));
         }

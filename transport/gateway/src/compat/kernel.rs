@@ -9,7 +9,7 @@ pub(super) const UNKNOWN: u8 = 2;
 pub(super) const BAD: u8 = 4;
 
 /// Combines statuses into the worst code and all messages.
-pub(super) fn status(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
+pub(super) fn combine_statuses(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
     let (codes, texts): (Vec<u8>, Vec<String>) =
         parts.into_iter().filter(|part| part.0 != GOOD).unzip();
     json!({ "code": codes.into_iter().max().unwrap_or(GOOD), "message": texts.join("\n") })
@@ -31,7 +31,7 @@ pub(super) fn busy_ticks(stat: &str) -> Vec<u64> {
     lines.map(busy).collect()
 }
 
-pub(super) fn diskstats(text: &str) -> Value {
+pub(super) fn parse_diskstats(text: &str) -> Value {
     let keys = "major minor name readsNum mergedReads secRead timeRead writes mergedWrites \
         secWritten timeWrite ios timeIO wIOmillis";
     let device = |line: &str| {
@@ -57,19 +57,19 @@ const INDICATORS: [(&str, &str); 13] = [
 ];
 
 /// Returns the word after `key`, with or without a space in between.
-fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_once(key)?.1.split_whitespace().next()
 }
 
-fn sync_status(text: &str) -> Option<Value> {
+fn parse_sync_status(text: &str) -> Option<Value> {
     let (percent, rest) = text.split_once("sync'ed:")?.1.split_once('%')?;
-    let (progress, unit) = after(rest, "(")?.split_once(')')?;
-    let speed = |key| after(rest, key)?.replace(',', "").parse::<u64>().ok();
+    let (progress, unit) = word_after(rest, "(")?.split_once(')')?;
+    let speed = |key| word_after(rest, key)?.replace(',', "").parse::<u64>().ok();
     let mut status = json!({
         "percentage": percent.trim().parse::<f64>().ok()?,
         "progress": progress,
         "progressUnit": if unit == "M" { "MegaByte" } else { "KiloByte" },
-        "timeToFinish": after(rest, "finish:")?,
+        "timeToFinish": word_after(rest, "finish:")?,
         "speed": speed("speed:")?,
         "speedUnit": "KiloByte/Second",
     });
@@ -80,13 +80,13 @@ fn sync_status(text: &str) -> Option<Value> {
 }
 
 /// Parses the lines of one device in `/proc/drbd`.
-fn device(minor: u32, text: &str, instance: Value) -> Value {
-    let mut info = json!({ "minor": minor, "connectionState": after(text, "cs:") });
-    let pair = |key| after(text, key).and_then(|word| word.split_once('/'));
+fn parse_device(minor: u32, text: &str, instance: Value) -> Value {
+    let mut info = json!({ "minor": minor, "connectionState": word_after(text, "cs:") });
+    let pair = |key| word_after(text, key).and_then(|word| word.split_once('/'));
     let Some((roles, disks)) = pair("ro:").zip(pair("ds:")) else { return info };
     let flags = Vec::from_iter(text.lines().next().unwrap_or_default().split_whitespace().skip(4));
     let indicator =
-        |(short, name)| Some((name, number_or_text(after(text, &format!(" {short}:"))?)));
+        |(short, name)| Some((name, number_or_text(word_after(text, &format!(" {short}:"))?)));
     let details = json!({
         "localRole": roles.0, "remoteRole": roles.1, "localState": disks.0, "remoteState": disks.1,
         "replicationProtocol": flags.first().filter(|word| word.len() == 1).unwrap_or(&" "),
@@ -97,13 +97,13 @@ fn device(minor: u32, text: &str, instance: Value) -> Value {
     for (key, value) in details.as_object().into_iter().flatten() {
         info[key] = value.clone();
     }
-    if let Some(status) = sync_status(text) {
+    if let Some(status) = parse_sync_status(text) {
         info["syncStatus"] = status;
     }
     info
 }
 
-fn trouble(device: &Value) -> (u8, String) {
+fn device_status(device: &Value) -> (u8, String) {
     let minor = &device["minor"];
     let state = device["connectionState"].as_str().unwrap_or_default();
     let has_failed = matches!(device["localState"].as_str(), Some("Diskless" | "Failed"));
@@ -117,7 +117,7 @@ fn trouble(device: &Value) -> (u8, String) {
 }
 
 /// Parses `/proc/drbd`. `text` is empty if the kernel module is not loaded.
-pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
+pub(super) fn parse_drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
     let mut blocks: Vec<(u32, String)> = Vec::new();
     for line in text.lines() {
         match line.split_once(": cs:").and_then(|(minor, _)| minor.trim().parse().ok()) {
@@ -130,9 +130,10 @@ pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
         }
     }
     let devices = Vec::from_iter(
-        blocks.iter().map(|(minor, text)| device(*minor, text, instance_of(*minor))),
+        blocks.iter().map(|(minor, text)| parse_device(*minor, text, instance_of(*minor))),
     );
-    let part = |key| after(text, key).map(|word| word.split(['/', ')']).next().unwrap_or_default());
+    let part =
+        |key| word_after(text, key).map(|word| word.split(['/', ')']).next().unwrap_or_default());
     let keys = [
         ("version", "version:"),
         ("api", "api:"),
@@ -145,7 +146,7 @@ pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
     let is_drbd_9 = part("version:").is_some_and(|version| version.starts_with('9'));
     let unlisted =
         is_drbd_9.then(|| (UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
-    let status = status(devices.iter().map(trouble).chain(unlisted));
+    let status = combine_statuses(devices.iter().map(device_status).chain(unlisted));
     json!({ "versionInfo": version, "deviceInfos": devices, "status": status })
 }
 
@@ -162,7 +163,7 @@ mod tests {
     // covers: X183 X184
     #[test]
     fn parses_drbd_devices_and_reports_worst_status() {
-        let report = drbd(DRBD, |minor| json!(format!("web{minor}")));
+        let report = parse_drbd(DRBD, |minor| json!(format!("web{minor}")));
         let first = &report["deviceInfos"][0];
         assert_eq!(report["versionInfo"]["proto"], "86-101");
         assert_eq!(
@@ -186,8 +187,8 @@ mod tests {
     fn parsers_never_panic() {
         bolero::check!().with_type::<String>().for_each(|text| {
             drop((
-                drbd(&format!(" 0: cs:{text}"), |_| Value::Null),
-                diskstats(text),
+                parse_drbd(&format!(" 0: cs:{text}"), |_| Value::Null),
+                parse_diskstats(text),
                 busy_ticks(text),
             ));
         });

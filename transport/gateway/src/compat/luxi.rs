@@ -20,12 +20,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::tables::{self, items, text};
 use crate::{Gateway, GatewayError, files};
 
 /// The byte that terminates each message (ETX).
-const END: u8 = 3;
+const MESSAGE_END: u8 = 3;
 
 /// Enough for a few thousand jobs.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
@@ -34,7 +34,7 @@ const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 const CONNECTIONS_MAX: usize = 256;
 
 /// A command may wait this long for user input between two messages.
-const IDLE_MAX: Duration = Duration::from_secs(3_600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The socket is made accessible to this group, whose members have full access anyway.
 const ADMIN_GROUP: &str = "gantry-admin";
@@ -47,10 +47,10 @@ struct Request<'a> {
     args: &'a Value,
 }
 
-fn rows(table: Table) -> Outcome<Value> {
+fn table_to_rows(table: Table) -> ApiResult<Value> {
     if !table.unknown_fields.is_empty() {
         let fields = table.unknown_fields.join(", ");
-        return Err(Refusal::bad(format!("Unknown output fields selected: {fields}")));
+        return Err(ApiError::bad_request(format!("Unknown output fields selected: {fields}")));
     }
     let row = |row: Vec<_>| {
         let cells = row.into_iter().zip(&table.fields);
@@ -60,38 +60,43 @@ fn rows(table: Table) -> Outcome<Value> {
 }
 
 impl Request<'_> {
-    fn arg<T: DeserializeOwned>(&self, index: usize) -> Outcome<T> {
-        let invalid = |error| Refusal::bad(format!("argument {index} of {}: {error}", self.method));
+    fn arg<T: DeserializeOwned>(&self, index: usize) -> ApiResult<T> {
+        let invalid =
+            |error| ApiError::bad_request(format!("argument {index} of {}: {error}", self.method));
         T::deserialize(&self.args[index]).map_err(invalid)
     }
 
-    fn texts(&self, index: usize) -> Vec<String> {
+    fn string_list_arg(&self, index: usize) -> Vec<String> {
         items(&self.args[index]).iter().map(text).collect()
     }
 
     /// Ganeti's commands may send the job ID as a number or as a string.
-    fn job(&self) -> Outcome<JobId> {
-        text(&self.args[0]).parse().map_err(|_| Refusal::bad("that is not the number of a job"))
+    fn job_id(&self) -> ApiResult<JobId> {
+        text(&self.args[0])
+            .parse()
+            .map_err(|_| ApiError::bad_request("that is not the number of a job"))
     }
 
-    async fn list(&self, resource: Resource) -> Outcome<Value> {
+    async fn list(&self, resource: Resource) -> ApiResult<Value> {
         if self.args[2] == true {
-            return Err(Refusal::bad("Sync queries are not allowed"));
+            return Err(ApiError::bad_request("Sync queries are not allowed"));
         }
-        let query = tables::question(resource, &self.texts(1), self.texts(0), None);
-        rows(tables::table(&self.client, &query).await?)
+        let query =
+            tables::table_query(resource, &self.string_list_arg(1), self.string_list_arg(0), None);
+        table_to_rows(tables::table(&self.client, &query).await?)
     }
 
-    async fn tags(&self) -> Outcome<Value> {
+    async fn tags(&self) -> ApiResult<Value> {
         let kind = text(&self.args[0]).replace("nodegroup", "group");
         let name = text(&self.args[1]);
-        let resource = Resource::from_word(&kind).ok_or_else(|| Refusal::bad("unknown kind"))?;
+        let resource =
+            Resource::from_word(&kind).ok_or_else(|| ApiError::bad_request("unknown kind"))?;
         let names = Vec::from_iter((resource != Resource::Cluster).then_some(name));
-        Ok(rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
+        Ok(table_to_rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
     }
 
     /// Handles `QueryConfigValues`.
-    async fn settings(&self) -> Outcome<Value> {
+    async fn config_values(&self) -> ApiResult<Value> {
         let info = self.client.cluster().await?;
         let mut values = compat::cluster(&info.cluster, &info.master);
         let settings = &info.cluster.settings;
@@ -100,17 +105,17 @@ impl Request<'_> {
         values["master_node"] = values["master"].clone();
         values["drain_flag"] = json!(settings.queue_drained);
         values["watcher_pause"] = json!(pause.map(compat::seconds));
-        Ok(self.texts(0).iter().map(|name| values[name].clone()).collect())
+        Ok(self.string_list_arg(0).iter().map(|name| values[name].clone()).collect())
     }
 
-    async fn wait(&self) -> Outcome<Value> {
+    async fn wait_for_job_change(&self) -> ApiResult<Value> {
         let time = Duration::from_secs(self.arg::<f64>(4)? as u64).min(WAIT_MAX);
         let known = &self.args[2];
         let log_after = self.arg::<Option<u64>>(3)?.unwrap_or_default();
         match tables::wait_for_job(
             &self.client,
-            self.job()?,
-            &self.texts(1),
+            self.job_id()?,
+            &self.string_list_arg(1),
             known,
             log_after,
             time,
@@ -122,11 +127,17 @@ impl Request<'_> {
         }
     }
 
-    async fn read(&self) -> Option<Outcome<Value>> {
+    async fn handle_query(&self) -> Option<ApiResult<Value>> {
         let client = &self.client;
         let resource = text(&self.args[0]);
         let query = async {
-            tables::query(client, &resource, self.texts(1), tables::filter(&self.args[2])?).await
+            tables::query(
+                client,
+                &resource,
+                self.string_list_arg(1),
+                tables::parse_filter(&self.args[2])?,
+            )
+            .await
         };
         let cluster = async {
             Ok(client.cluster().await.map(|info| compat::cluster(&info.cluster, &info.master))?)
@@ -134,51 +145,51 @@ impl Request<'_> {
         let export_fields = ["node", "export"].map(str::to_owned);
         Some(match self.method {
             "Query" => query.await,
-            "QueryFields" => tables::fields(client, &resource, self.texts(1)).await,
+            "QueryFields" => tables::fields(client, &resource, self.string_list_arg(1)).await,
             "QueryInstances" => self.list(Resource::Instance).await,
             "QueryNodes" => self.list(Resource::Node).await,
             "QueryGroups" => self.list(Resource::Group).await,
             "QueryNetworks" => self.list(Resource::Network).await,
             "QueryJobs" => self.list(Resource::Job).await,
             "QueryFilters" => self.list(Resource::Filter).await,
-            "QueryExports" => {
-                tables::exports(client, &export_fields, self.texts(0)).await.and_then(rows)
-            }
-            "QueryConfigValues" => self.settings().await,
+            "QueryExports" => tables::exports(client, &export_fields, self.string_list_arg(0))
+                .await
+                .and_then(table_to_rows),
+            "QueryConfigValues" => self.config_values().await,
             "QueryClusterInfo" => cluster.await,
             "QueryTags" => self.tags().await,
-            "WaitForJobChange" => self.wait().await,
+            "WaitForJobChange" => self.wait_for_job_change().await,
             _ => return None,
         })
     }
 
-    fn job_of(&self, ops: &Value) -> Outcome<NewJob> {
+    fn parse_job(&self, ops: &Value) -> ApiResult<NewJob> {
         let op = |op: &Value| {
-            let mut op = crate::submit::read(crate::submit::fields_of(op)?)?;
+            let mut op = crate::submit::parse_opcode(crate::submit::body_fields(op)?)?;
             op.common.reason.retain(|entry| entry.source != USER_SOURCE);
             op.common.reason.push(crate::submit::reason(USER_SOURCE, self.user));
             Ok(op)
         };
-        Ok(NewJob { ops: items(ops).iter().map(op).collect::<Outcome<_>>()? })
+        Ok(NewJob { ops: items(ops).iter().map(op).collect::<ApiResult<_>>()? })
     }
 
-    async fn audited(
+    async fn with_audit(
         &self,
         details: Value,
-        change: impl Future<Output = Outcome<Value>>,
-    ) -> Outcome<Value> {
+        change: impl Future<Output = ApiResult<Value>>,
+    ) -> ApiResult<Value> {
         let trace = self.client.trace().0.simple().to_string();
         let request = format!("LUXI {}", self.method);
         let entry = json!({ "user": self.user, "request": request, "trace": trace });
-        self.gateway.audit.around(entry, details, change).await
+        self.gateway.audit.record_change(entry, details, change).await
     }
 
-    async fn submit(&self) -> Outcome<Value> {
+    async fn submit(&self) -> ApiResult<Value> {
         // The only argument is the job, or the list of jobs.
         let is_many = self.method == "SubmitManyJobs";
         let argument = &self.args[0];
         let jobs = if is_many { items(argument) } else { std::slice::from_ref(argument) };
-        let jobs = jobs.iter().map(|ops| self.job_of(ops)).collect::<Outcome<Vec<_>>>()?;
+        let jobs = jobs.iter().map(|ops| self.parse_job(ops)).collect::<ApiResult<Vec<_>>>()?;
         let details = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
         let submission = async {
             let ignores_drain = self.method == "SubmitJobToDrainedQueue";
@@ -195,26 +206,26 @@ impl Request<'_> {
                 })
                 .collect())
         };
-        self.audited(details, submission).await
+        self.with_audit(details, submission).await
     }
 
-    async fn change(&self) -> Outcome<Value> {
+    async fn handle_change(&self) -> ApiResult<Value> {
         let client = &self.client;
         let queue =
             async |change, answer| Ok(client.change_queue(&change).await.map(|()| answer)?);
         match self.method {
             "CancelJob" => {
-                let job = self.job()?;
+                let job = self.job_id()?;
                 let kill = self.args[1] == true;
                 let canceled = client.cancel_job(job, kill).await?;
                 Ok(json!([canceled.is_success(), canceled.text(job)]))
             }
             "ChangeJobPriority" => {
-                let changed = client.change_job_priority(self.job()?, self.arg(1)?).await?;
-                Ok(json!([changed.is_success(), changed.text(self.job()?)]))
+                let changed = client.change_job_priority(self.job_id()?, self.arg(1)?).await?;
+                Ok(json!([changed.is_success(), changed.text(self.job_id()?)]))
             }
             "ArchiveJob" => {
-                Ok(json!(client.archive(vec![self.job()?]).await?.iter().all(Result::is_ok)))
+                Ok(json!(client.archive(vec![self.job_id()?]).await?.iter().all(Result::is_ok)))
             }
             "AutoArchiveJobs" => {
                 let age = Some(self.arg::<f64>(0)?).filter(|age| *age >= 0.0);
@@ -238,24 +249,23 @@ impl Request<'_> {
         }
     }
 
-    async fn answer(&self) -> Outcome<Value> {
+    async fn handle(&self) -> ApiResult<Value> {
         match self.method {
             "SubmitJob" | "SubmitJobToDrainedQueue" | "SubmitManyJobs" => self.submit().await,
             "CancelJob" | "ChangeJobPriority" | "ArchiveJob" | "AutoArchiveJobs"
             | "SetDrainFlag" | "SetWatcherPause" | "ReplaceFilter" | "DeleteFilter" => {
-                self.audited(self.args.clone(), self.change()).await
+                self.with_audit(self.args.clone(), self.handle_change()).await
             }
-            method => self
-                .read()
-                .await
-                .unwrap_or_else(|| Err(Refusal::bad(format!("unknown method {method:?}")))),
+            method => self.handle_query().await.unwrap_or_else(|| {
+                Err(ApiError::bad_request(format!("unknown method {method:?}")))
+            }),
         }
     }
 }
 
 /// Encodes an error as a Ganeti exception.
-fn exception(error: Refusal) -> Value {
-    let Refusal { status, code, text } = error;
+fn to_exception(error: ApiError) -> Value {
+    let ApiError { status, code, text } = error;
     match code {
         "queue_drained" => json!(["JobQueueDrainError", [text]]),
         "queue_full" => json!(["JobQueueFull", [text]]),
@@ -272,19 +282,19 @@ async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
     loop {
         let mut message = Vec::new();
         let mut limited = (&mut stream).take(MESSAGE_BYTES_MAX);
-        tokio::time::timeout(IDLE_MAX, limited.read_until(END, &mut message)).await??;
-        if message.pop() != Some(END) {
+        tokio::time::timeout(IDLE_TIMEOUT, limited.read_until(MESSAGE_END, &mut message)).await??;
+        if message.pop() != Some(MESSAGE_END) {
             return Ok(());
         }
         let message: Value = serde_json::from_slice(&message).unwrap_or_default();
         let client = gateway.client.clone().with_request_ids(Arc::new(uuid::Uuid::new_v4));
         let method = message["method"].as_str().unwrap_or_default();
         let args = &message["args"];
-        let response = Request { gateway, client, user: &user, method, args }.answer().await;
+        let response = Request { gateway, client, user: &user, method, args }.handle().await;
         let response =
-            json!({ "success": response.is_ok(), "result": response.unwrap_or_else(exception) });
-        let bytes = [response.to_string().as_bytes(), &[END]].concat();
-        tokio::time::timeout(IDLE_MAX, stream.write_all(&bytes)).await??;
+            json!({ "success": response.is_ok(), "result": response.unwrap_or_else(to_exception) });
+        let bytes = [response.to_string().as_bytes(), &[MESSAGE_END]].concat();
+        tokio::time::timeout(IDLE_TIMEOUT, stream.write_all(&bytes)).await??;
     }
 }
 

@@ -18,7 +18,7 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use crate::Gateway;
-use crate::answer::Outcome;
+use crate::answer::ApiResult;
 use crate::tables::{self, text};
 
 /// A snapshot of the cluster and its nodes. Instances are queried on demand.
@@ -32,14 +32,14 @@ pub(crate) struct Configuration {
 const NODE_FIELDS: &str = "name uuid pip sip master master_candidate master_capable vm_capable \
     offline drained powered group.uuid custom_ndparams ndp/ssh_port serial_no ctime mtime tags";
 
-async fn rows(
+async fn query_rows(
     client: &Client,
     resource: Resource,
     fields: &str,
     filter: Option<gantry_model::query::Filter>,
-) -> Outcome<Vec<Value>> {
+) -> ApiResult<Vec<Value>> {
     let fields = Vec::from_iter(fields.split_whitespace());
-    let table = client.table(&tables::question(resource, &fields, Vec::new(), filter)).await?;
+    let table = client.table(&tables::table_query(resource, &fields, Vec::new(), filter)).await?;
     Ok(tables::objects(table).collect())
 }
 
@@ -55,9 +55,9 @@ async fn resolve(host: String) -> String {
 }
 
 impl Configuration {
-    async fn read(client: &Client) -> Outcome<Arc<Self>> {
+    async fn read(client: &Client) -> ApiResult<Arc<Self>> {
         let info = client.cluster().await?;
-        let mut nodes = rows(client, Resource::Node, NODE_FIELDS, None).await?;
+        let mut nodes = query_rows(client, Resource::Node, NODE_FIELDS, None).await?;
         let mut addresses = BTreeMap::new();
         for node in &mut nodes {
             for key in ["pip", "sip"] {
@@ -76,13 +76,13 @@ impl Configuration {
         Ok(Arc::new(Self { info, cluster, nodes }))
     }
 
-    async fn current(gateway: &Gateway) -> Outcome<Arc<Self>> {
+    async fn current(gateway: &Gateway) -> ApiResult<Arc<Self>> {
         gateway.caches.configuration.current(&gateway.client, Self::read(&gateway.client)).await
     }
 }
 
 /// Lists a node's DRBD devices, each as `[node, minor, instance, disk, role, peer]`.
-async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
+async fn drbd_minors(client: &Client, node: &str) -> ApiResult<Vec<Value>> {
     let filter = json!([
         "&",
         ["==", "disk_template", "drbd"],
@@ -90,7 +90,9 @@ async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
     ]);
     let fields = "name pnode snodes disk.logical_ids";
     let mut devices = Vec::new();
-    for instance in rows(client, Resource::Instance, fields, tables::filter(&filter)?).await? {
+    for instance in
+        query_rows(client, Resource::Instance, fields, tables::parse_filter(&filter)?).await?
+    {
         let (role, peer) = if instance["pnode"] == node {
             ("primary", &instance["snodes"][0])
         } else {

@@ -16,20 +16,20 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::kernel::{self, BAD, GOOD, UNKNOWN};
-use super::rows;
-use crate::answer::{self, Answer, JSON, Outcome, Refusal, With as _};
-use crate::cache::Recent;
+use super::query_rows;
+use crate::answer::{self, ApiError, ApiResult, HttpResponse, JSON, ResponseExt as _};
+use crate::cache::TtlCache;
 use crate::tables::{equals, items, text};
 use crate::{Gateway, GatewayError, lock};
 
 /// The CPU load is averaged over this period, as in Ganeti.
-const WINDOW: Duration = Duration::from_secs(600);
+const LOAD_WINDOW: Duration = Duration::from_secs(600);
 
 /// How often the collector settings are reloaded, as in Ganeti.
-const SETTINGS_EVERY: Duration = Duration::from_secs(15);
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How long a collector waits for the master. Without a master, the agent still reports local data.
-const MASTER_TIME: Duration = Duration::from_secs(3);
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECTIONS_MAX: usize = 512;
 
@@ -39,11 +39,11 @@ struct Agent {
     settings: Mutex<(ClusterSettings, bool)>,
     ticks: Mutex<VecDeque<(Instant, Vec<u64>)>>,
     /// One cache per collector. Anyone can send requests, so each runs at most once per interval.
-    reports: [Recent<Value>; COLLECTORS.len()],
+    reports: [TtlCache<Value>; COLLECTORS.len()],
 }
 
 /// Returns a collector's category and kind: 0 for performance data, 1 for a status.
-fn class(name: &str) -> (Option<&'static str>, u8) {
+fn category_and_kind(name: &str) -> (Option<&'static str>, u8) {
     match name {
         "diskstats" | "lv" => (Some("storage"), 0),
         "drbd" => (Some("storage"), 1),
@@ -52,7 +52,7 @@ fn class(name: &str) -> (Option<&'static str>, u8) {
     }
 }
 
-async fn file(path: &str) -> String {
+async fn read_or_empty(path: &str) -> String {
     tokio::fs::read_to_string(path).await.unwrap_or_default()
 }
 
@@ -67,7 +67,7 @@ impl Agent {
     }
 
     async fn read_settings(&self) {
-        if let Ok(Ok(info)) = timeout(MASTER_TIME, self.client.cluster()).await {
+        if let Ok(Ok(info)) = timeout(MASTER_TIMEOUT, self.client.cluster()).await {
             let is_xen = |kind: &_| matches!(kind, HypervisorKind::XenPvm | HypervisorKind::XenHvm);
             let has_xen = info.cluster.enabled_hypervisors.iter().any(is_xen);
             *lock(&self.settings) = (info.cluster.settings, has_xen);
@@ -78,7 +78,7 @@ impl Agent {
         Duration::from_secs(lock(&self.settings).0.collector(name).interval_s.into())
     }
 
-    fn active(&self) -> Vec<&'static str> {
+    fn active_collectors(&self) -> Vec<&'static str> {
         let (settings, has_xen) = &*lock(&self.settings);
         let is_active = |name: &&str| {
             settings.collector(name).active && (*has_xen || *name != "inst-status-xen")
@@ -87,16 +87,16 @@ impl Agent {
     }
 
     async fn sample(&self) {
-        let busy = kernel::busy_ticks(&file("/proc/stat").await);
+        let busy = kernel::busy_ticks(&read_or_empty("/proc/stat").await);
         let now = Instant::now();
         let mut samples = lock(&self.ticks);
         samples.push_back((now, busy));
-        while samples.len() > 2 && samples.front().is_some_and(|(at, _)| now - *at > WINDOW) {
+        while samples.len() > 2 && samples.front().is_some_and(|(at, _)| now - *at > LOAD_WINDOW) {
             samples.pop_front();
         }
     }
 
-    fn load(&self) -> Value {
+    fn cpu_load(&self) -> Value {
         let samples = lock(&self.ticks);
         let loads = samples.front().zip(samples.back()).map(|((then, old), (now, new))| {
             let ticks = ((*now - *then).as_secs_f64() * 100.0).max(1.0);
@@ -108,38 +108,41 @@ impl Agent {
         json!({ "cpu_number": loads.len(), "cpu_total": loads.iter().sum::<f64>(), "cpus": loads })
     }
 
-    async fn node(&self) -> Outcome<(gantry_model::ids::NodeUuid, String)> {
+    async fn local_node(&self) -> ApiResult<(gantry_model::ids::NodeUuid, String)> {
         let (uuid, name) =
             self.client.ask(&local_path(), &QueryThisNode {}, ATTEMPT_TIMEOUT).await??;
         Ok((uuid, name.to_string()))
     }
 
     /// Despite the collector's name, this covers the guests of all hypervisors.
-    async fn guest_loads(&self) -> Outcome<Value> {
-        let guests = self.client.usage(self.node().await?.0).await?.guests.into_iter();
+    async fn guest_loads(&self) -> ApiResult<Value> {
+        let guests = self.client.usage(self.local_node().await?.0).await?.guests.into_iter();
         Ok(guests
             .filter_map(|(_, name, usage)| Some((name.to_string(), usage.cpus_average?)))
             .collect())
     }
 
-    async fn drbd(&self) -> Outcome<Value> {
-        let node = self.node().await?.1;
-        let minors = timeout(MASTER_TIME, super::drbd_minors(&self.client, &node)).await;
+    async fn drbd(&self) -> ApiResult<Value> {
+        let node = self.local_node().await?.1;
+        let minors = timeout(MASTER_TIMEOUT, super::drbd_minors(&self.client, &node)).await;
         let minors = minors.ok().and_then(Result::ok).unwrap_or_default();
         let instance_of =
             |minor| json!(minors.iter().find(|device| device[1] == minor).map(|device| &device[2]));
-        Ok(kernel::drbd(&file("/proc/drbd").await, instance_of))
+        Ok(kernel::parse_drbd(&read_or_empty("/proc/drbd").await, instance_of))
     }
 
-    async fn volumes(&self) -> Outcome<Value> {
+    async fn volumes(&self) -> ApiResult<Value> {
         let volumes =
             self.client.ask(&local_path(), &QueryVolumeDetails {}, ATTEMPT_TIMEOUT).await??;
-        let node = self.node().await?.1;
-        let filter =
-            crate::tables::filter(&json!(["|", ["==", "pnode", node], ["=[]", "snodes", node]]))?;
-        let instances = rows(&self.client, Resource::Instance, "name disk.uuids", filter);
+        let node = self.local_node().await?.1;
+        let filter = crate::tables::parse_filter(&json!([
+            "|",
+            ["==", "pnode", node],
+            ["=[]", "snodes", node]
+        ]))?;
+        let instances = query_rows(&self.client, Resource::Instance, "name disk.uuids", filter);
         let instances =
-            timeout(MASTER_TIME, instances).await.ok().and_then(Result::ok).unwrap_or_default();
+            timeout(MASTER_TIMEOUT, instances).await.ok().and_then(Result::ok).unwrap_or_default();
         let volume = |fields: BTreeMap<String, String>| {
             // A volume's name starts with the UUID of its disk.
             let id =
@@ -160,12 +163,14 @@ impl Agent {
         Ok(volumes.into_iter().map(volume).collect())
     }
 
-    async fn instances(&self) -> Outcome<Value> {
+    async fn instances(&self) -> ApiResult<Value> {
         let fields = "name uuid admin_state oper_state status mtime events";
-        let node = self.node().await?.1;
-        let query = rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
-        let instance_rows =
-            timeout(MASTER_TIME, query).await.map_err(|_| Refusal::unavailable("no master"))??;
+        let node = self.local_node().await?.1;
+        let query =
+            query_rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
+        let instance_rows = timeout(MASTER_TIMEOUT, query)
+            .await
+            .map_err(|_| ApiError::unavailable("no master"))??;
         let status_of = |row: &Value| match row["status"].as_str().unwrap_or_default() {
             "running" | "ADMIN_down" | "USER_down" => (GOOD, String::new()),
             status => {
@@ -194,25 +199,25 @@ impl Agent {
                 "name": row["name"], "uuid": row["uuid"], "adminState": row["admin_state"],
                 "actualState": if is_running { "running" } else { "shutdown" }, "uptime": uptime,
                 "mtime": row["mtime"], "state_reason": Value::from_iter(reason),
-                "status": kernel::status([status_of(row)]),
+                "status": kernel::combine_statuses([status_of(row)]),
             })
         };
         let instances = Value::from_iter(instance_rows.iter().map(describe));
-        let status = kernel::status(instance_rows.iter().map(status_of));
+        let status = kernel::combine_statuses(instance_rows.iter().map(status_of));
         Ok(json!({ "instances": instances, "status": status }))
     }
 
     /// Runs a collector and wraps its data in Ganeti's report format.
-    async fn collect(&self, name: &str) -> Outcome<Value> {
+    async fn collect(&self, name: &str) -> ApiResult<Value> {
         let data = match name {
-            "cpu-avg-load" => self.load(),
+            "cpu-avg-load" => self.cpu_load(),
             "xen-cpu-avg-load" => self.guest_loads().await?,
-            "diskstats" => kernel::diskstats(&file("/proc/diskstats").await),
+            "diskstats" => kernel::parse_diskstats(&read_or_empty("/proc/diskstats").await),
             "drbd" => self.drbd().await?,
             "inst-status-xen" => self.instances().await?,
             _ => self.volumes().await?,
         };
-        let (category, kind) = class(name);
+        let (category, kind) = category_and_kind(name);
         Ok(json!({
             "name": name, "version": "B", "format_version": 1, "timestamp": crate::now().0 * 1_000,
             "category": category, "kind": kind, "data": data,
@@ -225,7 +230,7 @@ impl Agent {
         let agent = Arc::clone(self);
         let name = COLLECTORS[index];
         let collect = async move {
-            let log_failure = |error: &Refusal| {
+            let log_failure = |error: &ApiError| {
                 tracing::warn!(name, reason = error.text, "a collector has failed")
             };
             agent.collect(name).await.inspect_err(log_failure)
@@ -233,14 +238,17 @@ impl Agent {
         self.reports[index].get(self.interval(name), Box::pin(collect)).await.unwrap_or_default()
     }
 
-    async fn respond(self: &Arc<Self>, path: &str) -> Answer {
-        let active = self.active();
-        let category = |name| class(name).0.unwrap_or("default");
+    async fn respond(self: &Arc<Self>, path: &str) -> HttpResponse {
+        let active = self.active_collectors();
+        let category = |name| category_and_kind(name).0.unwrap_or("default");
         let body = match Vec::from_iter(path.split('/').filter(|part| !part.is_empty()))[..] {
             [] => Some(json!([1])),
             ["1"] => Some(Value::Null),
             ["1", "list", "collectors"] => Some(
-                active.iter().map(|name| json!([name, category(name), class(name).1])).collect(),
+                active
+                    .iter()
+                    .map(|name| json!([name, category(name), category_and_kind(name).1]))
+                    .collect(),
             ),
             // A failing collector must not hide the other reports.
             ["1", "report", "all"] => {
@@ -261,7 +269,7 @@ impl Agent {
         body.map_or_else(unknown, |body| answer::bytes(JSON, body.to_string()))
     }
 
-    async fn keep_measuring(&self) {
+    async fn run_background_tasks(&self) {
         let sample_loop = async {
             loop {
                 self.sample().await;
@@ -270,7 +278,7 @@ impl Agent {
         };
         let settings_loop = async {
             loop {
-                sleep(SETTINGS_EVERY).await;
+                sleep(SETTINGS_INTERVAL).await;
                 self.read_settings().await;
             }
         };
@@ -284,7 +292,7 @@ pub(crate) async fn start(
     address: SocketAddr,
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let agent = Arc::new(Agent::new(gateway.client.clone()));
-    agent.node().await.map_err(|error| {
+    agent.local_node().await.map_err(|error| {
         GatewayError::Input(format!("the monitoring agent must run on a node: {}", error.text))
     })?;
     agent.read_settings().await;
@@ -297,7 +305,7 @@ pub(crate) async fn start(
     };
     Ok(async move {
         tokio::join!(
-            agent.keep_measuring(),
+            agent.run_background_tasks(),
             crate::server::serve(listener, CONNECTIONS_MAX, None, respond)
         );
     })

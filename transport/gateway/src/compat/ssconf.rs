@@ -9,22 +9,22 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
 use serde_json::Value;
 
-use super::{Configuration, rows};
-use crate::answer::{Outcome, Refusal};
+use super::{Configuration, query_rows};
+use crate::answer::{ApiError, ApiResult};
 use crate::tables::{items, text};
 use crate::{Gateway, GatewayError, files};
 
 /// Each poll is a small query from every node to the master. A higher value delays updates.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay between polls is this multiple of the last poll's duration, which limits the load
 /// while jobs keep changing the configuration.
-const PAUSE_FACTOR: u32 = 100;
+const DELAY_FACTOR: u32 = 100;
 
 type Files = BTreeMap<String, Vec<String>>;
 
 /// Formats a value as Python does, except that null becomes an empty string.
-fn word(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Bool(flag) => (if *flag { "True" } else { "False" }).to_owned(),
         Value::Null => String::new(),
@@ -32,20 +32,27 @@ fn word(value: &Value) -> String {
     }
 }
 
-fn files(configuration: &Configuration, instances: &[Value], networks: &[Value]) -> Files {
+fn render_files(configuration: &Configuration, instances: &[Value], networks: &[Value]) -> Files {
     let Configuration { info, cluster, nodes } = configuration;
-    let scalar = |key: &str| vec![word(&cluster[key])];
-    let list = |key: &str| items(&cluster[key]).iter().map(word).collect();
+    let scalar = |key: &str| vec![format_value(&cluster[key])];
+    let list = |key: &str| items(&cluster[key]).iter().map(format_value).collect();
     let nodes_where = |flag: &str, value: bool, key: &str| {
-        nodes.iter().filter(|node| node[flag] == value).map(|node| word(&node[key])).collect()
+        nodes
+            .iter()
+            .filter(|node| node[flag] == value)
+            .map(|node| format_value(&node[key]))
+            .collect()
     };
     let pairs = |objects: &[Value], [first, separator, second]: [&str; 3]| {
         objects
             .iter()
-            .map(|object| [word(&object[first]), word(&object[second])].join(separator))
+            .map(|object| {
+                [format_value(&object[first]), format_value(&object[second])].join(separator)
+            })
             .collect()
     };
-    let names = |objects: &[Value]| objects.iter().map(|object| word(&object["name"])).collect();
+    let names =
+        |objects: &[Value]| objects.iter().map(|object| format_value(&object["name"])).collect();
     let range = |(first, last): &(u32, u32)| {
         if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
@@ -89,12 +96,12 @@ fn files(configuration: &Configuration, instances: &[Value], networks: &[Value])
     named.chain(HypervisorKind::ALL.map(hvparams_file)).collect()
 }
 
-async fn read(gateway: &Gateway) -> Outcome<Files> {
+async fn read(gateway: &Gateway) -> ApiResult<Files> {
     let configuration = Configuration::current(gateway).await?;
     let client = &gateway.client;
-    let instances = rows(client, Resource::Instance, "name", None).await?;
-    let networks = rows(client, Resource::Network, "name uuid", None).await?;
-    Ok(files(&configuration, &instances, &networks))
+    let instances = query_rows(client, Resource::Instance, "name", None).await?;
+    let networks = query_rows(client, Resource::Network, "name uuid", None).await?;
+    Ok(render_files(&configuration, &instances, &networks))
 }
 
 /// Rewrites each file whose content differs, whether the cluster or the file has changed.
@@ -130,7 +137,7 @@ pub(crate) async fn start(
     write(directory.to_owned(), files.clone()).await.map_err(GatewayError::file(directory))?;
     let gateway = Arc::clone(gateway);
     let directory = directory.to_owned();
-    let mut delay = LOOK_EVERY;
+    let mut delay = POLL_INTERVAL;
     Ok(async move {
         loop {
             tokio::time::sleep(delay).await;
@@ -141,12 +148,12 @@ pub(crate) async fn start(
                     files = Arc::new(read(&gateway).await?);
                     stamp = current;
                 }
-                write(directory.clone(), files.clone()).await.map_err(Refusal::internal)
+                write(directory.clone(), files.clone()).await.map_err(ApiError::internal)
             };
             if let Err(error) = update.await {
                 tracing::warn!(reason = error.text, "the ssconf files may be out of date");
             }
-            delay = (started.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 10 * LOOK_EVERY);
+            delay = (started.elapsed() * DELAY_FACTOR).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL);
         }
     })
 }

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use crate::answer::Outcome;
+use crate::answer::ApiResult;
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::v3::shapes::Shape;
+use crate::v3::shapes::Schema;
 
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|routes| routes()).collect()
@@ -22,7 +22,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
 
 /// The permission that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Permission {
     /// No authentication. Used by the login routes.
     Nothing,
     /// Any user. The response contains only what that user may see.
@@ -72,7 +72,7 @@ pub(crate) type Fields = Map<String, Value>;
 
 /// Describes how a request is turned into an opcode.
 #[derive(Default)]
-pub(crate) struct JobForm {
+pub(crate) struct JobTemplate {
     pub(crate) op_id: &'static str,
     /// Pairs of an alias that the body or path may use and the opcode field that it means.
     pub(crate) renames: &'static [(&'static str, &'static str)],
@@ -83,29 +83,29 @@ pub(crate) struct JobForm {
     /// Ganeti ignores the body of some requests, and clients send arbitrary content there.
     pub(crate) ignores_body: bool,
     /// A final transformation of the fields.
-    pub(crate) adjust: Option<fn(&Call, &mut Fields) -> Outcome<()>>,
+    pub(crate) adjust: Option<fn(&Call, &mut Fields) -> ApiResult<()>>,
 }
 
 pub(crate) enum Action {
-    Job(JobForm),
-    Handle(Box<dyn Fn(Call) -> BoxFuture<'static, Outcome> + Send + Sync>),
+    Job(JobTemplate),
+    Handle(Box<dyn Fn(Call) -> BoxFuture<'static, ApiResult> + Send + Sync>),
 }
 
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
-    pub(crate) permission: Need,
+    pub(crate) permission: Permission,
     pub(crate) arguments: Vec<Argument>,
-    pub(crate) body: Option<Shape>,
-    pub(crate) response: Shape,
+    pub(crate) body: Option<Schema>,
+    pub(crate) response: Schema,
     pub(crate) action: Action,
 }
 
 /// Defines a route, such as `"GET /path"`, that a function handles.
-fn route<F: Future<Output = Outcome> + Send + 'static>(
+fn route<F: Future<Output = ApiResult> + Send + 'static>(
     request: &'static str,
-    permission: Need,
+    permission: Permission,
     summary: &'static str,
     handle: fn(Call) -> F,
 ) -> Route {
@@ -119,21 +119,26 @@ fn route<F: Future<Output = Outcome> + Send + 'static>(
 
 /// Defines a route, such as `"PUT /path"`, that submits an opcode and requires write access.
 fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
-    let action = Action::Job(JobForm { op_id, ..JobForm::default() });
-    let route = Route::new(request, Need::Cluster(Level::Write), summary, action);
+    let action = Action::Job(JobTemplate { op_id, ..JobTemplate::default() });
+    let route = Route::new(request, Permission::Cluster(Level::Write), summary, action);
     if route.is_version_3() {
-        route.with(&[REASON, v3::PLAN]).answers(Shape::Submitted)
+        route.with(&[REASON, v3::PLAN]).returns(Schema::Submitted)
     } else {
         route.with(&[REASON])
     }
 }
 
 impl Route {
-    fn new(request: &'static str, permission: Need, summary: &'static str, action: Action) -> Self {
+    fn new(
+        request: &'static str,
+        permission: Permission,
+        summary: &'static str,
+        action: Action,
+    ) -> Self {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let arguments = Vec::new();
         let body = None;
-        let response = Shape::Any;
+        let response = Schema::Any;
         Self { method, path, summary, permission, arguments, body, response, action }
     }
 
@@ -146,19 +151,19 @@ impl Route {
         self
     }
 
-    fn needs(self, permission: Need) -> Self {
+    fn requires(self, permission: Permission) -> Self {
         Self { permission, ..self }
     }
 
-    fn takes(self, body: Shape) -> Self {
+    fn with_body(self, body: Schema) -> Self {
         Self { body: Some(body), ..self }
     }
 
-    fn answers(self, response: Shape) -> Self {
+    fn returns(self, response: Schema) -> Self {
         Self { response, ..self }
     }
 
-    fn form(mut self, change: impl FnOnce(&mut JobForm)) -> Self {
+    fn map_template(mut self, change: impl FnOnce(&mut JobTemplate)) -> Self {
         let Action::Job(template) = &mut self.action else {
             unreachable!("{} is no job", self.path)
         };
@@ -167,37 +172,37 @@ impl Route {
     }
 
     fn with_renames(self, renames: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|template| template.renames = renames)
+        self.map_template(|template| template.renames = renames)
     }
 
     fn with_constants(self, constants: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|template| template.constants = constants)
+        self.map_template(|template| template.constants = constants)
     }
 
-    fn by_default(self, defaults: &'static [(&'static str, &'static str)]) -> Self {
-        self.form(|template| template.defaults = defaults)
+    fn with_defaults(self, defaults: &'static [(&'static str, &'static str)]) -> Self {
+        self.map_template(|template| template.defaults = defaults)
     }
 
     fn without_body(self) -> Self {
-        self.form(|template| template.ignores_body = true)
+        self.map_template(|template| template.ignores_body = true)
     }
 
-    fn adjusted(self, adjust: fn(&Call, &mut Fields) -> Outcome<()>) -> Self {
-        self.form(|template| template.adjust = Some(adjust))
+    fn with_adjustment(self, adjust: fn(&Call, &mut Fields) -> ApiResult<()>) -> Self {
+        self.map_template(|template| template.adjust = Some(adjust))
     }
 
     /// The names of the path parameters.
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
-        self.path.split('/').filter_map(parameter)
+        self.path.split('/').filter_map(parameter_name)
     }
 
     /// Returns the decoded path parameters if `path` matches this route.
-    pub(crate) fn read(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
+    pub(crate) fn match_path(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
         let mut segments = path.split('/');
         let mut parameters = Vec::new();
         for pattern in self.path.split('/') {
             let segment = segments.next()?;
-            match parameter(pattern).filter(|_| !segment.is_empty()) {
+            match parameter_name(pattern).filter(|_| !segment.is_empty()) {
                 Some(name) => {
                     let text = percent_encoding::percent_decode_str(segment).decode_utf8().ok()?;
                     parameters.push((name, text.into_owned()));
@@ -210,7 +215,7 @@ impl Route {
     }
 }
 
-fn parameter(segment: &'static str) -> Option<&'static str> {
+fn parameter_name(segment: &'static str) -> Option<&'static str> {
     segment.strip_prefix('{')?.strip_suffix('}')
 }
 
@@ -231,8 +236,9 @@ mod tests {
     #[test]
     fn no_request_matches_two_routes() {
         for route in ROUTES.iter() {
-            let overlaps =
-                |other: &&Route| other.method == route.method && other.read(route.path).is_some();
+            let overlaps = |other: &&Route| {
+                other.method == route.method && other.match_path(route.path).is_some()
+            };
             assert_eq!(ROUTES.iter().filter(overlaps).count(), 1, "{}", request(route));
         }
     }
@@ -249,7 +255,7 @@ mod tests {
             }
             let has_instance = route.parameters().any(|name| name == "instance_name");
             assert!(
-                has_instance || !matches!(route.permission, Need::Instance(_)),
+                has_instance || !matches!(route.permission, Permission::Instance(_)),
                 "{}",
                 route.path
             );
@@ -261,7 +267,7 @@ mod tests {
     #[test]
     fn only_listed_non_get_routes_work_without_write_access() {
         let is_open = |route: &&Route| {
-            route.method != "GET" && route.permission != Need::Cluster(Level::Write)
+            route.method != "GET" && route.permission != Permission::Cluster(Level::Write)
         };
         let open = ROUTES
             .iter()
@@ -285,9 +291,9 @@ mod tests {
     fn path_must_match_fully_and_parameters_are_decoded() {
         let route =
             ROUTES.iter().find(|route| route.path == "/2/nodes/{node_name}").expect("there");
-        assert_eq!(route.read("/2/nodes/a%2Eb"), Some(vec![("node_name", "a.b".to_owned())]));
+        assert_eq!(route.match_path("/2/nodes/a%2Eb"), Some(vec![("node_name", "a.b".to_owned())]));
         for other in ["/2/nodes/", "/2/nodes/a/", "/2/nodes", "//2/nodes/a", "/2/nodes/%ff"] {
-            assert_eq!(route.read(other), None, "{other}");
+            assert_eq!(route.match_path(other), None, "{other}");
         }
     }
 }

@@ -2,18 +2,26 @@
 
 use gantry_model::query::Resource;
 
-use super::{Argument, ArgumentKind, Need, REASON, Route, argument, job, route};
+use super::{Argument, ArgumentKind, Permission, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
 use crate::v2::{adjust, cluster, jobs, objects};
 
-pub(super) const ALL: &[fn() -> Vec<Route>] =
-    &[of_cluster, of_nodes, of_instances, on_instances, of_groups, of_networks, of_jobs, of_tags];
+pub(super) const ALL: &[fn() -> Vec<Route>] = &[
+    cluster_routes,
+    node_routes,
+    instance_routes,
+    instance_action_routes,
+    group_routes,
+    network_routes,
+    job_routes,
+    tag_routes,
+];
 
-const LIST: Need = Need::Cluster(Level::List);
-const READ: Need = Need::Cluster(Level::Read);
-const WRITE: Need = Need::Cluster(Level::Write);
-const LIST_INSTANCE: Need = Need::Instance(Level::List);
-const OPERATE: Need = Need::Instance(Level::Operate);
+const LIST: Permission = Permission::Cluster(Level::List);
+const READ: Permission = Permission::Cluster(Level::Read);
+const WRITE: Permission = Permission::Cluster(Level::Write);
+const LIST_INSTANCE: Permission = Permission::Instance(Level::List);
+const OPERATE: Permission = Permission::Instance(Level::Operate);
 
 const fn flag(name: &'static str, field: &'static str) -> Argument {
     argument(name, ArgumentKind::Flag, "").sets(field)
@@ -30,32 +38,37 @@ const DRY_RUN: Argument = flag("dry-run", "dry_run");
 const FORCE: Argument = flag("force", "force");
 const NO_REMEMBER: Argument = flag("no_remember", "no_remember");
 
-fn of_cluster() -> Vec<Route> {
+fn cluster_routes() -> Vec<Route> {
     vec![
-        route("GET /", Need::Login, "Null; browsers get the web interface", cluster::nothing),
-        route("GET /2", Need::Login, "Null", cluster::nothing),
-        route("GET /version", Need::Login, "The number 2", cluster::version),
-        route("GET /2/features", Need::Login, "The forms of requests that work", cluster::features),
+        route("GET /", Permission::Login, "Null; browsers get the web interface", cluster::null),
+        route("GET /2", Permission::Login, "Null", cluster::null),
+        route("GET /version", Permission::Login, "The number 2", cluster::version),
+        route(
+            "GET /2/features",
+            Permission::Login,
+            "The forms of requests that work",
+            cluster::features,
+        ),
         route("GET /2/info", LIST, "The settings of the cluster", cluster::info),
-        route("GET /2/os", LIST, "The operating systems", cluster::systems).with(&[BULK]),
+        route("GET /2/os", LIST, "The operating systems", cluster::list_os).with(&[BULK]),
         job("PUT /2/redistribute-config", "OP_CLUSTER_REDIST_CONF", "Run the update hooks"),
         job("PUT /2/modify", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
     ]
 }
 
-fn of_nodes() -> Vec<Route> {
+fn node_routes() -> Vec<Route> {
     let storage = [text("storage_type"), text("name")];
     vec![
         route("GET /2/nodes", LIST, "List nodes", |call| objects::list(call, Resource::Node))
             .with(&[BULK]),
         route("GET /2/nodes/{node_name}", LIST, "Show a node", |call| {
-            objects::one(call, Resource::Node)
+            objects::show(call, Resource::Node)
         }),
         route("GET /2/nodes/{node_name}/role", LIST, "Show its role", objects::role),
         job("PUT /2/nodes/{node_name}/role", "OP_NODE_SET_PARAMS", "Set its role")
             .with(&[FORCE, flag("auto-promote", "auto_promote")])
             .without_body()
-            .adjusted(adjust::role),
+            .with_adjustment(adjust::role),
         job("POST /2/nodes/{node_name}/powercycle", "OP_NODE_POWERCYCLE", "Reset it")
             .with(&[FORCE]),
         job("POST /2/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Empty it").with(&[DRY_RUN]),
@@ -65,58 +78,59 @@ fn of_nodes() -> Vec<Route> {
         job("GET /2/nodes/{node_name}/storage", "OP_NODE_QUERY_STORAGE", "List its storage")
             .with(&[text("storage_type"), text("output_fields")])
             .without_body()
-            .adjusted(adjust::storage),
+            .with_adjustment(adjust::storage),
         job("PUT /2/nodes/{node_name}/storage/modify", "OP_NODE_MODIFY_STORAGE", "Change a unit")
             .with(&storage)
             .with(&[flag("allocatable", "allocatable")])
             .without_body()
-            .adjusted(adjust::storage_change),
+            .with_adjustment(adjust::storage_change),
         job("PUT /2/nodes/{node_name}/storage/repair", "OP_REPAIR_NODE_STORAGE", "Repair a unit")
             .with(&storage)
             .without_body(),
     ]
 }
 
-fn of_instances() -> Vec<Route> {
+fn instance_routes() -> Vec<Route> {
     vec![
-        route("GET /2/instances", Need::Login, "List instances", objects::instances).with(&[BULK]),
+        route("GET /2/instances", Permission::Login, "List instances", objects::instances)
+            .with(&[BULK]),
         job("POST /2/instances", "OP_INSTANCE_CREATE", "Create an instance")
             .with(&[DRY_RUN])
-            .with_renames(adjust::OF_CREATION)
-            .adjusted(adjust::creation),
+            .with_renames(adjust::CREATE_RENAMES)
+            .with_adjustment(adjust::create_instance),
         job("POST /2/instances-multi-alloc", "OP_INSTANCE_MULTI_ALLOC", "Create several")
             .with(&[DRY_RUN])
-            .adjusted(adjust::creations),
+            .with_adjustment(adjust::multi_alloc),
         route("GET /2/instances/{instance_name}", LIST_INSTANCE, "Show it", |call| {
-            objects::one(call, Resource::Instance)
+            objects::show(call, Resource::Instance)
         }),
         job("DELETE /2/instances/{instance_name}", "OP_INSTANCE_REMOVE", "Remove it")
             .with(&[DRY_RUN]),
         job("GET /2/instances/{instance_name}/info", "OP_INSTANCE_QUERY_DATA", "Query its details")
-            .needs(Need::Instance(Level::Read))
+            .requires(Permission::Instance(Level::Read))
             .with(&[flag("static", "static")])
             .without_body()
-            .adjusted(adjust::details),
+            .with_adjustment(adjust::instance_info),
         route(
             "GET /2/instances/{instance_name}/console",
-            Need::Instance(Level::Read),
+            Permission::Instance(Level::Read),
             "Show the way to its console",
             objects::console,
         ),
         job("POST /2/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
-            .needs(OPERATE)
+            .requires(OPERATE)
             .with(&[
                 text("type").sets("reboot_type"),
                 flag("ignore_secondaries", "ignore_secondaries"),
                 DRY_RUN,
             ])
-            .by_default(&[("reboot_type", "hard")]),
+            .with_defaults(&[("reboot_type", "hard")]),
         job("PUT /2/instances/{instance_name}/startup", "OP_INSTANCE_STARTUP", "Start it")
-            .needs(OPERATE)
+            .requires(OPERATE)
             .with(&[FORCE, NO_REMEMBER, DRY_RUN])
             .without_body(),
         job("PUT /2/instances/{instance_name}/shutdown", "OP_INSTANCE_SHUTDOWN", "Stop it")
-            .needs(OPERATE)
+            .requires(OPERATE)
             .with(&[NO_REMEMBER, DRY_RUN]),
         route(
             "POST /2/instances/{instance_name}/reinstall",
@@ -132,7 +146,7 @@ fn of_instances() -> Vec<Route> {
     ]
 }
 
-fn on_instances() -> Vec<Route> {
+fn instance_action_routes() -> Vec<Route> {
     vec![
         job(
             "POST /2/instances/{instance_name}/replace-disks",
@@ -140,7 +154,7 @@ fn on_instances() -> Vec<Route> {
             "Replace replicas",
         )
         .with(&[text("mode"), text("disks"), text("remote_node"), text("iallocator")])
-        .adjusted(adjust::disk_list),
+        .with_adjustment(adjust::disk_list),
         job(
             "PUT /2/instances/{instance_name}/activate-disks",
             "OP_INSTANCE_ACTIVATE_DISKS",
@@ -180,11 +194,11 @@ fn on_instances() -> Vec<Route> {
         job("PUT /2/instances/{instance_name}/rename", "OP_INSTANCE_RENAME", "Rename it"),
         job("PUT /2/instances/{instance_name}/modify", "OP_INSTANCE_SET_PARAMS", "Change it")
             .with_renames(&[("custom_beparams", "beparams"), ("custom_hvparams", "hvparams")])
-            .adjusted(adjust::usb_devices),
+            .with_adjustment(adjust::usb_devices),
     ]
 }
 
-fn of_groups() -> Vec<Route> {
+fn group_routes() -> Vec<Route> {
     let renames = &[
         ("custom_ndparams", "ndparams"),
         ("custom_ipolicy", "ipolicy"),
@@ -197,7 +211,7 @@ fn of_groups() -> Vec<Route> {
             .with(&[DRY_RUN])
             .with_renames(&[("name", "group_name")]),
         route("GET /2/groups/{group_name}", LIST, "Show it", |call| {
-            objects::one(call, Resource::Group)
+            objects::show(call, Resource::Group)
         }),
         job("DELETE /2/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it")
             .with(&[DRY_RUN])
@@ -210,7 +224,7 @@ fn of_groups() -> Vec<Route> {
     ]
 }
 
-fn of_networks() -> Vec<Route> {
+fn network_routes() -> Vec<Route> {
     vec![
         route("GET /2/networks", LIST, "List networks", |call| {
             objects::list(call, Resource::Network)
@@ -220,7 +234,7 @@ fn of_networks() -> Vec<Route> {
             .with(&[DRY_RUN])
             .with_renames(&[("name", "network_name")]),
         route("GET /2/networks/{network_name}", LIST, "Show it", |call| {
-            objects::one(call, Resource::Network)
+            objects::show(call, Resource::Network)
         }),
         job("DELETE /2/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it").with(&[DRY_RUN]),
         job("PUT /2/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group")
@@ -233,20 +247,25 @@ fn of_networks() -> Vec<Route> {
     ]
 }
 
-fn of_jobs() -> Vec<Route> {
+fn job_routes() -> Vec<Route> {
     vec![
         route("GET /2/jobs", LIST, "List jobs", |call| objects::list(call, Resource::Job))
             .with(&[BULK]),
-        route("GET /2/jobs/{job_id}", Need::Login, "Show a job", jobs::one),
+        route("GET /2/jobs/{job_id}", Permission::Login, "Show a job", jobs::show),
         route("DELETE /2/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel),
-        route("GET /2/jobs/{job_id}/wait", Need::Login, "Wait for a change of it", jobs::wait),
+        route(
+            "GET /2/jobs/{job_id}/wait",
+            Permission::Login,
+            "Wait for a change of it",
+            jobs::wait,
+        ),
         route("GET /2/filters", LIST, "List job filters", |call| {
             objects::list(call, Resource::Filter)
         })
         .with(&[BULK]),
         route("POST /2/filters", WRITE, "Add a filter", jobs::set_filter),
         route("GET /2/filters/{uuid}", LIST, "Show it", |call| {
-            objects::one(call, Resource::Filter)
+            objects::show(call, Resource::Filter)
         }),
         route("PUT /2/filters/{uuid}", WRITE, "Replace it", jobs::set_filter),
         route("DELETE /2/filters/{uuid}", WRITE, "Remove it", jobs::remove_filter),
@@ -258,7 +277,7 @@ fn of_jobs() -> Vec<Route> {
     ]
 }
 
-fn of_tags() -> Vec<Route> {
+fn tag_routes() -> Vec<Route> {
     macro_rules! tags {
         ($path:literal, $kind:literal, $resource:ident, $permission:expr) => {{
             let change = |request, op_id, summary| {

@@ -2,19 +2,27 @@
 
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
-use super::{Argument, ArgumentKind, Need, REASON, Route, argument, job, route};
+use super::{Argument, ArgumentKind, Permission, REASON, Route, argument, job, route};
 use crate::auth::rights::Level;
-use crate::v3::shapes::Shape;
+use crate::v3::shapes::Schema;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
 
-pub(super) const ALL: &[fn() -> Vec<Route>] =
-    &[of_logins, of_cluster, of_instances, on_instances, of_nodes, of_groups, of_networks, of_jobs];
+pub(super) const ALL: &[fn() -> Vec<Route>] = &[
+    login_routes,
+    cluster_routes,
+    instance_routes,
+    instance_action_routes,
+    node_routes,
+    group_routes,
+    network_routes,
+    job_routes,
+];
 
-const READ: Need = Need::Cluster(Level::Read);
-const WRITE: Need = Need::Cluster(Level::Write);
-const SEE: Need = Need::Instance(Level::Read);
-const SEE_SOME: Need = Need::SomeInstances(Level::Read);
-const OPERATE: Need = Need::Instance(Level::Operate);
+const READ: Permission = Permission::Cluster(Level::Read);
+const WRITE: Permission = Permission::Cluster(Level::Write);
+const READ_INSTANCE: Permission = Permission::Instance(Level::Read);
+const READ_SOME: Permission = Permission::SomeInstances(Level::Read);
+const OPERATE: Permission = Permission::Instance(Level::Operate);
 
 pub(super) const PLAN: Argument =
     argument("plan", ArgumentKind::Flag, "Answer with what the job would do, and submit nothing.");
@@ -47,27 +55,27 @@ pub(super) const TAG_OWNER_RENAMES: &[(&str, &str)] = &[
     ("network_name", "name"),
 ];
 
-fn of_logins() -> Vec<Route> {
+fn login_routes() -> Vec<Route> {
     let callback_arguments =
         ["code", "state", "error", "error_description", "iss", "session_state", "scope"]
             .map(|name| argument(name, ArgumentKind::Text, "From the provider."));
     vec![
-        route("GET /3/session", Need::Nothing, "Show who is logged in", session::show)
-            .answers(Shape::Session),
-        route("POST /3/session", Need::Nothing, "Log in, and get a cookie", session::open)
-            .takes(Shape::Login)
-            .answers(Shape::Session),
-        route("DELETE /3/session", Need::Nothing, "Log out", session::close)
-            .answers(Shape::Nothing),
-        route("GET /3/oidc/start", Need::Nothing, "Go to the provider", session::start)
-            .answers(Shape::Redirect),
-        route("GET /3/oidc/callback", Need::Nothing, "Come back from it", session::callback)
+        route("GET /3/session", Permission::Nothing, "Show who is logged in", session::show)
+            .returns(Schema::Session),
+        route("POST /3/session", Permission::Nothing, "Log in, and get a cookie", session::open)
+            .with_body(Schema::Login)
+            .returns(Schema::Session),
+        route("DELETE /3/session", Permission::Nothing, "Log out", session::close)
+            .returns(Schema::Empty),
+        route("GET /3/oidc/start", Permission::Nothing, "Go to the provider", session::start)
+            .returns(Schema::Redirect),
+        route("GET /3/oidc/callback", Permission::Nothing, "Come back from it", session::callback)
             .with(&callback_arguments)
-            .answers(Shape::Redirect),
+            .returns(Schema::Redirect),
     ]
 }
 
-fn of_cluster() -> Vec<Route> {
+fn cluster_routes() -> Vec<Route> {
     let event_arguments = [
         argument(
             "after",
@@ -81,35 +89,35 @@ fn of_cluster() -> Vec<Route> {
         ),
     ];
     vec![
-        route("GET /3/openapi.json", Need::Login, "This document", openapi::show),
-        route("GET /3/cluster", READ, "Show the cluster", cluster::show).answers(Shape::Cluster),
+        route("GET /3/openapi.json", Permission::Login, "This document", openapi::show),
+        route("GET /3/cluster", READ, "Show the cluster", cluster::show).returns(Schema::Cluster),
         job("PATCH /3/cluster", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
         route("GET /3/health", READ, "List problems, with their remedies", cluster::health)
-            .answers(Shape::Health),
-        route("GET /3/os", READ, "List operating systems and images", cluster::systems)
-            .answers(Shape::Names),
-        route("GET /3/usage", READ, "Show how busy each node is", usage::of_nodes)
-            .answers(Shape::Loads),
-        route("GET /3/events", SEE_SOME, "Follow what happens", events::follow)
+            .returns(Schema::Health),
+        route("GET /3/os", READ, "List operating systems and images", cluster::list_os)
+            .returns(Schema::Names),
+        route("GET /3/usage", READ, "Show how busy each node is", usage::node_loads)
+            .returns(Schema::Loads),
+        route("GET /3/events", READ_SOME, "Follow what happens", events::follow)
             .with(&event_arguments)
-            .answers(Shape::Events),
+            .returns(Schema::Events),
         route("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
-            .answers(Shape::Text),
+            .returns(Schema::Text),
     ]
 }
 
-fn of_instances() -> Vec<Route> {
+fn instance_routes() -> Vec<Route> {
     vec![
-        route("GET /3/instances", SEE_SOME, "List instances", |call| lists::page(call, Instance))
+        route("GET /3/instances", READ_SOME, "List instances", |call| lists::page(call, Instance))
             .with(LIST)
             .with(PAGE)
-            .answers(Shape::Page(Instance)),
+            .returns(Schema::Page(Instance)),
         job("POST /3/instances", "OP_INSTANCE_CREATE", "Create an instance"),
-        route("GET /3/instances/{instance_name}", SEE, "Show an instance", |call| {
-            lists::one(call, Instance)
+        route("GET /3/instances/{instance_name}", READ_INSTANCE, "Show an instance", |call| {
+            lists::show(call, Instance)
         })
         .with(&[FIELDS])
-        .answers(Shape::Object(Instance)),
+        .returns(Schema::Object(Instance)),
         job("PATCH /3/instances/{instance_name}", "OP_INSTANCE_SET_PARAMS", "Change it"),
         job(
             "DELETE /3/instances/{instance_name}",
@@ -118,41 +126,41 @@ fn of_instances() -> Vec<Route> {
         ),
         route(
             "GET /3/instances/{instance_name}/usage",
-            SEE,
+            READ_INSTANCE,
             "Show what it has used",
-            usage::of_instance,
+            usage::instance_history,
         )
         .with(&[PERIOD])
-        .answers(Shape::Usage),
+        .returns(Schema::Usage),
         route(
             "GET /3/instances/{instance_name}/serial",
             OPERATE,
             "Use its serial console",
             console::serial,
         )
-        .answers(Shape::Socket),
+        .returns(Schema::WebSocket),
         route(
             "GET /3/instances/{instance_name}/display",
             OPERATE,
             "Use its VNC display",
             console::display,
         )
-        .answers(Shape::Socket),
+        .returns(Schema::WebSocket),
     ]
 }
 
-fn on_instances() -> Vec<Route> {
+fn instance_action_routes() -> Vec<Route> {
     let tags = |route: Route| {
         route.with_constants(&[("kind", "instance")]).with_renames(TAG_OWNER_RENAMES)
     };
     vec![
         job("POST /3/instances/{instance_name}/start", "OP_INSTANCE_STARTUP", "Start it")
-            .needs(OPERATE),
+            .requires(OPERATE),
         job("POST /3/instances/{instance_name}/stop", "OP_INSTANCE_SHUTDOWN", "Stop it")
-            .needs(OPERATE),
+            .requires(OPERATE),
         job("POST /3/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
-            .needs(OPERATE)
-            .by_default(&[("reboot_type", "hard")]),
+            .requires(OPERATE)
+            .with_defaults(&[("reboot_type", "hard")]),
         job("POST /3/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
         job("POST /3/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
         job("POST /3/instances/{instance_name}/move", "OP_INSTANCE_MOVE", "Copy it to a node"),
@@ -174,55 +182,55 @@ fn on_instances() -> Vec<Route> {
     ]
 }
 
-fn of_nodes() -> Vec<Route> {
+fn node_routes() -> Vec<Route> {
     vec![
         route("GET /3/nodes", READ, "List nodes", |call| lists::page(call, Node))
             .with(LIST)
             .with(PAGE)
-            .answers(Shape::Page(Node)),
-        route("GET /3/nodes/{node_name}", READ, "Show a node", |call| lists::one(call, Node))
+            .returns(Schema::Page(Node)),
+        route("GET /3/nodes/{node_name}", READ, "Show a node", |call| lists::show(call, Node))
             .with(&[FIELDS])
-            .answers(Shape::Object(Node)),
+            .returns(Schema::Object(Node)),
         job("PATCH /3/nodes/{node_name}", "OP_NODE_SET_PARAMS", "Change it"),
         job("POST /3/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Move its instances away"),
-        route("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::of_node)
+        route("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::node_history)
             .with(&[PERIOD])
-            .answers(Shape::Usage),
+            .returns(Schema::Usage),
     ]
 }
 
-fn of_groups() -> Vec<Route> {
+fn group_routes() -> Vec<Route> {
     vec![
         route("GET /3/groups", READ, "List node groups", |call| lists::page(call, Group))
             .with(LIST)
             .with(PAGE)
-            .answers(Shape::Page(Group)),
+            .returns(Schema::Page(Group)),
         job("POST /3/groups", "OP_GROUP_ADD", "Create a node group"),
         route("GET /3/groups/{group_name}", READ, "Show a node group", |call| {
-            lists::one(call, Group)
+            lists::show(call, Group)
         })
         .with(&[FIELDS])
-        .answers(Shape::Object(Group)),
+        .returns(Schema::Object(Group)),
         job("PATCH /3/groups/{group_name}", "OP_GROUP_SET_PARAMS", "Change it"),
         job("DELETE /3/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it"),
         job("POST /3/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it"),
         route("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance)
-            .answers(Shape::Balance),
+            .returns(Schema::Balance),
     ]
 }
 
-fn of_networks() -> Vec<Route> {
+fn network_routes() -> Vec<Route> {
     vec![
         route("GET /3/networks", READ, "List networks", |call| lists::page(call, Network))
             .with(LIST)
             .with(PAGE)
-            .answers(Shape::Page(Network)),
+            .returns(Schema::Page(Network)),
         job("POST /3/networks", "OP_NETWORK_ADD", "Create a network"),
         route("GET /3/networks/{network_name}", READ, "Show a network", |call| {
-            lists::one(call, Network)
+            lists::show(call, Network)
         })
         .with(&[FIELDS])
-        .answers(Shape::Object(Network)),
+        .returns(Schema::Object(Network)),
         job("PATCH /3/networks/{network_name}", "OP_NETWORK_SET_PARAMS", "Change it"),
         job("DELETE /3/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it"),
         job("POST /3/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group"),
@@ -230,18 +238,25 @@ fn of_networks() -> Vec<Route> {
     ]
 }
 
-fn of_jobs() -> Vec<Route> {
+fn job_routes() -> Vec<Route> {
     vec![
-        route("GET /3/jobs", Need::Login, "List jobs, newest first", jobs::page)
+        route("GET /3/jobs", Permission::Login, "List jobs, newest first", jobs::page)
             .with(PAGE)
-            .answers(Shape::Jobs),
+            .returns(Schema::Jobs),
         route("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
             .with(&[REASON, PLAN])
-            .takes(Shape::NewJob)
-            .answers(Shape::Submitted),
-        route("GET /3/jobs/{job_id}", Need::Login, "Show a job", jobs::one).answers(Shape::Job),
-        route("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel).answers(Shape::Canceled),
-        route("GET /3/jobs/{job_id}/events", Need::Login, "Follow it to its end", jobs::follow)
-            .answers(Shape::Events),
+            .with_body(Schema::NewJob)
+            .returns(Schema::Submitted),
+        route("GET /3/jobs/{job_id}", Permission::Login, "Show a job", jobs::show)
+            .returns(Schema::Job),
+        route("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel)
+            .returns(Schema::Canceled),
+        route(
+            "GET /3/jobs/{job_id}/events",
+            Permission::Login,
+            "Follow it to its end",
+            jobs::follow,
+        )
+        .returns(Schema::Events),
     ]
 }

@@ -7,23 +7,24 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::objects::{keys, write_object};
-use crate::answer::{self, JSON, Outcome, Refusal, python};
+use crate::answer::{self, ApiError, ApiResult, JSON, python_json};
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::submit::fields_of;
+use crate::submit::body_fields;
 use crate::tables;
-use crate::v3::jobs::visible;
+use crate::v3::jobs::visible_job;
 
 /// As in Ganeti.
-const WAIT_TIME: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn one(call: Call) -> Outcome {
-    let job = visible(&call, Level::List).await?.id;
+pub(crate) async fn show(call: Call) -> ApiResult {
+    let job = visible_job(&call, Level::List).await?.id;
     let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
-    let query = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
+    let query = tables::table_query(Resource::Job, &keys, vec![job.to_string()], None);
     let mut out = Vec::new();
     // Results and logs contain data that the `list` right does not give access to.
-    let sees_all = call.caller.rights.has(Level::Read) || visible(&call, Level::Read).await.is_ok();
+    let sees_all =
+        call.caller.rights.has(Level::Read) || visible_job(&call, Level::Read).await.is_ok();
     for mut object in tables::objects(tables::table(&call.client, &query).await?) {
         for (key, blank) in [("opresult", Value::Null), ("oplog", json!([]))] {
             if let Some(per_op) = object[key].as_array_mut().filter(|_| !sees_all) {
@@ -37,7 +38,7 @@ pub(crate) async fn one(call: Call) -> Outcome {
 }
 
 /// Cancels the job. Returns `[success, message]`, as in Ganeti.
-pub(crate) async fn canceled(call: &Call) -> Outcome<Value> {
+pub(crate) async fn cancel_job(call: &Call) -> ApiResult<Value> {
     let job = call.job_id()?;
     let request = async {
         let canceled = call.client.cancel_job(job, false).await?;
@@ -46,8 +47,8 @@ pub(crate) async fn canceled(call: &Call) -> Outcome<Value> {
     call.change(json!("cancel"), request).await
 }
 
-pub(crate) async fn cancel(call: Call) -> Outcome {
-    Ok(python(&match canceled(&call).await {
+pub(crate) async fn cancel(call: Call) -> ApiResult {
+    Ok(python_json(&match cancel_job(&call).await {
         Err(error) if error.code == "unknown_entity" => json!([false, error.text]),
         result => result?,
     }))
@@ -55,41 +56,46 @@ pub(crate) async fn cancel(call: Call) -> Outcome {
 
 /// Waits for a job change. Ganeti requires `write` for this, because each call occupies a process
 /// there.
-pub(crate) async fn wait(mut call: Call) -> Outcome {
+pub(crate) async fn wait(mut call: Call) -> ApiResult {
     #[derive(serde::Deserialize)]
     struct WaitRequest {
         fields: Vec<String>,
         previous_job_info: Option<Vec<Value>>,
         previous_log_serial: Option<u64>,
     }
-    let _permit = call.gateway.access.stream(&call.caller)?;
-    let job = visible(&call, Level::Read).await?.id;
-    let request: WaitRequest = serde::Deserialize::deserialize(&call.body).map_err(Refusal::bad)?;
+    let _permit = call.gateway.access.stream_permit(&call.caller)?;
+    let job = visible_job(&call, Level::Read).await?.id;
+    let request: WaitRequest =
+        serde::Deserialize::deserialize(&call.body).map_err(ApiError::bad_request)?;
     let known = json!(request.previous_job_info);
     let log_after = request.previous_log_serial.unwrap_or_default();
     let change =
-        tables::wait_for_job(&call.client, job, &request.fields, &known, log_after, WAIT_TIME)
+        tables::wait_for_job(&call.client, job, &request.fields, &known, log_after, WAIT_TIMEOUT)
             .await?;
-    call.caller = call.gateway.access.again(&call.caller).await?;
-    visible(&call, Level::Read).await?;
-    Ok(python(&json!(change.map(|[info, log]| json!({ "job_info": info, "log_entries": log })))))
+    call.caller = call.gateway.access.revalidate(&call.caller).await?;
+    visible_job(&call, Level::Read).await?;
+    Ok(python_json(&json!(
+        change.map(|[info, log]| json!({ "job_info": info, "log_entries": log }))
+    )))
 }
 
-pub(crate) async fn set_filter(call: Call) -> Outcome {
+pub(crate) async fn set_filter(call: Call) -> ApiResult {
     const KEYS: [&str; 4] = ["priority", "predicates", "action", "reason"];
-    if let Some(key) = fields_of(&call.body)?.keys().find(|key| !KEYS.contains(&key.as_str())) {
-        return Err(Refusal::bad(format!("Invalid body parameters: a filter has no '{key}'")));
+    if let Some(key) = body_fields(&call.body)?.keys().find(|key| !KEYS.contains(&key.as_str())) {
+        return Err(ApiError::bad_request(format!(
+            "Invalid body parameters: a filter has no '{key}'"
+        )));
     }
     let uuid = call.parameters.first().map(|_| call.name());
     let (uuid, change) =
         tables::job_filter(uuid, KEYS.map(|key| &call.body[key]), &call.caller.author())?;
     let apply = async { Ok(call.client.change_queue(&change).await.map(|()| json!(uuid))?) };
-    Ok(python(&call.change(json!(change), apply).await?))
+    Ok(python_json(&call.change(json!(change), apply).await?))
 }
 
-pub(crate) async fn remove_filter(call: Call) -> Outcome {
-    let uuid = call.name().parse().map_err(|_| Refusal::not_found("Unable to parse UUID"))?;
+pub(crate) async fn remove_filter(call: Call) -> ApiResult {
+    let uuid = call.name().parse().map_err(|_| ApiError::not_found("Unable to parse UUID"))?;
     let change = ChangeQueue::RemoveFilter(uuid);
     let apply = async { Ok(call.client.change_queue(&change).await.map(|()| Value::Null)?) };
-    Ok(python(&call.change(json!(change), apply).await?))
+    Ok(python_json(&call.change(json!(change), apply).await?))
 }

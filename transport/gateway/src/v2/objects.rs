@@ -9,39 +9,39 @@ use gantry_model::messages::QueryTable;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::answer::{self, JSON, Outcome, Refusal, python, write_python};
+use crate::answer::{self, ApiError, ApiResult, JSON, python_json, write_python_json};
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::tables::{self, question, text};
+use crate::tables::{self, table_query, text};
 
-const INSTANCE: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs nic.modes \
+const INSTANCE_KEYS: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs nic.modes \
     nic.uuids nic.names nic.links nic.networks nic.networks.names nic.bridges network_port \
     disk.sizes disk.spindles disk_usage disk.uuids disk.names beparams hvparams oper_state \
     oper_ram oper_vcpus status custom_hvparams custom_beparams custom_nicparams custom_osparams \
     ctime mtime uuid serial_no tags";
-const NODE: &str = "name offline master_candidate drained dtotal dfree sptotal spfree mtotal mnode \
+const NODE_KEYS: &str = "name offline master_candidate drained dtotal dfree sptotal spfree mtotal mnode \
     mfree pinst_cnt sinst_cnt ctotal cnos cnodes csockets pip sip role pinst_list sinst_list \
     master_capable vm_capable ndparams group.uuid ctime mtime uuid serial_no tags";
-const GROUP: &str = "alloc_policy name node_cnt node_list ipolicy custom_ipolicy diskparams \
+const GROUP_KEYS: &str = "alloc_policy name node_cnt node_list ipolicy custom_ipolicy diskparams \
     custom_diskparams ndparams custom_ndparams ctime mtime uuid serial_no tags";
-const NETWORK: &str = "name network gateway network6 gateway6 mac_prefix free_count \
+const NETWORK_KEYS: &str = "name network gateway network6 gateway6 mac_prefix free_count \
     reserved_count map group_list inst_list external_reservations ctime mtime uuid serial_no tags";
-const FILTER: &str = "watermark priority predicates action reason_trail uuid";
-const JOB: &str = "id ops status summary opstatus received_ts start_ts end_ts";
+const FILTER_KEYS: &str = "watermark priority predicates action reason_trail uuid";
+const JOB_KEYS: &str = "id ops status summary opstatus received_ts start_ts end_ts";
 
 pub(super) fn keys(resource: Resource) -> Vec<&'static str> {
     let keys = match resource {
-        Resource::Instance => INSTANCE,
-        Resource::Node => NODE,
-        Resource::Group => GROUP,
-        Resource::Network => NETWORK,
-        Resource::Filter => FILTER,
-        Resource::Job | Resource::Lock | Resource::Cluster => JOB,
+        Resource::Instance => INSTANCE_KEYS,
+        Resource::Node => NODE_KEYS,
+        Resource::Group => GROUP_KEYS,
+        Resource::Network => NETWORK_KEYS,
+        Resource::Filter => FILTER_KEYS,
+        Resource::Job | Resource::Lock | Resource::Cluster => JOB_KEYS,
     };
     keys.split(' ').collect()
 }
 
-/// The fields to query: the response keys plus the inputs of [`complete`].
+/// The fields to query: the response keys plus the inputs of [`adapt_for_ganeti`].
 fn fields(resource: Resource) -> Vec<&'static str> {
     keys(resource)
         .into_iter()
@@ -53,7 +53,7 @@ fn fields(resource: Resource) -> Vec<&'static str> {
 ///
 /// If an unreachable node has null values, `hbal` rejects the cluster and the Prometheus exporter
 /// fails. Such a node gets its last known totals and no free resources, so nothing is placed there.
-fn complete(resource: Resource, object: &mut Value) {
+fn adapt_for_ganeti(resource: Resource, object: &mut Value) {
     if resource == Resource::Instance {
         object["beparams"]["memory"] = object["beparams"]["maxmem"].clone();
         // htools reject disk templates that Ganeti does not have.
@@ -87,19 +87,19 @@ fn complete(resource: Resource, object: &mut Value) {
 pub(super) fn write_object(out: &mut Vec<u8>, keys: &[&str], object: &Value) {
     for (index, key) in keys.iter().enumerate() {
         out.extend([if index == 0 { "{\"" } else { ", \"" }, key, "\": "].concat().bytes());
-        write_python(out, &object[key]);
+        write_python_json(out, &object[key]);
     }
     out.push(b'}');
 }
 
 /// Renders all objects, or those whose UUID is in `only`. Only one part of a long table is in
 /// memory at a time.
-async fn bulk(
+async fn render_bulk(
     client: &Client,
     resource: Resource,
     only: Option<BTreeSet<String>>,
-) -> Outcome<Bytes> {
-    let mut query = question(resource, &fields(resource), Vec::new(), None);
+) -> ApiResult<Bytes> {
+    let mut query = table_query(resource, &fields(resource), Vec::new(), None);
     let mut out = vec![b'['];
     let only = std::sync::Arc::new(only);
     loop {
@@ -112,12 +112,12 @@ async fn bulk(
                 |row: &Value| only.iter().all(|only| only.contains(&text(&row["uuid"])));
             for mut object in tables::objects(part).filter(is_wanted) {
                 out.extend_from_slice(if out.len() > 1 { b", " } else { b"" });
-                complete(resource, &mut object);
+                adapt_for_ganeti(resource, &mut object);
                 write_object(&mut out, &keys, &object);
             }
             out
         };
-        out = tokio::task::spawn_blocking(render).await.map_err(Refusal::internal)?;
+        out = tokio::task::spawn_blocking(render).await.map_err(ApiError::internal)?;
         if from.is_none() {
             out.extend_from_slice(b"]\n");
             return Ok(out.into());
@@ -126,7 +126,7 @@ async fn bulk(
     }
 }
 
-fn links(resource: Resource, mut ids: Vec<Value>) -> Outcome {
+fn links(resource: Resource, mut ids: Vec<Value>) -> ApiResult {
     let key = match resource {
         Resource::Group | Resource::Network => "name",
         Resource::Filter => "uuid",
@@ -134,12 +134,12 @@ fn links(resource: Resource, mut ids: Vec<Value>) -> Outcome {
     };
     ids.sort_by(|a, b| (a.as_u64(), a.as_str()).cmp(&(b.as_u64(), b.as_str())));
     let uri = |id: &Value| format!("/2/{}s/{}", resource.as_str(), text(id));
-    Ok(python(&ids.iter().map(|id| json!({ key: id, "uri": uri(id) })).collect()))
+    Ok(python_json(&ids.iter().map(|id| json!({ key: id, "uri": uri(id) })).collect()))
 }
 
-pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
+pub(crate) async fn list(call: Call, resource: Resource) -> ApiResult {
     if call.flag("bulk") {
-        return Ok(answer::bytes(JSON, bulk(&call.client, resource, None).await?));
+        return Ok(answer::bytes(JSON, render_bulk(&call.client, resource, None).await?));
     }
     let key = match resource {
         Resource::Job => "id",
@@ -150,13 +150,15 @@ pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
     links(resource, rows.map(|mut row| row[key].take()).collect())
 }
 
-pub(crate) async fn instances(call: Call) -> Outcome {
+pub(crate) async fn instances(call: Call) -> ApiResult {
     let client = &call.client;
     let resource = Resource::Instance;
     if !call.caller.rights.has(Level::List) {
         let visible_instances = async || {
             let subjects = tables::subjects(client, Vec::new(), None).await?.into_iter();
-            Ok::<_, Refusal>(subjects.filter(|subject| call.caller.rights.on(subject).is_some()))
+            Ok::<_, ApiError>(
+                subjects.filter(|subject| call.caller.rights.level_for(subject).is_some()),
+            )
         };
         if !call.flag("bulk") {
             return links(
@@ -167,7 +169,7 @@ pub(crate) async fn instances(call: Call) -> Outcome {
         let mut only = BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
         // An instance that changes owner meanwhile must not be shown. The set shrinks each round.
         loop {
-            let body = bulk(client, resource, Some(only.clone())).await?;
+            let body = render_bulk(client, resource, Some(only.clone())).await?;
             let still_visible =
                 BTreeSet::from_iter(visible_instances().await?.map(|subject| subject.uuid));
             if only.is_subset(&still_visible) {
@@ -179,14 +181,15 @@ pub(crate) async fn instances(call: Call) -> Outcome {
     if !call.flag("bulk") {
         return list(call, resource).await;
     }
-    let body = call.gateway.caches.instances.current(client, bulk(client, resource, None)).await?;
+    let body =
+        call.gateway.caches.instances.current(client, render_bulk(client, resource, None)).await?;
     Ok(answer::bytes(JSON, body))
 }
 
-pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
-    let mut object = call.object(resource, &fields(resource)).await?;
+pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
+    let mut object = call.query_object(resource, &fields(resource)).await?;
     let mut keys = keys(resource);
-    complete(resource, &mut object);
+    adapt_for_ganeti(resource, &mut object);
     if resource == Resource::Node {
         object["secondary_ip"] = object["sip"].clone();
         keys.push("secondary_ip");
@@ -197,24 +200,26 @@ pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
     Ok(answer::bytes(JSON, out))
 }
 
-pub(crate) async fn tags(call: Call, resource: Resource) -> Outcome {
-    Ok(python(&call.object(resource, &["tags"]).await?["tags"]))
+pub(crate) async fn tags(call: Call, resource: Resource) -> ApiResult {
+    Ok(python_json(&call.query_object(resource, &["tags"]).await?["tags"]))
 }
 
-pub(crate) async fn role(call: Call) -> Outcome {
-    Ok(python(&json!(match call.object(Resource::Node, &["role"]).await?["role"].as_str() {
-        Some("M") => "master",
-        Some("C") => "master-candidate",
-        Some("D") => "drained",
-        Some("O") => "offline",
-        _ => "regular",
-    })))
+pub(crate) async fn role(call: Call) -> ApiResult {
+    Ok(python_json(&json!(
+        match call.query_object(Resource::Node, &["role"]).await?["role"].as_str() {
+            Some("M") => "master",
+            Some("C") => "master-candidate",
+            Some("D") => "drained",
+            Some("O") => "offline",
+            _ => "regular",
+        }
+    )))
 }
 
-pub(crate) async fn console(call: Call) -> Outcome {
-    match &call.object(Resource::Instance, &["console"]).await?["console"] {
-        Value::Null => Err(Refusal::unavailable("Instance console unavailable")),
-        console => Ok(python(console)),
+pub(crate) async fn console(call: Call) -> ApiResult {
+    match &call.query_object(Resource::Instance, &["console"]).await?["console"] {
+        Value::Null => Err(ApiError::unavailable("Instance console unavailable")),
+        console => Ok(python_json(console)),
     }
 }
 
@@ -225,7 +230,7 @@ mod tests {
     #[test]
     fn unreachable_node_has_last_totals_and_no_free_resources() {
         let mut node = json!({ "offline": false, "last_totals": { "mtotal": 4096, "ctotal": 8 } });
-        complete(Resource::Node, &mut node);
+        adapt_for_ganeti(Resource::Node, &mut node);
         let numbers = ["mtotal", "mfree", "ctotal", "dfree"].map(|key| node[key].as_u64());
         assert_eq!(numbers, [4096, 0, 8, 0].map(Some));
     }

@@ -7,11 +7,11 @@ use gantry_model::query::Resource;
 use gantry_model::verify::{Finding, VerdictPart};
 use serde_json::{Value, json};
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::call::Call;
-use crate::tables::{self, text, time};
+use crate::tables::{self, format_time, text};
 
-pub(crate) async fn show(call: Call) -> Outcome {
+pub(crate) async fn show(call: Call) -> ApiResult {
     let count_instances = async {
         let mut counts = BTreeMap::<String, u64>::new();
         for row in tables::objects(call.client.query(Resource::Instance, &["status"], &[]).await?) {
@@ -38,7 +38,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
     Ok(super::json(&call, &document))
 }
 
-pub(crate) async fn health(call: Call) -> Outcome {
+pub(crate) async fn health(call: Call) -> ApiResult {
     let verdict = call.client.health(None).await?;
     let findings = |part: &VerdictPart| {
         let finding = |Finding { object, problem, since, cause }: &Finding| {
@@ -49,7 +49,7 @@ pub(crate) async fn health(call: Call) -> Outcome {
                 "object": object,
                 "text": problem.text,
                 "fix": problem.fix,
-                "since": since.map(time),
+                "since": since.map(format_time),
                 "cause": cause,
             })
         };
@@ -60,8 +60,8 @@ pub(crate) async fn health(call: Call) -> Outcome {
     Ok(super::json(&call, &json!({ "findings": all_findings })))
 }
 
-pub(crate) async fn systems(call: Call) -> Outcome {
-    let mut names = crate::v2::cluster::system_names(&call).await?;
+pub(crate) async fn list_os(call: Call) -> ApiResult {
+    let mut names = crate::v2::cluster::os_names(&call).await?;
     let images = call.client.cluster().await?.cluster.images;
     names.extend(images.iter().map(|image| format!("{IMAGE_OS}{}", image.name)));
     names.sort();
@@ -69,11 +69,11 @@ pub(crate) async fn systems(call: Call) -> Outcome {
     Ok(super::json(&call, &json!({ "items": names })))
 }
 
-pub(crate) async fn balance(call: Call) -> Outcome {
-    let group = text(&call.object(Resource::Group, &["name"]).await?["name"]);
+pub(crate) async fn balance(call: Call) -> ApiResult {
+    let group = text(&call.query_object(Resource::Group, &["name"]).await?["name"]);
     let permit = call.gateway.caches.balancing.clone().acquire_owned().await;
     let search = (call.gateway.options.balancer)(call.client.clone(), group);
     // The search cannot be canceled, so it keeps its permit even if the client disconnects.
     let search = tokio::spawn(async move { (search.await, permit) });
-    Ok(super::json(&call, &search.await.map_err(Refusal::internal)?.0?))
+    Ok(super::json(&call, &search.await.map_err(ApiError::internal)?.0?))
 }

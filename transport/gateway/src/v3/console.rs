@@ -21,16 +21,16 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::answer::{self, Outcome, Refusal, With as _};
-use crate::auth::RECHECK;
+use crate::answer::{self, ApiError, ApiResult, ResponseExt as _};
+use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::{Call, authorize};
 
 /// The GUID for the `Sec-WebSocket-Accept` header, from RFC 6455.
-const HANDSHAKE: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// After this long without output, a ping keeps proxies from closing the connection.
-const WAIT_MS: u64 = 20_000;
+const PING_INTERVAL_MS: u64 = 20_000;
 
 /// Size limit for a frame from the client. Large frames come from pasted text.
 const FRAME_BYTES_MAX: usize = 256 * 1024;
@@ -41,24 +41,24 @@ const INPUT_BYTES_MAX: usize = 16 * 1024;
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
 /// A serial console, or a connection to a display.
-struct Line {
+struct Console {
     client: Client,
     instance: InstanceUuid,
     display: Option<u64>,
 }
 
-impl Line {
-    async fn read(&self, offset: u64) -> Outcome<ConsoleChunk> {
+impl Console {
+    async fn read(&self, offset: u64) -> ApiResult<ConsoleChunk> {
         let Self { client, instance, .. } = self;
-        let wait = Duration::from_millis(WAIT_MS);
+        let wait = Duration::from_millis(PING_INTERVAL_MS);
         let Some(line) = self.display else {
             return Ok(client.read_console(*instance, offset, wait).await?);
         };
-        let message = ReadDisplay { line, wait: Millis(WAIT_MS) };
+        let message = ReadDisplay { line, wait: Millis(PING_INTERVAL_MS) };
         Ok(client.ask(&instance_path(*instance), &message, wait + ATTEMPT_TIMEOUT).await??)
     }
 
-    async fn write(&self, bytes: Vec<u8>) -> Outcome<()> {
+    async fn write(&self, bytes: Vec<u8>) -> ApiResult<()> {
         let Self { client, instance, .. } = self;
         let Some(line) = self.display else {
             return Ok(client.write_console(*instance, bytes).await?);
@@ -68,21 +68,23 @@ impl Line {
     }
 }
 
-pub(crate) async fn serial(call: Call) -> Outcome {
+pub(crate) async fn serial(call: Call) -> ApiResult {
     open(call, false).await
 }
 
-pub(crate) async fn display(call: Call) -> Outcome {
+pub(crate) async fn display(call: Call) -> ApiResult {
     open(call, true).await
 }
 
-async fn open(mut call: Call, is_display: bool) -> Outcome {
+async fn open(mut call: Call, is_display: bool) -> ApiResult {
     let upgrade = call.upgrade.take();
     let key = call.header(SEC_WEBSOCKET_KEY);
-    let (upgrade, key) = upgrade.zip(key).ok_or_else(|| Refusal::bad("this needs a WebSocket"))?;
+    let (upgrade, key) =
+        upgrade.zip(key).ok_or_else(|| ApiError::bad_request("this needs a WebSocket"))?;
     let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
-    let accept_digest = ring::digest::digest(algorithm, format!("{key}{HANDSHAKE}").as_bytes());
-    let permit = call.gateway.access.stream(&call.caller)?;
+    let accept_digest =
+        ring::digest::digest(algorithm, format!("{key}{WEBSOCKET_GUID}").as_bytes());
+    let permit = call.gateway.access.stream_permit(&call.caller)?;
     let instance = call.client.instance_uuid(call.key()).await?;
     call.change(json!("console"), async { Ok(json!("opened")) }).await?;
     tokio::spawn(async move {
@@ -92,34 +94,34 @@ async fn open(mut call: Call, is_display: bool) -> Outcome {
         let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
         let io = TokioIo::new(upgraded);
         let mut socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
-        let mut line = Line { client: call.client.clone(), instance, display: None };
-        let result = carry(&call, &mut line, is_display, &mut socket).await;
+        let mut line = Console { client: call.client.clone(), instance, display: None };
+        let result = relay(&call, &mut line, is_display, &mut socket).await;
         if line.display.is_some() {
             let _best_effort = line.write(Vec::new()).await;
         }
         let close = async {
             if let Err(error) = result {
-                socket.send(notice(&json!({ "error": error.text }))).await?;
+                socket.send(text_frame(&json!({ "error": error.text }))).await?;
             }
             socket.close(None).await
         };
-        let _best_effort = tokio::time::timeout(RECHECK, close).await;
+        let _best_effort = tokio::time::timeout(RECHECK_INTERVAL, close).await;
     });
     Ok(answer::empty(StatusCode::SWITCHING_PROTOCOLS)
-        .with(CONNECTION, "Upgrade")
-        .with(UPGRADE, "websocket")
-        .with(
+        .with_header(CONNECTION, "Upgrade")
+        .with_header(UPGRADE, "websocket")
+        .with_header(
             SEC_WEBSOCKET_ACCEPT,
             &base64::engine::general_purpose::STANDARD.encode(accept_digest),
         ))
 }
 
-fn notice(value: &Value) -> Message {
+fn text_frame(value: &Value) -> Message {
     Message::text(value.to_string())
 }
 
-async fn check_right(call: &Call, line: &Line) -> Outcome<()> {
-    let caller = call.gateway.access.again(&call.caller).await?;
+async fn check_right(call: &Call, line: &Console) -> ApiResult<()> {
+    let caller = call.gateway.access.revalidate(&call.caller).await?;
     if !caller.rights.has(Level::Operate) {
         authorize(&call.client, &caller, &line.instance.to_string(), Level::Operate).await?;
     }
@@ -127,7 +129,12 @@ async fn check_right(call: &Call, line: &Line) -> Outcome<()> {
 }
 
 /// Relays data until the guest or the client closes the console, or the user loses access.
-async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Socket) -> Outcome<()> {
+async fn relay(
+    call: &Call,
+    line: &mut Console,
+    is_display: bool,
+    socket: &mut Socket,
+) -> ApiResult<()> {
     check_right(call, line).await?;
     let mut hello = json!({});
     if is_display {
@@ -140,14 +147,14 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
     let (mut sink, mut source) = socket.split();
     let output = async {
         let mut offset = 0;
-        let mut message = notice(&hello);
+        let mut message = text_frame(&hello);
         while sink.send(message).await.is_ok() {
             let chunk = line.read(offset).await?;
             offset = chunk.offset + chunk.bytes.len() as u64;
             message = if !chunk.bytes.is_empty() {
                 Message::binary(chunk.bytes)
             } else if chunk.closed {
-                return Err(Refusal::unavailable("the guest has ended"));
+                return Err(ApiError::unavailable("the guest has ended"));
             } else {
                 Message::Ping(Default::default())
             };
@@ -169,7 +176,7 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
     loop {
         tokio::select! {
             biased;
-            () = tokio::time::sleep(RECHECK) => {}
+            () = tokio::time::sleep(RECHECK_INTERVAL) => {}
             result = &mut input => return result,
             result = &mut output => return result,
         }

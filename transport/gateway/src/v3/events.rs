@@ -18,18 +18,18 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::answer::{self, Outcome, Refusal};
+use crate::answer::{self, ApiError, ApiResult};
 use crate::auth::rights::{Level, Subject};
-use crate::auth::{Caller, RECHECK};
+use crate::auth::{Caller, RECHECK_INTERVAL};
 use crate::call::Call;
-use crate::tables::{self, equals, lenient, text, time};
+use crate::tables::{self, equals, format_time, lenient, text};
 use crate::{Gateway, lock};
 
 /// The delay between polls. A lower value wakes every stream more often while the cluster is busy.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Events buffered for lagging streams. Streams that lag further query the master themselves.
-const KEPT_MAX: usize = 10_000;
+const BUFFERED_EVENTS_MAX: usize = 10_000;
 
 /// Limit for unfinished jobs in a cursor that is parsed from an event ID.
 const UNFINISHED_MAX: usize = 20_000;
@@ -54,11 +54,11 @@ enum Audience {
     /// Users with rights on this instance.
     Instance(Subject),
     /// Like `Instance`, for a change that may have given the instance a new owner.
-    Handover(Box<Handover>),
+    OwnerChange(Box<OwnerChange>),
     Everybody,
 }
 
-struct Handover {
+struct OwnerChange {
     before: Subject,
     after: Subject,
     /// The event without its old values, for users who had no rights before the change.
@@ -78,7 +78,7 @@ struct Batch {
 }
 
 #[derive(Default)]
-struct Kept {
+struct EventBuffer {
     /// The sequence number of the first buffered batch.
     first: u64,
     batches: VecDeque<Arc<Batch>>,
@@ -88,9 +88,9 @@ struct Kept {
 }
 
 pub(crate) struct Hub {
-    kept: Mutex<Kept>,
+    buffer: Mutex<EventBuffer>,
     /// Notifies streams of a new batch.
-    news: watch::Sender<()>,
+    new_batch: watch::Sender<()>,
     started: OnceCell<()>,
     /// Only one stream catches up at a time, because each makes the master read its history.
     catching_up: Semaphore,
@@ -99,15 +99,15 @@ pub(crate) struct Hub {
 impl Default for Hub {
     fn default() -> Self {
         Self {
-            kept: Mutex::default(),
-            news: watch::Sender::default(),
+            buffer: Mutex::default(),
+            new_batch: watch::Sender::default(),
             started: OnceCell::default(),
             catching_up: Semaphore::new(1),
         }
     }
 }
 
-fn id_of(cursor: &EventCursor) -> String {
+fn encode_cursor(cursor: &EventCursor) -> String {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for JobId(job) in &cursor.unfinished {
         match ranges.last_mut() {
@@ -122,7 +122,7 @@ fn id_of(cursor: &EventCursor) -> String {
     format!("{}.{}{ranges}", cursor.position, cursor.last_job)
 }
 
-fn cursor_in(id: &str) -> Option<EventCursor> {
+fn parse_cursor(id: &str) -> Option<EventCursor> {
     let mut parts = id.split('.');
     let position = parts.next()?.parse().ok()?;
     let last_job = parts.next()?.parse().ok()?;
@@ -135,9 +135,9 @@ fn cursor_in(id: &str) -> Option<EventCursor> {
 }
 
 /// Converts a master event into the type and data of one or more API events.
-fn described(event: Event) -> Vec<(&'static str, Value)> {
+fn to_api_events(event: Event) -> Vec<(&'static str, Value)> {
     let Event { at, what } = event;
-    let time = time(at);
+    let time = format_time(at);
     match what {
         Happening::Job { author, status, error } => {
             let id = author.job;
@@ -190,7 +190,7 @@ fn described(event: Event) -> Vec<(&'static str, Value)> {
 
 /// Rewinds `subject` to the attributes that certainly held before `event`, so that a new owner
 /// cannot replay events from the previous owner's time.
-fn go_back(subject: &mut Subject, event: &Value) {
+fn rewind(subject: &mut Subject, event: &Value) {
     let changes = tables::items(&event["changes"]);
     for change in changes {
         undo(subject, change);
@@ -225,12 +225,12 @@ fn audience_of(after: Subject, event: &Value) -> Audience {
         change["before"] = Value::Null;
     }
     let for_new_owner = frame("instance", &event);
-    Audience::Handover(Box::new(Handover { before, after, for_new_owner }))
+    Audience::OwnerChange(Box::new(OwnerChange { before, after, for_new_owner }))
 }
 
-async fn batch(client: &Client, master_batch: News) -> Outcome<Batch> {
+async fn build_batch(client: &Client, master_batch: News) -> ApiResult<Batch> {
     let News { events, is_cut, cursor } = master_batch;
-    let api_events = Vec::from_iter(events.into_iter().flat_map(described));
+    let api_events = Vec::from_iter(events.into_iter().flat_map(to_api_events));
     let instances = api_events.iter().filter(|(kind, _)| *kind == "instance");
     let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, data)| text(&data["name"]))));
     let mut subjects = BTreeMap::new();
@@ -254,16 +254,19 @@ async fn batch(client: &Client, master_batch: News) -> Outcome<Batch> {
     if later.is_cut {
         subjects.clear();
     }
-    let later = later.events.into_iter().flat_map(described).collect();
+    let later = later.events.into_iter().flat_map(to_api_events).collect();
     let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
-    let items =
-        is_cut.then_some(gap).into_iter().chain(addressed(api_events, later, subjects)).collect();
+    let items = is_cut
+        .then_some(gap)
+        .into_iter()
+        .chain(assign_audiences(api_events, later, subjects))
+        .collect();
     Ok(Batch { items, cursor })
 }
 
 /// Assigns an audience to each event. `subjects` holds the instances as they were at some point
 /// before the end of `later`.
-fn addressed(
+fn assign_audiences(
     events: Vec<(&'static str, Value)>,
     later: Vec<(&'static str, Value)>,
     mut subjects: BTreeMap<String, Subject>,
@@ -276,7 +279,7 @@ fn addressed(
             // For a removed instance, only the name is known.
             "instance" => {
                 let known = subjects.get(&name).cloned();
-                subjects.entry(name.clone()).and_modify(|subject| go_back(subject, &data));
+                subjects.entry(name.clone()).and_modify(|subject| rewind(subject, &data));
                 audience_of(known.unwrap_or(Subject { name, ..Subject::default() }), &data)
             }
             _ => {
@@ -300,27 +303,27 @@ fn addressed(
 }
 
 fn node_item((name, event): (&String, &&str)) -> Item {
-    let data = json!({ "time": time(crate::now()), "name": name, "event": event });
+    let data = json!({ "time": format_time(crate::now()), "name": name, "event": event });
     Item { kind: "node", audience: Audience::Nobody, frame: frame("node", &data) }
 }
 
 impl Hub {
     fn latest(&self) -> Option<EventCursor> {
-        lock(&self.kept).batches.back().map(|batch| batch.cursor.clone())
+        lock(&self.buffer).batches.back().map(|batch| batch.cursor.clone())
     }
 
     /// Polls the master once, and adds a batch if the cluster has changed since `known`.
-    async fn ask(&self, client: &Client, known: Option<Stamp>) -> Outcome<Stamp> {
+    async fn poll(&self, client: &Client, known: Option<Stamp>) -> ApiResult<Stamp> {
         let stamp = client.change_stamp().await?;
         if Some(stamp) == known {
             return Ok(stamp);
         }
-        let mut batch = batch(client, client.events(self.latest()).await?).await?;
+        let mut batch = build_batch(client, client.events(self.latest()).await?).await?;
         let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
         let event =
             |row: &Value| if row["mtotal"].is_null() { "disconnected" } else { "connected" };
         let nodes = BTreeMap::from_iter(rows.map(|row| (text(&row["name"]), event(&row))));
-        let mut buffer = lock(&self.kept);
+        let mut buffer = lock(&self.buffer);
         let differs = |(name, now): &(&String, &&str)| {
             buffer.nodes.get(*name).is_some_and(|before| before != *now)
         };
@@ -333,24 +336,24 @@ impl Hub {
         }
         buffer.n_items += batch.items.len() + 1;
         buffer.batches.push_back(Arc::new(batch));
-        while buffer.n_items > KEPT_MAX && buffer.batches.len() > 1 {
+        while buffer.n_items > BUFFERED_EVENTS_MAX && buffer.batches.len() > 1 {
             buffer.n_items -= buffer.batches.pop_front().map_or(0, |oldest| oldest.items.len() + 1);
             buffer.first += 1;
         }
-        self.news.send_replace(());
+        self.new_batch.send_replace(());
         Ok(stamp)
     }
 
     /// Starts polling when the first stream opens. Polling then continues, so that later streams
     /// do not need to catch up.
-    async fn start(gateway: &Arc<Gateway>) -> Outcome<()> {
+    async fn start(gateway: &Arc<Gateway>) -> ApiResult<()> {
         let start = || async {
-            let mut known = gateway.events.ask(&gateway.client, None).await?;
+            let mut known = gateway.events.poll(&gateway.client, None).await?;
             let gateway = Arc::clone(gateway);
             tokio::spawn(async move {
                 loop {
-                    sleep(ASK_EVERY).await;
-                    match gateway.events.ask(&gateway.client, Some(known)).await {
+                    sleep(POLL_INTERVAL).await;
+                    match gateway.events.poll(&gateway.client, Some(known)).await {
                         Ok(stamp) => known = stamp,
                         Err(error) => tracing::debug!(reason = error.text, "events are delayed"),
                     }
@@ -370,15 +373,15 @@ struct Reader {
     cursor: EventCursor,
     /// The sequence number of the next batch, once the stream has caught up with the hub.
     next: Option<u64>,
-    news: watch::Receiver<()>,
+    new_batch: watch::Receiver<()>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Reader {
-    fn write<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
+    fn render<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
         let rights = &self.caller.rights;
         let author = self.caller.author();
-        let may_read = |subject| rights.on(subject) >= Some(Level::Read);
+        let may_read = |subject| rights.level_for(subject) >= Some(Level::Read);
         let visible_frame = |item: &'a Item| {
             let is_selected =
                 self.types.as_ref().is_none_or(|types| types.iter().any(|kind| kind == item.kind));
@@ -387,10 +390,10 @@ impl Reader {
                 _ if !is_selected || rights.has(Level::Read) => is_selected,
                 Audience::Author(user) => *user == author,
                 Audience::Instance(subject) => may_read(subject),
-                Audience::Handover(handover) if may_read(&handover.before) => {
+                Audience::OwnerChange(handover) if may_read(&handover.before) => {
                     may_read(&handover.after)
                 }
-                Audience::Handover(handover) => {
+                Audience::OwnerChange(handover) => {
                     return may_read(&handover.after).then_some(&*handover.for_new_owner);
                 }
                 Audience::Nobody => false,
@@ -398,12 +401,12 @@ impl Reader {
             is_visible.then_some(&*item.frame)
         };
         let frames: String = items.filter_map(visible_frame).collect();
-        format!("{frames}id: {}\n\n", id_of(&self.cursor)).into()
+        format!("{frames}id: {}\n\n", encode_cursor(&self.cursor)).into()
     }
 
     /// Takes the hub's next batch. Returns `Err` if the stream's cursor is not in the hub's buffer.
-    fn take(&mut self) -> Result<Option<Arc<Batch>>, ()> {
-        let buffer = lock(&self.gateway.events.kept);
+    fn take_batch(&mut self) -> Result<Option<Arc<Batch>>, ()> {
+        let buffer = lock(&self.gateway.events.buffer);
         let find_by_cursor = || {
             buffer
                 .batches
@@ -422,58 +425,62 @@ impl Reader {
     async fn catch_up(&self) -> Option<Arc<Batch>> {
         let hub = &self.gateway.events;
         let client = &self.gateway.client;
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let _permit = hub.catching_up.acquire().await;
         let events = client.events(Some(self.cursor.clone())).await.ok()?;
-        batch(client, events).await.ok().map(Arc::new)
+        build_batch(client, events).await.ok().map(Arc::new)
     }
 
     /// Returns the next chunk. `None` ends the stream; the client sees the error on reconnecting.
-    async fn piece(&mut self) -> Option<Bytes> {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
         let batch = loop {
-            self.news.mark_unchanged();
-            match self.take() {
+            self.new_batch.mark_unchanged();
+            match self.take_batch() {
                 Ok(Some(batch)) => break Some(batch),
-                Ok(None) if timeout(RECHECK, self.news.changed()).await.is_ok() => {}
+                Ok(None) if timeout(RECHECK_INTERVAL, self.new_batch.changed()).await.is_ok() => {}
                 Ok(None) => break None,
                 Err(()) => break Some(Box::pin(self.catch_up()).await?),
             }
         };
         self.gateway.outage.check().ok()?;
-        self.caller = Box::pin(self.gateway.access.again(&self.caller)).await.ok()?;
+        self.caller = Box::pin(self.gateway.access.revalidate(&self.caller)).await.ok()?;
         let Some(batch) = batch else { return Some(Bytes::from_static(KEEP_ALIVE)) };
         self.cursor.clone_from(&batch.cursor);
-        Some(self.write(batch.items.iter()))
+        Some(self.render(batch.items.iter()))
     }
 }
 
-pub(crate) async fn follow(call: Call) -> Outcome {
-    let types = call.words("types");
+pub(crate) async fn follow(call: Call) -> ApiResult {
+    let types = call.comma_list("types");
     if let Some(kind) = types.iter().flatten().find(|kind| !TYPES.contains(&kind.as_str())) {
-        return Err(Refusal::bad(format!("types: {kind:?} is not one of {}", TYPES.join(", "))));
+        return Err(ApiError::bad_request(format!(
+            "types: {kind:?} is not one of {}",
+            TYPES.join(", ")
+        )));
     }
     let resume_from = call.header("last-event-id").or(call.text("after"));
-    let resume_from = resume_from
-        .map(|id| cursor_in(id).ok_or_else(|| Refusal::bad("that is no id of an event")));
+    let resume_from = resume_from.map(|id| {
+        parse_cursor(id).ok_or_else(|| ApiError::bad_request("that is no id of an event"))
+    });
     let resume_from = resume_from.transpose()?;
-    let permit = call.gateway.access.stream(&call.caller)?;
+    let permit = call.gateway.access.stream_permit(&call.caller)?;
     Hub::start(&call.gateway).await?;
     let hub = &call.gateway.events;
     // The master's history omits node connections, so a resuming client gets every node's state.
     let (cursor, next, nodes) = {
-        let buffer = lock(&hub.kept);
+        let buffer = lock(&hub.buffer);
         let latest = buffer.batches.back().map(|batch| batch.cursor.clone()).unwrap_or_default();
         match resume_from {
             Some(cursor) => (cursor, None, Vec::from_iter(buffer.nodes.iter().map(node_item))),
             None => (latest, Some(buffer.first + buffer.batches.len() as u64), Vec::new()),
         }
     };
-    let news = hub.news.subscribe();
+    let new_batch = hub.new_batch.subscribe();
     let Call { gateway, caller, .. } = call;
-    let reader = Reader { gateway, caller, types, cursor, next, news, _permit: permit };
-    let first = futures_util::stream::iter([reader.write(nodes.iter())]);
+    let reader = Reader { gateway, caller, types, cursor, next, new_batch, _permit: permit };
+    let first = futures_util::stream::iter([reader.render(nodes.iter())]);
     let rest = futures_util::stream::unfold(reader, |mut reader| async {
-        Some((reader.piece().await?, reader))
+        Some((reader.next_chunk().await?, reader))
     });
     Ok(answer::events(futures_util::StreamExt::chain(first, rest)))
 }
@@ -490,21 +497,21 @@ mod tests {
     #[test]
     fn cursor_round_trips_through_event_id() {
         for original in [cursor([]), cursor([3, 4, 5, 9]), cursor(1..5_000)] {
-            assert_eq!(cursor_in(&id_of(&original)), Some(original));
+            assert_eq!(parse_cursor(&encode_cursor(&original)), Some(original));
         }
     }
 
     #[test]
     fn merged_ranges_include_all_unfinished_jobs() {
-        let id = id_of(&cursor((1..=999).step_by(2)));
-        assert_eq!((id.as_str(), cursor_in(&id)), ("7.9000.1-999", Some(cursor(1..=999))));
+        let id = encode_cursor(&cursor((1..=999).step_by(2)));
+        assert_eq!((id.as_str(), parse_cursor(&id)), ("7.9000.1-999", Some(cursor(1..=999))));
     }
 
     #[test]
     fn parsed_cursor_size_is_bounded() {
-        let huge = cursor_in(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
+        let huge = parse_cursor(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
         assert_eq!(huge.unfinished.len(), UNFINISHED_MAX);
-        bolero::check!().with_type::<String>().for_each(|id| drop(cursor_in(id)));
+        bolero::check!().with_type::<String>().for_each(|id| drop(parse_cursor(id)));
     }
 
     #[test]
@@ -515,7 +522,7 @@ mod tests {
         };
         let now = Subject { name: "db".into(), tags: vec!["ann".into()], ..Subject::default() };
         let subjects = BTreeMap::from([("db".to_owned(), now)]);
-        let items = addressed(vec![tags(&["bob"])], vec![tags(&[])], subjects);
+        let items = assign_audiences(vec![tags(&["bob"])], vec![tags(&[])], subjects);
         let [Item { audience: Audience::Instance(then), .. }] = &items[..] else { panic!() };
         assert_eq!(then.tags, [""; 0]);
     }

@@ -16,15 +16,15 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::events::{KEEP_ALIVE, frame};
-use crate::answer::{self, Outcome, Refusal};
-use crate::auth::RECHECK;
+use crate::answer::{self, ApiError, ApiResult};
+use crate::auth::RECHECK_INTERVAL;
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::tables::{self, items, question, text, time};
+use crate::tables::{self, format_time, items, table_query, text};
 use crate::{Gateway, lock, submit};
 
 /// The master sends no notifications for steps, so a followed job is polled this often.
-const STEPS_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Limit for concurrently followed jobs. Each holds a long-polling query at the master.
 const FOLLOWED_MAX: usize = 256;
@@ -35,18 +35,18 @@ fn user_of(job: &JobRecord) -> Option<&str> {
 }
 
 /// Returns the job in the path if the user has `level` or has submitted it.
-pub(crate) async fn visible(call: &Call, level: Level) -> Outcome<JobRecord> {
+pub(crate) async fn visible_job(call: &Call, level: Level) -> ApiResult<JobRecord> {
     let id = call.job_id()?;
-    let record = match call.client.jobs(vec![id]).await.map_err(Refusal::from) {
+    let record = match call.client.jobs(vec![id]).await.map_err(ApiError::from) {
         Err(error) if error.code == "unknown_entity" => None,
         record => record?.pop(),
     };
     let is_own = |job: &JobRecord| user_of(job) == Some(&call.caller.author());
     let record = record.filter(|job| call.caller.rights.has(level) || is_own(job));
-    record.ok_or_else(|| Refusal::not_found(format!("job {id} does not exist")))
+    record.ok_or_else(|| ApiError::not_found(format!("job {id} does not exist")))
 }
 
-fn step(record: &StepRecord) -> Value {
+fn step_json(record: &StepRecord) -> Value {
     let status = match (&record.result, &record.undone) {
         (_, Some(_)) => "undone",
         (None, _) => "running",
@@ -56,10 +56,10 @@ fn step(record: &StepRecord) -> Value {
     json!({ "name": record.step.name, "status": status })
 }
 
-fn document(job: &JobRecord) -> Value {
+fn job_json(job: &JobRecord) -> Value {
     let op = |op: &OpRecord| {
         let log = op.log.iter().map(|line| {
-            let time = time(line.at);
+            let time = format_time(line.at);
             let kind = line.kind.as_str();
             json!({ "serial": line.serial, "time": time, "kind": kind, "text": line.text })
         });
@@ -73,7 +73,7 @@ fn document(job: &JobRecord) -> Value {
             "input": op.input.input_fields(),
             "result": op.result,
             "error": error,
-            "steps": Value::from_iter(op.steps.iter().map(step)),
+            "steps": Value::from_iter(op.steps.iter().map(step_json)),
             "log": Value::from_iter(log),
         })
     };
@@ -82,14 +82,14 @@ fn document(job: &JobRecord) -> Value {
         "status": job.status(),
         "summary": job.summary(),
         "user": user_of(job),
-        "received": time(job.received),
-        "started": job.start.map(time),
-        "ended": job.end.map(time),
+        "received": format_time(job.received),
+        "started": job.start.map(format_time),
+        "ended": job.end.map(format_time),
         "ops": Value::from_iter(job.ops.iter().map(op)),
     })
 }
 
-pub(crate) fn plan(plan: JobPlan) -> Value {
+pub(crate) fn plan_json(plan: JobPlan) -> Value {
     let mut document = json!({ "ops": plan.ops });
     for (index, op) in plan.ops.iter().enumerate() {
         let summaries =
@@ -99,16 +99,16 @@ pub(crate) fn plan(plan: JobPlan) -> Value {
     document
 }
 
-pub(crate) async fn one(call: Call) -> Outcome {
-    Ok(super::json(&call, &document(&visible(&call, Level::Read).await?)))
+pub(crate) async fn show(call: Call) -> ApiResult {
+    Ok(super::json(&call, &job_json(&visible_job(&call, Level::Read).await?)))
 }
 
 /// Converts a row of the job table to a page item.
-fn item(row: &Value) -> Value {
+fn page_item(row: &Value) -> Value {
     let timestamp = |key: &str| {
         let seconds = row[key][0].as_u64()?;
         let micros = row[key][1].as_u64()?;
-        Some(time(Timestamp(seconds * 1_000_000 + micros)))
+        Some(format_time(Timestamp(seconds * 1_000_000 + micros)))
     };
     let user = items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE);
     json!({
@@ -122,18 +122,20 @@ fn item(row: &Value) -> Value {
     })
 }
 
-pub(crate) async fn page(call: Call) -> Outcome {
+pub(crate) async fn page(call: Call) -> ApiResult {
     let limit = super::lists::limit(&call)?;
     let sees_all = call.caller.rights.has(Level::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
-    let after = after.map_err(|_| Refusal::bad("after must be the number of a job"))?;
+    let after = after.map_err(|_| ApiError::bad_request("after must be the number of a job"))?;
     let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
     let query =
-        question(Resource::Job, fields, Vec::new(), super::lists::filter(&call, Resource::Job)?);
+        table_query(Resource::Job, fields, Vec::new(), super::lists::filter(&call, Resource::Job)?);
     let author = json!(call.caller.author());
     let id = |row: Vec<Cell>| match &row[..] {
         [Cell::Value(id)] => id.as_u64(),
-        [Cell::Value(id), Cell::Value(ops)] if item(&json!({ "ops": ops }))["user"] == author => {
+        [Cell::Value(id), Cell::Value(ops)]
+            if page_item(&json!({ "ops": ops }))["user"] == author =>
+        {
             id.as_u64()
         }
         _ => None,
@@ -148,64 +150,69 @@ pub(crate) async fn page(call: Call) -> Outcome {
     if !names.is_empty() {
         let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
         let rows = tables::objects(call.client.query(Resource::Job, &fields, &names).await?);
-        page_items.extend(rows.filter(|row| !row["status"].is_null()).map(|row| item(&row)));
+        page_items.extend(rows.filter(|row| !row["status"].is_null()).map(|row| page_item(&row)));
     }
     Ok(super::json(&call, &json!({ "items": page_items, "total": total, "next": next })))
 }
 
-pub(crate) async fn submit(call: Call) -> Outcome {
+pub(crate) async fn submit(call: Call) -> ApiResult {
     let ops = items(&call.body["ops"]);
     if ops.is_empty() || call.body.as_object().is_some_and(|body| body.len() > 1) {
-        return Err(Refusal::bad("the body must be {\"ops\": [...]}, with at least one opcode"));
+        return Err(ApiError::bad_request(
+            "the body must be {\"ops\": [...]}, with at least one opcode",
+        ));
     }
     let read = |op: &Value| {
-        let mut fields = submit::fields_of(op)?;
-        let op_id =
-            fields.remove("OP_ID").ok_or_else(|| Refusal::bad("an opcode needs an OP_ID"))?;
-        submit::opcode(&call, &text(&op_id), fields)
+        let mut fields = submit::body_fields(op)?;
+        let op_id = fields
+            .remove("OP_ID")
+            .ok_or_else(|| ApiError::bad_request("an opcode needs an OP_ID"))?;
+        submit::build_opcode(&call, &text(&op_id), fields)
     };
-    submit::submit(&call, ops.iter().map(read).collect::<Outcome<_>>()?).await
+    submit::submit(&call, ops.iter().map(read).collect::<ApiResult<_>>()?).await
 }
 
-pub(crate) async fn cancel(call: Call) -> Outcome {
-    let pair = crate::v2::jobs::canceled(&call).await?;
+pub(crate) async fn cancel(call: Call) -> ApiResult {
+    let pair = crate::v2::jobs::cancel_job(&call).await?;
     Ok(super::json(&call, &json!({ "is_canceled": pair[0], "text": pair[1] })))
 }
 
 /// The followed jobs, each with its latest event. All streams of a job share one polling task.
 #[derive(Default)]
-pub(crate) struct Followed(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
+pub(crate) struct FollowedJobs(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
 
 fn event(job: &JobRecord) -> Bytes {
     let id = if job.status().is_final() { "end".to_owned() } else { job.log_serial().to_string() };
-    format!("id: {id}\n{}", frame("job", &document(job))).into()
+    format!("id: {id}\n{}", frame("job", &job_json(job))).into()
 }
 
-impl Followed {
-    fn subscribe(gateway: &Arc<Gateway>, job: JobRecord) -> Outcome<watch::Receiver<Bytes>> {
+impl FollowedJobs {
+    fn subscribe(gateway: &Arc<Gateway>, job: JobRecord) -> ApiResult<watch::Receiver<Bytes>> {
         if job.status().is_final() {
             return Ok(watch::channel(event(&job)).1);
         }
         let mut followed = lock(&gateway.jobs.0);
         if followed.len() >= FOLLOWED_MAX && !followed.contains_key(&job.id) {
-            return Err(Refusal::too_many("too many jobs are being followed; use /3/events"));
+            return Err(ApiError::too_many_requests(
+                "too many jobs are being followed; use /3/events",
+            ));
         }
         let sender = followed.entry(job.id).or_insert_with(|| {
             let sender = watch::Sender::new(event(&job));
-            tokio::spawn(read_while_followed(Arc::clone(gateway), job, sender.clone()));
+            tokio::spawn(poll_while_followed(Arc::clone(gateway), job, sender.clone()));
             sender
         });
         Ok(sender.subscribe())
     }
 }
 
-async fn read_while_followed(
+async fn poll_while_followed(
     gateway: Arc<Gateway>,
     mut job: JobRecord,
     sender: watch::Sender<Bytes>,
 ) {
     loop {
-        tables::await_job(&gateway.client, job.id, job.status(), job.log_serial(), STEPS_EVERY)
+        tables::await_job(&gateway.client, job.id, job.status(), job.log_serial(), POLL_INTERVAL)
             .await;
         let latest = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut jobs| jobs.pop());
         let is_over = latest.as_ref().is_none_or(|latest| latest.status().is_final());
@@ -221,29 +228,29 @@ async fn read_while_followed(
             }
         }
         // Otherwise a job with many short steps would be read after every step.
-        tokio::time::sleep(STEPS_EVERY / 10).await;
+        tokio::time::sleep(POLL_INTERVAL / 10).await;
     }
 }
 
 /// Streams a job. Each event contains the whole job, so a reconnecting client misses nothing.
-pub(crate) async fn follow(call: Call) -> Outcome {
-    let job = visible(&call, Level::Read).await?;
+pub(crate) async fn follow(call: Call) -> ApiResult {
+    let job = visible_job(&call, Level::Read).await?;
     // Status 204 tells a browser to stop reconnecting.
     if call.header("last-event-id") == Some("end") {
         return Ok(answer::empty(hyper::StatusCode::NO_CONTENT));
     }
     let is_own = user_of(&job) == Some(&call.caller.author());
-    let permit = call.gateway.access.stream(&call.caller)?;
-    let mut latest = Followed::subscribe(&call.gateway, job)?;
+    let permit = call.gateway.access.stream_permit(&call.caller)?;
+    let mut latest = FollowedJobs::subscribe(&call.gateway, job)?;
     let first = latest.borrow_and_update().clone();
     let state = (latest, call.gateway, call.caller, permit);
     let rest = futures_util::stream::unfold(state, move |mut state| async move {
         let (latest, gateway, caller, _) = &mut state;
-        let chunk = match tokio::time::timeout(RECHECK, latest.changed()).await {
+        let chunk = match tokio::time::timeout(RECHECK_INTERVAL, latest.changed()).await {
             Ok(changed) => changed.ok().map(|()| latest.borrow_and_update().clone())?,
             Err(_) => Bytes::from_static(KEEP_ALIVE),
         };
-        let caller = gateway.access.again(caller).await.ok()?;
+        let caller = gateway.access.revalidate(caller).await.ok()?;
         (is_own || caller.rights.has(Level::Read)).then_some((chunk, state))
     });
     Ok(answer::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))

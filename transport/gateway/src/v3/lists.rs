@@ -8,10 +8,10 @@ use gantry_model::query::{
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::auth::rights::Level;
 use crate::call::Call;
-use crate::tables::{self, equals, lenient, question, text};
+use crate::tables::{self, equals, lenient, table_query, text};
 
 /// A higher limit would allow pages of several megabytes.
 const LIMIT_MAX: u64 = 1_000;
@@ -20,7 +20,7 @@ const LIMIT_MAX: u64 = 1_000;
 const WORDS_MAX: usize = 8;
 
 /// The fields that are returned if the request has no `fields` argument.
-pub(super) fn usual(resource: Resource) -> Vec<String> {
+pub(super) fn default_fields(resource: Resource) -> Vec<String> {
     let specific = match resource {
         Resource::Instance => {
             "status admin_state pnode snodes pnode.group os hypervisor be/maxmem be/vcpus oper_ram \
@@ -37,15 +37,15 @@ pub(super) fn usual(resource: Resource) -> Vec<String> {
     fields.split_whitespace().map(str::to_owned).collect()
 }
 
-fn objects(table: Table) -> Outcome<Vec<Value>> {
+fn objects(table: Table) -> ApiResult<Vec<Value>> {
     let Table { fields, rows, unknown_fields, .. } = table;
     if let Some(field) = unknown_fields.first() {
-        return Err(Refusal::bad(format!("fields: there is no field {field:?}")));
+        return Err(ApiError::bad_request(format!("fields: there is no field {field:?}")));
     }
     let pair = |(cell, field): (Cell, &FieldDef)| {
         let value = match cell {
             Cell::Value(value) if field.kind == FieldKind::Timestamp => {
-                value.as_u64().map_or(Value::Null, |micros| tables::time(Timestamp(micros)))
+                value.as_u64().map_or(Value::Null, |micros| tables::format_time(Timestamp(micros)))
             }
             Cell::Value(value) => value,
             _ => Value::Null,
@@ -55,12 +55,12 @@ fn objects(table: Table) -> Outcome<Vec<Value>> {
     Ok(rows.into_iter().map(|row| row.into_iter().zip(&fields).map(pair).collect()).collect())
 }
 
-fn search(resource: Resource, word: &str) -> Outcome<Filter> {
+fn search_filter(resource: Resource, word: &str) -> ApiResult<Filter> {
     let escaped = |c: char| {
         if c.is_ascii_punctuation() { format!("\\x{:02x}", u32::from(c)) } else { c.into() }
     };
     let pattern = Pattern::new(&format!("(?i){}", word.chars().map(escaped).collect::<String>()));
-    let pattern = pattern.map_err(|error| Refusal::bad(format!("search: {error}")))?;
+    let pattern = pattern.map_err(|error| ApiError::bad_request(format!("search: {error}")))?;
     let matches = |field: &str| Filter::Matches { field: field.into(), pattern: pattern.clone() };
     let has = |field: &str| Filter::Contains {
         field: field.into(),
@@ -88,37 +88,39 @@ fn cannot_fail(filter: &Value) -> bool {
 }
 
 /// Combines the arguments `filter` and `search` into one filter.
-pub(super) fn filter(call: &Call, resource: Resource) -> Outcome<Option<Filter>> {
+pub(super) fn filter(call: &Call, resource: Resource) -> ApiResult<Option<Filter>> {
     let requested = call.text("filter").map(serde_json::from_str).transpose();
-    let requested = requested.map_err(|error| Refusal::bad(format!("filter: {error}")))?;
+    let requested = requested.map_err(|error| ApiError::bad_request(format!("filter: {error}")))?;
     if !call.caller.rights.has(Level::Read) && !requested.iter().all(cannot_fail) {
         let text = "filter: without the right read for the cluster, it can only compare name, \
             pnode and status with a text";
-        return Err(Refusal::forbidden(text));
+        return Err(ApiError::forbidden(text));
     }
-    let requested = tables::filter(&requested.unwrap_or_default())?;
+    let requested = tables::parse_filter(&requested.unwrap_or_default())?;
     let words = call.text("search").unwrap_or_default().split_whitespace();
     if words.clone().count() > WORDS_MAX {
-        return Err(Refusal::bad(format!("search must not have more than {WORDS_MAX} words")));
+        return Err(ApiError::bad_request(format!(
+            "search must not have more than {WORDS_MAX} words"
+        )));
     }
-    let conditions = words.map(|word| search(resource, word)).chain(requested.map(Ok));
-    let conditions = conditions.collect::<Outcome<Vec<_>>>()?;
+    let conditions = words.map(|word| search_filter(resource, word)).chain(requested.map(Ok));
+    let conditions = conditions.collect::<ApiResult<Vec<_>>>()?;
     let filter = Some(conditions)
         .filter(|conditions| !conditions.is_empty())
         .map(|conditions| lenient(Filter::All(conditions)));
     // A filter's limits are checked only during deserialization, so round-trip it through JSON.
-    tables::filter(&json!(filter))
+    tables::parse_filter(&json!(filter))
 }
 
-pub(super) fn limit(call: &Call) -> Outcome<usize> {
+pub(super) fn limit(call: &Call) -> ApiResult<usize> {
     match call.arguments.get("limit").and_then(Value::as_u64).unwrap_or(100) {
         limit @ 1..=LIMIT_MAX => Ok(limit as usize),
-        _ => Err(Refusal::bad(format!("limit must be from 1 to {LIMIT_MAX}"))),
+        _ => Err(ApiError::bad_request(format!("limit must be from 1 to {LIMIT_MAX}"))),
     }
 }
 
 /// Returns the matching names that the user may see, in order.
-async fn names(call: &Call, query: &QueryTable) -> Outcome<Vec<String>> {
+async fn visible_names(call: &Call, query: &QueryTable) -> ApiResult<Vec<String>> {
     let rights = &call.caller.rights;
     if rights.has(Level::Read) {
         let rows = call.client.table(query).await?.rows.into_iter().flatten();
@@ -126,40 +128,40 @@ async fn names(call: &Call, query: &QueryTable) -> Outcome<Vec<String>> {
             .filter_map(|cell| if let Cell::Value(name) = cell { Some(text(&name)) } else { None })
             .collect());
     }
-    let subjects = tables::subjects_in(&call.client, query).await?.into_iter();
+    let subjects = tables::query_subjects(&call.client, query).await?.into_iter();
     Ok(subjects
-        .filter(|subject| rights.on(subject) >= Some(Level::Read))
+        .filter(|subject| rights.level_for(subject) >= Some(Level::Read))
         .map(|subject| subject.name)
         .collect())
 }
 
-pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
+pub(crate) async fn page(call: Call, resource: Resource) -> ApiResult {
     let limit = limit(&call)?;
-    let fields = call.words("fields").unwrap_or_else(|| usual(resource));
-    let query = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
-    let mut matching = names(&call, &query).await?;
+    let fields = call.comma_list("fields").unwrap_or_else(|| default_fields(resource));
+    let query = table_query(resource, &["name"], Vec::new(), filter(&call, resource)?);
+    let mut matching = visible_names(&call, &query).await?;
     let total = matching.len();
     if let Some(after) = call.text("after") {
         let from = Some(TablePlace::After(after.to_owned()));
         matching = match matching.iter().position(|name| name == after) {
             Some(index) => matching.split_off(index + 1),
             // The object was removed since the previous page.
-            None => names(&call, &QueryTable { from, ..query }).await?,
+            None => visible_names(&call, &QueryTable { from, ..query }).await?,
         };
     }
     let next = matching.get(limit).map(|_| matching[limit - 1].clone());
     matching.truncate(limit);
-    let items = rows(&call, resource, &fields, matching).await?;
+    let items = visible_rows(&call, resource, &fields, matching).await?;
     Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
 }
 
 /// Fetches the named objects that still exist. Rights are checked again on the returned rows.
-async fn rows(
+async fn visible_rows(
     call: &Call,
     resource: Resource,
     fields: &[String],
     names: Vec<String>,
-) -> Outcome<Vec<Value>> {
+) -> ApiResult<Vec<Value>> {
     let is_limited = !call.caller.rights.has(Level::Read);
     let extra_fields = tables::SUBJECT_FIELDS
         .iter()
@@ -167,7 +169,9 @@ async fn rows(
     let all_fields =
         Vec::from_iter(fields.iter().map(String::as_str).chain(extra_fields.clone().copied()));
     let query = async |names, filter| {
-        Ok::<_, Refusal>(call.client.table(&question(resource, &all_fields, names, filter)).await?)
+        Ok::<_, ApiError>(
+            call.client.table(&table_query(resource, &all_fields, names, filter)).await?,
+        )
     };
     let match_nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
     let mut found = match query(names.clone(), match_nothing).await {
@@ -183,7 +187,7 @@ async fn rows(
         Err(error) => return Err(error),
     };
     found.retain(|object| {
-        !is_limited || call.caller.rights.on(&tables::subject(object)) >= Some(Level::Read)
+        !is_limited || call.caller.rights.level_for(&tables::subject(object)) >= Some(Level::Read)
     });
     for object in found.iter_mut().filter_map(Value::as_object_mut) {
         for field in extra_fields.clone() {
@@ -193,17 +197,17 @@ async fn rows(
     Ok(found)
 }
 
-pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
-    let mut fields = call.words("fields").unwrap_or_else(|| usual(resource));
+pub(crate) async fn show(call: Call, resource: Resource) -> ApiResult {
+    let mut fields = call.comma_list("fields").unwrap_or_else(|| default_fields(resource));
     fields.extend(["uuid", "serial_no"].map(str::to_owned));
-    let query = question(resource, &fields, vec![call.key().to_owned()], None);
+    let query = table_query(resource, &fields, vec![call.key().to_owned()], None);
     let object = objects(call.client.table(&query).await?)?.pop().unwrap_or_default();
     let version = format!("{}.{}.", text(&object["uuid"]), object["serial_no"]);
-    Ok(super::tagged(&call, &version, &object))
+    Ok(super::json_with_etag(&call, &version, &object))
 }
 
 /// Parses the UUID and serial number from an object's ETag.
-pub(crate) fn version_in(tag: &str) -> Option<(InstanceUuid, u64)> {
+pub(crate) fn parse_etag(tag: &str) -> Option<(InstanceUuid, u64)> {
     let mut parts = tag.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }

@@ -16,33 +16,33 @@ use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
 
-use crate::answer::{self, Answer, JSON, With as _};
+use crate::answer::{self, HttpResponse, JSON, ResponseExt as _};
 use crate::call::Call;
 
-pub(crate) fn json(call: &Call, value: &Value) -> Answer {
-    tagged(call, "", value)
+pub(crate) fn json(call: &Call, value: &Value) -> HttpResponse {
+    json_with_etag(call, "", value)
 }
 
 /// Builds a JSON response. For GET requests, the ETag is `prefix` followed by a hash of the body.
-fn tagged(call: &Call, prefix: &str, value: &Value) -> Answer {
+fn json_with_etag(call: &Call, prefix: &str, value: &Value) -> HttpResponse {
     let body = format!("{value}\n");
     if call.route.method != "GET" {
         return answer::bytes(JSON, body);
     }
     let tag = format!("\"{prefix}{}\"", gantry_wire::hex(&crate::sha256(&[body.as_bytes()])[..12]));
-    unless_known(&call.headers, &tag, || answer::bytes(JSON, body))
+    respond_if_modified(&call.headers, &tag, || answer::bytes(JSON, body))
 }
 
-pub(crate) fn unless_known(
+pub(crate) fn respond_if_modified(
     headers: &HeaderMap,
     tag: &str,
-    respond: impl FnOnce() -> Answer,
-) -> Answer {
+    respond: impl FnOnce() -> HttpResponse,
+) -> HttpResponse {
     let client_tags =
         headers.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if client_tags.split(',').any(|value| value.trim().trim_start_matches("W/") == tag) {
-        answer::empty(StatusCode::NOT_MODIFIED).with(ETAG, tag)
+        answer::empty(StatusCode::NOT_MODIFIED).with_header(ETAG, tag)
     } else {
-        respond().with(ETAG, tag)
+        respond().with_header(ETAG, tag)
     }
 }

@@ -5,20 +5,20 @@ use gantry_model::opcodes::{FieldDescription, OpCode};
 use gantry_model::query::{FieldDef, FieldKind, Resource};
 use serde_json::{Value, json};
 
-use super::shapes::{self, Shape, of_type};
-use crate::answer::{JSON, Outcome};
+use super::shapes::{self, Schema, type_schema};
+use crate::answer::{ApiResult, JSON};
 use crate::call::Call;
-use crate::routes::{Action, ArgumentKind, JobForm, Need, ROUTES, Route};
+use crate::routes::{Action, ArgumentKind, JobTemplate, Permission, ROUTES, Route};
 
-fn of_sample(sample: &Value) -> Value {
+fn sample_schema(sample: &Value) -> Value {
     match sample {
-        Value::Bool(_) => of_type("boolean"),
-        Value::Number(number) => of_type(if number.is_f64() { "number" } else { "integer" }),
-        Value::String(_) => of_type("string"),
-        Value::Object(_) => of_type("object"),
+        Value::Bool(_) => type_schema("boolean"),
+        Value::Number(number) => type_schema(if number.is_f64() { "number" } else { "integer" }),
+        Value::String(_) => type_schema("string"),
+        Value::Object(_) => type_schema("object"),
         // Tuple elements differ in type, and a disk to recreate is a number or a pair.
         Value::Array(items) => match &items[..] {
-            [item] if !item.is_number() => json!({ "type": "array", "items": of_sample(item) }),
+            [item] if !item.is_number() => json!({ "type": "array", "items": sample_schema(item) }),
             _ => json!({ "type": "array", "items": {} }),
         },
         Value::Null => json!({}),
@@ -26,7 +26,7 @@ fn of_sample(sample: &Value) -> Value {
 }
 
 /// Returns the schema of the opcode fields that the route does not set itself.
-fn of_opcode(route: &Route, template: &JobForm) -> Value {
+fn opcode_schema(route: &Route, template: &JobTemplate) -> Value {
     let renamed =
         |name| template.renames.iter().find(|pair| pair.0 == name).map_or(name, |pair| pair.1);
     let constants = template.constants.iter().map(|pair| pair.0);
@@ -34,7 +34,7 @@ fn of_opcode(route: &Route, template: &JobForm) -> Value {
     let mut fields = OpCode::describe_fields(template.op_id);
     fields.retain(|field| !fixed.contains(&field.name));
     let property = |field: &FieldDescription| {
-        let mut schema = of_sample(&field.sample);
+        let mut schema = sample_schema(&field.sample);
         let text = format!("{} Accepts {}.", field.meaning, field.accepts);
         schema["description"] = json!(text.trim());
         (field.name, schema)
@@ -43,7 +43,7 @@ fn of_opcode(route: &Route, template: &JobForm) -> Value {
     properties["priority"] =
         json!({ "enum": [-10, 0, 10], "description": "Lower is more urgent." });
     properties["dry_run"] = json!({ "type": "boolean", "description": "Only check the job." });
-    properties["comment"] = of_type("string");
+    properties["comment"] = type_schema("string");
     properties["depends"] =
         json!({ "type": "array", "items": {}, "description": "[job, [states]]" });
     for (name, text) in template.defaults {
@@ -63,27 +63,29 @@ fn content(description: &str, media_type: &str, schema: &Value) -> Value {
 }
 
 fn responses(route: &Route) -> Value {
-    let text = of_type("string");
-    let mut responses = match (route.response, route.response.schema()) {
-        (Shape::Submitted, Some(schema)) => json!({
+    let text = type_schema("string");
+    let mut responses = match (route.response, route.response.to_json()) {
+        (Schema::Submitted, Some(schema)) => json!({
             "202": content("The job is stored.", JSON, &schema),
-            "200": content("With `plan`: what the job would do.", JSON, &of_type("@Plan")),
+            "200": content("With `plan`: what the job would do.", JSON, &type_schema("@Plan")),
         }),
         (_, Some(schema)) => json!({ "200": content("Done.", JSON, &schema) }),
-        (Shape::Events, _) => {
+        (Schema::Events, _) => {
             json!({ "200": content("See docs/api.md.", "text/event-stream", &text) })
         }
-        (Shape::Text, _) => {
+        (Schema::Text, _) => {
             json!({ "200": content("Done.", "application/openmetrics-text", &text) })
         }
-        (Shape::Socket, _) => json!({ "101": { "description": "A WebSocket; see docs/api.md." } }),
-        (Shape::Redirect, _) => json!({ "303": { "description": "For browsers." } }),
+        (Schema::WebSocket, _) => {
+            json!({ "101": { "description": "A WebSocket; see docs/api.md." } })
+        }
+        (Schema::Redirect, _) => json!({ "303": { "description": "For browsers." } }),
         _ => json!({ "204": { "description": "Done." } }),
     };
     if route.is_version_3() {
         responses["default"] =
-            content("Refused.", "application/problem+json", &of_type("@Problem"));
-        if route.method == "GET" && route.response.schema().is_some() {
+            content("Refused.", "application/problem+json", &type_schema("@Problem"));
+        if route.method == "GET" && route.response.to_json().is_some() {
             responses["304"] = json!({ "description": "It has the ETag in `If-None-Match`." });
         }
     }
@@ -93,7 +95,7 @@ fn responses(route: &Route) -> Value {
 fn parameters(route: &Route) -> Value {
     let parameter = |location: &str, name: &str, kind: &str, doc: &str| {
         json!({
-            "in": location, "name": name, "required": location == "path", "schema": of_type(kind),
+            "in": location, "name": name, "required": location == "path", "schema": type_schema(kind),
             "description": doc,
         })
     };
@@ -108,7 +110,7 @@ fn parameters(route: &Route) -> Value {
         };
         parameter("query", argument.name, kind, argument.doc)
     }));
-    if route.response == Shape::Submitted {
+    if route.response == Schema::Submitted {
         let doc = "The same request with the same key gets the same job.";
         parameters.push(parameter("header", "Idempotency-Key", "string", doc));
         if route.path.contains("{instance_name}") {
@@ -121,11 +123,11 @@ fn parameters(route: &Route) -> Value {
 
 fn operation(route: &Route) -> Value {
     let right = match route.permission {
-        Need::Nothing => "none".to_owned(),
-        Need::Login => "login".to_owned(),
-        Need::Cluster(level) => level.as_str().to_owned(),
-        Need::Instance(level) => format!("{}:instance", level.as_str()),
-        Need::SomeInstances(level) => format!("{}:some", level.as_str()),
+        Permission::Nothing => "none".to_owned(),
+        Permission::Login => "login".to_owned(),
+        Permission::Cluster(level) => level.as_str().to_owned(),
+        Permission::Instance(level) => format!("{}:instance", level.as_str()),
+        Permission::SomeInstances(level) => format!("{}:some", level.as_str()),
     };
     let words =
         route.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -138,17 +140,17 @@ fn operation(route: &Route) -> Value {
         "parameters": parameters(route),
         "responses": responses(route),
     });
-    if route.permission == Need::Nothing {
+    if route.permission == Permission::Nothing {
         operation["security"] = json!([]);
     }
     let body = match &route.action {
-        Action::Job(template) if route.is_version_3() => Some(of_opcode(route, template)),
+        Action::Job(template) if route.is_version_3() => Some(opcode_schema(route, template)),
         Action::Job(template) => {
             operation["description"] =
                 json!(format!("Submits {}; see rapi(7) of Ganeti.", template.op_id));
             None
         }
-        Action::Handle(_) => route.body.and_then(Shape::schema),
+        Action::Handle(_) => route.body.and_then(Schema::to_json),
     };
     if let Some(schema) = body {
         operation["requestBody"] = content("", JSON, &schema);
@@ -157,9 +159,9 @@ fn operation(route: &Route) -> Value {
     operation
 }
 
-fn of_table(resource: Resource, fields: &[FieldDef]) -> Value {
+fn table_schema(resource: Resource, fields: &[FieldDef]) -> Value {
     let property = |field: &FieldDef| {
-        let mut schema = of_type(match field.kind {
+        let mut schema = type_schema(match field.kind {
             FieldKind::Text => "string?",
             FieldKind::Number | FieldKind::Float => "number?",
             FieldKind::Unit => "integer?",
@@ -171,7 +173,7 @@ fn of_table(resource: Resource, fields: &[FieldDef]) -> Value {
         schema["description"] = json!(format!("{}{unit}", field.doc));
         (field.name.clone(), schema)
     };
-    let default_fields = super::lists::usual(resource).join(", ");
+    let default_fields = super::lists::default_fields(resource).join(", ");
     json!({
         "type": "object",
         "description": format!("Without the argument `fields`, it has: {default_fields}."),
@@ -179,12 +181,12 @@ fn of_table(resource: Resource, fields: &[FieldDef]) -> Value {
     })
 }
 
-pub(crate) async fn show(call: Call) -> Outcome {
-    let mut schemas = Value::from_iter(shapes::named());
+pub(crate) async fn show(call: Call) -> ApiResult {
+    let mut schemas = Value::from_iter(shapes::named_schemas());
     let mut paths = json!({});
     for resource in [Resource::Instance, Resource::Node, Resource::Group, Resource::Network] {
         let fields = call.client.fields(resource, &[]).await?.fields;
-        schemas[shapes::name_of(resource)] = of_table(resource, &fields);
+        schemas[shapes::schema_name(resource)] = table_schema(resource, &fields);
     }
     for route in ROUTES.iter() {
         paths[route.path][route.method.to_lowercase()] = operation(route);

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
 use serde_json::json;
 
-use crate::answer::{self, Answer, Outcome, Refusal, With as _};
+use crate::answer::{self, ApiError, ApiResult, HttpResponse, ResponseExt as _};
 use crate::auth::oidc::Oidc;
 use crate::auth::rights::Level;
 use crate::auth::{Caller, cookie};
@@ -15,87 +15,90 @@ use crate::call::Call;
 const LOGIN_COOKIE: &str = "__Host-gantry-login";
 const LOGIN_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 
-fn described(call: &Call, caller: Option<&Caller>) -> Answer {
+fn session_response(call: &Call, caller: Option<&Caller>) -> HttpResponse {
     let level =
         |get_level: fn(&Caller) -> Option<Level>| caller.and_then(get_level).map(Level::as_str);
     let document = json!({
         "user": caller.map(|caller| &caller.name),
-        "cluster": level(|caller| caller.rights.everywhere),
+        "cluster": level(|caller| caller.rights.cluster_level),
         "instances": level(|caller| caller.rights.highest()),
         "has_oidc": call.gateway.access.oidc.is_some(),
     });
     answer::bytes(answer::JSON, format!("{document}\n"))
 }
 
-pub(crate) async fn show(call: Call) -> Outcome {
-    let caller = match call.gateway.access.identify(&call.headers, call.from).await {
+pub(crate) async fn show(call: Call) -> ApiResult {
+    let caller = match call.gateway.access.identify(&call.headers, call.client_address).await {
         Ok(caller) => Some(caller).filter(|caller| !caller.is_anonymous()),
         Err(error) if matches!(error.code, "unauthorized" | "forbidden") => {
-            crate::dispatch::recorded(&call, error).await;
+            crate::dispatch::audit_denial(&call, error).await;
             None
         }
         Err(error) => return Err(error),
     };
-    Ok(described(&call, caller.as_ref()))
+    Ok(session_response(&call, caller.as_ref()))
 }
 
 /// Records the login, starts a new session and returns the value of the `Set-Cookie` header.
-async fn log_in(call: &mut Call, caller: Outcome<Caller>) -> Outcome<String> {
+async fn log_in(call: &mut Call, caller: ApiResult<Caller>) -> ApiResult<String> {
     call.caller = match caller {
         Ok(caller) => caller,
-        Err(error) => return Err(crate::dispatch::recorded(call, error).await),
+        Err(error) => return Err(crate::dispatch::audit_denial(call, error).await),
     };
     // Logins are rate-limited too, so that they cannot push changes out of the audit log.
     call.gateway.access.count_change(&call.caller)?;
-    call.gateway.audit.note(call.audit_entry()).await;
+    call.gateway.audit.record(call.audit_entry()).await;
     call.gateway.access.close_session(&call.headers);
     Ok(call.gateway.access.open_session(&call.caller))
 }
 
-pub(crate) async fn open(mut call: Call) -> Outcome {
+pub(crate) async fn open(mut call: Call) -> ApiResult {
     let (Some(user), Some(password)) = (call.body["user"].as_str(), call.body["password"].as_str())
     else {
-        return Err(Refusal::bad("the body must have the texts \"user\" and \"password\""));
+        return Err(ApiError::bad_request(
+            "the body must have the texts \"user\" and \"password\"",
+        ));
     };
-    let caller = call.gateway.access.by_password(user, password, call.from).await;
+    let caller =
+        call.gateway.access.authenticate_password(user, password, call.client_address).await;
     let cookie = log_in(&mut call, caller).await?;
-    Ok(described(&call, Some(&call.caller)).with(SET_COOKIE, &cookie))
+    Ok(session_response(&call, Some(&call.caller)).with_header(SET_COOKIE, &cookie))
 }
 
-pub(crate) async fn close(call: Call) -> Outcome {
+pub(crate) async fn close(call: Call) -> ApiResult {
     let cookie = call.gateway.access.close_session(&call.headers);
-    Ok(answer::empty(StatusCode::NO_CONTENT).with(SET_COOKIE, &cookie))
+    Ok(answer::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &cookie))
 }
 
-fn provider(call: &Call) -> Outcome<&Oidc> {
-    let no_provider = || Refusal::not_found("this gateway has no OIDC provider");
+fn provider(call: &Call) -> ApiResult<&Oidc> {
+    let no_provider = || ApiError::not_found("this gateway has no OIDC provider");
     call.gateway.access.oidc.as_ref().ok_or_else(no_provider)
 }
 
-fn redirect(location: &str) -> Answer {
-    answer::empty(StatusCode::SEE_OTHER).with(LOCATION, location)
+fn redirect(location: &str) -> HttpResponse {
+    answer::empty(StatusCode::SEE_OTHER).with_header(LOCATION, location)
 }
 
-pub(crate) async fn start(call: Call) -> Outcome {
-    let secret = crate::secret();
+pub(crate) async fn start(call: Call) -> ApiResult {
+    let secret = crate::random_secret();
     let cookie = format!("{LOGIN_COOKIE}={secret}; {LOGIN_ATTRIBUTES}; Max-Age=600");
-    Ok(redirect(&provider(&call)?.login_url(&secret).await?).with(SET_COOKIE, &cookie))
+    Ok(redirect(&provider(&call)?.login_url(&secret).await?).with_header(SET_COOKIE, &cookie))
 }
 
 /// Completes an OIDC login. On failure, the page gets only an error code, so that a crafted link
 /// cannot inject text into it.
-pub(crate) async fn callback(mut call: Call) -> Outcome {
+pub(crate) async fn callback(mut call: Call) -> ApiResult {
     let secret = cookie(&call.headers, LOGIN_COOKIE).unwrap_or_default();
     let state = call.text("state").unwrap_or_default();
     let code = call.text("code").unwrap_or_default();
     let grant = provider(&call)?.redeem(secret, state, code);
-    let caller = call.gateway.access.by_code(grant, call.from).await;
+    let caller = call.gateway.access.authenticate_code(grant, call.client_address).await;
     let response = match log_in(&mut call, caller).await {
-        Ok(cookie) => redirect("/ui/").with(SET_COOKIE, &cookie),
+        Ok(cookie) => redirect("/ui/").with_header(SET_COOKIE, &cookie),
         Err(error) => {
-            tracing::warn!(address = %call.from, reason = error.text, "an OIDC login has failed");
+            tracing::warn!(address = %call.client_address, reason = error.text, "an OIDC login has failed");
             redirect(&format!("/ui/?failed={}", error.code))
         }
     };
-    Ok(response.with(SET_COOKIE, &format!("{LOGIN_COOKIE}=; {LOGIN_ATTRIBUTES}; Max-Age=0")))
+    Ok(response.with_header(SET_COOKIE, &format!("{LOGIN_COOKIE}=; {LOGIN_ATTRIBUTES}; Max-Age=0")))
 }

@@ -5,13 +5,13 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum Schema {
     Any,
-    Nothing,
+    Empty,
     Redirect,
     Text,
     Events,
-    Socket,
+    WebSocket,
     Object(Resource),
     Page(Resource),
     Submitted,
@@ -33,17 +33,17 @@ pub(crate) enum Shape {
 /// `@Schema`. The prefix `[]` makes it a list, and the suffix `?` allows null.
 fn object(fields: &str) -> Value {
     let pairs = || fields.split_whitespace().filter_map(|field| field.split_once(':'));
-    let properties = Value::from_iter(pairs().map(|(name, kind)| (name, of_type(kind))));
+    let properties = Value::from_iter(pairs().map(|(name, kind)| (name, type_schema(kind))));
     let required = Value::from_iter(pairs().map(|(name, _)| name));
     json!({ "type": "object", "properties": properties, "required": required })
 }
 
-pub(super) fn of_type(kind: &str) -> Value {
+pub(super) fn type_schema(kind: &str) -> Value {
     if let Some(kind) = kind.strip_suffix('?') {
-        return json!({ "anyOf": [of_type(kind), { "type": "null" }] });
+        return json!({ "anyOf": [type_schema(kind), { "type": "null" }] });
     }
     match (kind.strip_prefix("[]"), kind.strip_prefix('@')) {
-        (Some(item), _) => json!({ "type": "array", "items": of_type(item) }),
+        (Some(item), _) => json!({ "type": "array", "items": type_schema(item) }),
         (_, Some(name)) => json!({ "$ref": format!("#/components/schemas/{name}") }),
         _ if kind == "any" => json!({}),
         _ if kind == "time" => json!({ "type": "string", "format": "date-time" }),
@@ -57,7 +57,7 @@ pub(super) fn of_type(kind: &str) -> Value {
 const JOB: &str = "id:integer status:@Status summary:string user:string? received:time \
     started:time? ended:time?";
 
-const NAMED: [(&str, &str); 14] = [
+const NAMED_SCHEMAS: [(&str, &str); 14] = [
     ("Problem", "status:integer title:string code:string detail:string"),
     (
         "Finding",
@@ -91,28 +91,28 @@ const NAMED: [(&str, &str); 14] = [
 ];
 
 /// The schemas that other schemas refer to, except for the query tables.
-pub(super) fn named() -> impl Iterator<Item = (String, Value)> {
-    let status = of_type("queued|waiting|canceling|running|canceled|success|error");
-    let schemas = NAMED.into_iter().map(|(name, fields)| (name, object(fields)));
+pub(super) fn named_schemas() -> impl Iterator<Item = (String, Value)> {
+    let status = type_schema("queued|waiting|canceling|running|canceled|success|error");
+    let schemas = NAMED_SCHEMAS.into_iter().map(|(name, fields)| (name, object(fields)));
     schemas.chain([("Status", status)]).map(|(name, schema)| (name.to_owned(), schema))
 }
 
-pub(super) fn name_of(resource: Resource) -> String {
+pub(super) fn schema_name(resource: Resource) -> String {
     let (first, rest) = resource.as_str().split_at(1);
     first.to_uppercase() + rest
 }
 
-impl Shape {
+impl Schema {
     /// Returns `None` if the body is not JSON.
-    pub(super) fn schema(self) -> Option<Value> {
+    pub(super) fn to_json(self) -> Option<Value> {
         let page = |item: &str| object(&format!("items:[]@{item} total:integer next:string?"));
         Some(match self {
-            Self::Nothing | Self::Redirect | Self::Text | Self::Events | Self::Socket => {
+            Self::Empty | Self::Redirect | Self::Text | Self::Events | Self::WebSocket => {
                 return None;
             }
             Self::Any => json!({}),
-            Self::Object(resource) => of_type(&format!("@{}", name_of(resource))),
-            Self::Page(resource) => page(&name_of(resource)),
+            Self::Object(resource) => type_schema(&format!("@{}", schema_name(resource))),
+            Self::Page(resource) => page(&schema_name(resource)),
             Self::Jobs => page("JobItem"),
             Self::Submitted => object("job:integer"),
             Self::Login => object("user:string password:string"),

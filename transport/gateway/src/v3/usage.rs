@@ -10,21 +10,21 @@ use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, UsagePoint};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::answer::{Outcome, Refusal};
+use crate::answer::{ApiError, ApiResult};
 use crate::call::Call;
-use crate::tables::{self, items, text, time};
+use crate::tables::{self, format_time, items, text};
 
 /// Nodes measure every 30 s, so querying them more often gains little.
-const AGE_MAX: Duration = Duration::from_secs(5);
+const CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// With a lower value, hanging nodes delay a large cluster's response. A higher value saturates the
 /// connection to the daemon.
-const NODES_AT_ONCE: usize = 64;
+const CONCURRENT_NODES_MAX: usize = 64;
 
 /// A node's query row, and its measurements if it responds.
-pub(crate) type OfNode = (Value, Option<NodeUsage>);
+pub(crate) type NodeWithUsage = (Value, Option<NodeUsage>);
 
-pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
+pub(crate) async fn fetch_node_usage(call: &Call) -> ApiResult<Arc<Vec<NodeWithUsage>>> {
     let client = call.client.clone();
     let fetch_all = async move {
         let fields = [
@@ -42,9 +42,11 @@ pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
             }
         };
         let requests = Vec::from_iter(nodes.map(fetch));
-        Ok(Arc::new(futures_util::stream::iter(requests).buffered(NODES_AT_ONCE).collect().await))
+        Ok(Arc::new(
+            futures_util::stream::iter(requests).buffered(CONCURRENT_NODES_MAX).collect().await,
+        ))
     };
-    call.gateway.caches.usage.get(AGE_MAX, fetch_all).await
+    call.gateway.caches.usage.get(CACHE_TTL, fetch_all).await
 }
 
 /// Rounds to three decimals, which hides the noise from widening an `f32`.
@@ -52,25 +54,25 @@ fn rounded(value: f32) -> f64 {
     (f64::from(value) * 1e3).round() / 1e3
 }
 
-pub(crate) async fn of_nodes(call: Call) -> Outcome {
-    let load = |(node, usage): &OfNode| {
+pub(crate) async fn node_loads(call: Call) -> ApiResult {
+    let load = |(node, usage): &NodeWithUsage| {
         let cpus = usage.as_ref().and_then(|usage| usage.machine?.cpus);
         json!({ "node": node["name"], "cpus": cpus.map(rounded) })
     };
-    let loads = Value::from_iter(of_all(&call).await?.iter().map(load));
+    let loads = Value::from_iter(fetch_node_usage(&call).await?.iter().map(load));
     Ok(super::json(&call, &json!({ "items": loads })))
 }
 
-fn period(call: &Call) -> Outcome<Period> {
+fn period(call: &Call) -> ApiResult<Period> {
     serde_json::from_value(json!(call.text("period").unwrap_or("hour")))
-        .map_err(|_| Refusal::bad("period must be hour or day"))
+        .map_err(|_| ApiError::bad_request("period must be hour or day"))
 }
 
-fn shown(call: &Call, mut points: Vec<UsagePoint>) -> Outcome {
+fn history_response(call: &Call, mut points: Vec<UsagePoint>) -> ApiResult {
     points.sort_by_key(|point| point.at);
     let to_json = |point: &UsagePoint| {
         json!({
-            "time": time(point.at),
+            "time": format_time(point.at),
             "cpus": rounded(point.cpus),
             "memory_bytes": point.memory_bytes as u64,
             "read_bytes_per_s": point.disk[0] as u64,
@@ -82,16 +84,16 @@ fn shown(call: &Call, mut points: Vec<UsagePoint>) -> Outcome {
     Ok(super::json(call, &json!({ "points": Value::from_iter(points.iter().map(to_json)) })))
 }
 
-pub(crate) async fn of_node(call: Call) -> Outcome {
+pub(crate) async fn node_history(call: Call) -> ApiResult {
     let query = QueryUsageHistory { instance: None, period: period(&call)? };
     let node = call.client.node_uuid(call.name()).await?;
-    shown(&call, call.client.usage_history(node, &query).await?)
+    history_response(&call, call.client.usage_history(node, &query).await?)
 }
 
 /// Queries the nodes on which the instance has run recently. A node that is down leaves a gap.
-pub(crate) async fn of_instance(call: Call) -> Outcome {
-    let instance = call.object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
-    let uuid = text(&instance["uuid"]).parse().map_err(Refusal::internal)?;
+pub(crate) async fn instance_history(call: Call) -> ApiResult {
+    let instance = call.query_object(Resource::Instance, &["uuid", "pnode", "events"]).await?;
+    let uuid = text(&instance["uuid"]).parse().map_err(ApiError::internal)?;
     let query = QueryUsageHistory { instance: Some(uuid), period: period(&call)? };
     let earlier_nodes = items(&instance["events"]).iter().map(|event| &event["node"]);
     let nodes =
@@ -99,5 +101,5 @@ pub(crate) async fn of_instance(call: Call) -> Outcome {
     let fetch =
         async |name| call.client.usage_history(call.client.node_uuid(name).await?, &query).await;
     let histories = join_all(nodes.into_iter().map(fetch)).await;
-    shown(&call, histories.into_iter().flatten().flatten().collect())
+    history_response(&call, histories.into_iter().flatten().flatten().collect())
 }
