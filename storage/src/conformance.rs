@@ -126,7 +126,7 @@ pub fn owner() -> InstanceName {
 /// A [`Content`] that accepts images from any path.
 #[must_use]
 pub fn writer() -> Content {
-    Content::new(Arc::new(Pool), ImagePaths::anywhere())
+    Content::new(Arc::new(Pool), ImagePaths::allow_all())
 }
 
 async fn write_image(fixture: &dyn Bench, disk: &Volume, image: &Path) -> Result<(), StorageError> {

@@ -325,7 +325,7 @@ fn is_plain(path: &Path) -> bool {
 /// The space of the file system that contains `path`, or would contain it once it is created.
 fn room_at(path: &Path) -> Result<Room, StorageError> {
     let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
-    let space = DiskSpace::of(existing).map_err(|error| StorageError::Io {
+    let space = DiskSpace::measure(existing).map_err(|error| StorageError::Io {
         attempt: "measure",
         path: existing.to_owned(),
         source: io::Error::other(error),
@@ -360,7 +360,8 @@ impl Place {
     }
 
     fn temporary(&self) -> Result<PathBuf, StorageError> {
-        durable::temporary_of(&self.path).map_err(io_error("name a temporary file for", &self.path))
+        durable::temporary_path(&self.path)
+            .map_err(io_error("name a temporary file for", &self.path))
     }
 
     /// The actual size of the disk, which must exist.

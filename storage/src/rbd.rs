@@ -477,7 +477,7 @@ impl KeptSnapshots for RbdStorage {
             loop {
                 match tokio::time::timeout(ROLLBACK_SIGN, &mut rollback).await {
                     Ok(result) => break result?,
-                    Err(_) => gantry_host::stall::made(),
+                    Err(_) => gantry_host::stall::report_progress(),
                 }
             }
             // The rollback has reset the image to the size of the snapshot.

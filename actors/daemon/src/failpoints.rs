@@ -87,7 +87,7 @@ impl CrashPoint {
 }
 
 fn kill_self() {
-    let process = ProcessIdentity::of(std::process::id()).ok().flatten();
+    let process = ProcessIdentity::from_pid(std::process::id()).ok().flatten();
     let killed = process.map(|process| process.kill());
     tracing::error!(?killed, "still alive after killing myself");
 }

@@ -73,9 +73,9 @@ struct GroupIds {
 impl LocalGroups {
     fn look_up(&self) -> std::io::Result<GroupIds> {
         Ok(GroupIds {
-            admin: accounts::group_named(&self.admin)?,
-            reader: accounts::group_named(&self.reader)?,
-            console: accounts::group_named(&self.console)?,
+            admin: accounts::gid_by_name(&self.admin)?,
+            reader: accounts::gid_by_name(&self.reader)?,
+            console: accounts::gid_by_name(&self.console)?,
         })
     }
 }

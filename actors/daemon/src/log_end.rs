@@ -59,7 +59,7 @@ impl Reserve {
             return Ok(());
         }
         let dir = self.file.parent().unwrap_or(&self.file);
-        let space = DiskSpace::of(dir).map_err(io::Error::other)?;
+        let space = DiskSpace::measure(dir).map_err(io::Error::other)?;
         if space.free_bytes < 2 * RESERVE_BYTES {
             return Err(ErrorKind::StorageFull.into());
         }
@@ -191,7 +191,7 @@ mod tests {
     fn the_reserve_can_be_allocated_and_released_repeatedly() {
         let dir = tempfile::tempdir().expect("tempdir");
         let reserve = Reserve::in_dir(dir.path());
-        let before = DiskSpace::of(dir.path()).expect("measured").free_bytes;
+        let before = DiskSpace::measure(dir.path()).expect("measured").free_bytes;
         assert!(before > 2 * RESERVE_BYTES, "this test needs free space");
         for _ in 0..2 {
             reserve.allocate().expect("enough free space");

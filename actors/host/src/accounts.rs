@@ -34,7 +34,7 @@ pub fn own_uid() -> u32 {
 pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
     for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
         match std::fs::read_to_string(map) {
-            Ok(text) if !maps(&text, ids) => return Ok(false),
+            Ok(text) if !map_covers(&text, ids) => return Ok(false),
             // A kernel without user namespaces has no such file, and all ids are available.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(_) | Err(_) => {}
@@ -45,7 +45,7 @@ pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
 
 /// Whether one line of an id map covers the inclusive range `ids`. Each line holds the first id
 /// inside the namespace, the first id outside, and the count.
-fn maps(text: &str, ids: (u32, u32)) -> bool {
+fn map_covers(text: &str, ids: (u32, u32)) -> bool {
     let (first, last) = ids;
     text.lines().any(|line| {
         let numbers: Vec<u64> =
@@ -67,7 +67,7 @@ pub fn account(uid: u32) -> io::Result<Option<Account>> {
 ///
 /// # Errors
 /// The OS error if the name service fails.
-pub fn account_named(name: &str) -> io::Result<Option<Account>> {
+pub fn account_by_name(name: &str) -> io::Result<Option<Account>> {
     User::from_name(name)?.map(with_groups).transpose()
 }
 
@@ -75,7 +75,7 @@ pub fn account_named(name: &str) -> io::Result<Option<Account>> {
 ///
 /// # Errors
 /// The OS error if the name service fails.
-pub fn group_named(name: &str) -> io::Result<Option<u32>> {
+pub fn gid_by_name(name: &str) -> io::Result<Option<u32>> {
     Ok(Group::from_name(name)?.map(|group| group.gid.as_raw()))
 }
 
@@ -97,21 +97,21 @@ mod tests {
         let root = account(0).expect("looked up").expect("every machine has it");
         assert_eq!((root.name.as_str(), root.gid), ("root", 0));
         assert!(root.groups.contains(&0), "{root:?}");
-        assert_eq!(account_named("root").expect("looked up"), Some(root));
-        assert_eq!(group_named("root").expect("looked up"), Some(0));
+        assert_eq!(account_by_name("root").expect("looked up"), Some(root));
+        assert_eq!(gid_by_name("root").expect("looked up"), Some(0));
     }
 
     #[test]
     fn a_container_has_only_the_ids_of_its_map() {
-        assert!(maps("         0          0 4294967295\n", (1 << 30, 1 << 31)));
-        assert!(maps("0 1000 1\n1 100000 65536\n", (2, 65_536)));
-        assert!(!maps("0 1000 1\n1 100000 65536\n", (2, 65_537)));
+        assert!(map_covers("         0          0 4294967295\n", (1 << 30, 1 << 31)));
+        assert!(map_covers("0 1000 1\n1 100000 65536\n", (2, 65_536)));
+        assert!(!map_covers("0 1000 1\n1 100000 65536\n", (2, 65_537)));
     }
 
     #[test]
     fn unknown_users_and_groups_are_none() {
-        assert_eq!(account_named("gantry-no-such-user").expect("looked up"), None);
+        assert_eq!(account_by_name("gantry-no-such-user").expect("looked up"), None);
         assert_eq!(account(0xffff_fff0).expect("looked up"), None);
-        assert_eq!(group_named("gantry-no-such-group").expect("looked up"), None);
+        assert_eq!(gid_by_name("gantry-no-such-group").expect("looked up"), None);
     }
 }

@@ -17,15 +17,15 @@ pub enum CrashPoint {
 
 /// The decision of a crash hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum HookAction {
     /// Continue normally.
-    Go,
+    Continue,
     /// Never return, because the hook is about to abort the agent's tasks or its process.
     Hang,
 }
 
 /// Called at every crash point with the effect that is in progress.
-pub type CrashHook<E> = Arc<dyn Fn(E, CrashPoint) -> Verdict + Send + Sync>;
+pub type CrashHook<E> = Arc<dyn Fn(E, CrashPoint) -> HookAction + Send + Sync>;
 
 struct State<E> {
     failures: BTreeMap<E, u32>,
@@ -60,30 +60,30 @@ impl<E: Copy + Ord> Default for Injector<E> {
 impl<E: Copy + Ord> Injector<E> {
     /// Makes the next `times` attempts of this effect fail before they change anything.
     pub fn fail_next(&self, effect: E, times: u32) {
-        self.with(|state| {
+        self.with_state(|state| {
             state.failures.insert(effect, times);
         });
     }
 
     /// Delays every effect by `latency`.
     pub fn set_latency(&self, latency: Duration) {
-        self.with(|state| state.latency = latency);
+        self.with_state(|state| state.latency = latency);
     }
 
     /// Sets or clears the hook that is called at every crash point.
     pub fn set_crash_hook(&self, hook: Option<CrashHook<E>>) {
-        self.with(|state| state.hook = hook);
+        self.with_state(|state| state.hook = hook);
     }
 
     /// A fake calls this before an effect. Waits for the latency, runs the crash hook, and returns
     /// whether the effect must fail.
     pub async fn before(&self, effect: E) -> bool {
-        let latency = self.with(|state| state.latency);
+        let latency = self.with_state(|state| state.latency);
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
         }
-        self.pass(effect, CrashPoint::BeforeEffect).await;
-        self.with(|state| match state.failures.get_mut(&effect) {
+        self.run_hook(effect, CrashPoint::BeforeEffect).await;
+        self.with_state(|state| match state.failures.get_mut(&effect) {
             Some(times) if *times > 0 => {
                 *times -= 1;
                 true
@@ -94,18 +94,18 @@ impl<E: Copy + Ord> Injector<E> {
 
     /// A fake calls this after an effect. Runs the crash hook.
     pub async fn after(&self, effect: E) {
-        self.pass(effect, CrashPoint::AfterEffect).await;
+        self.run_hook(effect, CrashPoint::AfterEffect).await;
     }
 
-    async fn pass(&self, effect: E, point: CrashPoint) {
-        let hook = self.with(|state| state.hook.clone());
+    async fn run_hook(&self, effect: E, point: CrashPoint) {
+        let hook = self.with_state(|state| state.hook.clone());
         // Call the hook without the lock, because it may use this injector.
-        if hook.is_some_and(|hook| hook(effect, point) == Verdict::Hang) {
+        if hook.is_some_and(|hook| hook(effect, point) == HookAction::Hang) {
             std::future::pending::<()>().await;
         }
     }
 
-    fn with<R>(&self, f: impl FnOnce(&mut State<E>) -> R) -> R {
+    fn with_state<R>(&self, f: impl FnOnce(&mut State<E>) -> R) -> R {
         f(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -129,7 +129,7 @@ mod tests {
         let injector = Injector::<u8>::default();
         injector.set_crash_hook(Some(Arc::new(|effect, point| {
             let here = effect == 1 && point == CrashPoint::AfterEffect;
-            if here { Verdict::Hang } else { Verdict::Go }
+            if here { HookAction::Hang } else { HookAction::Continue }
         })));
         assert!(!injector.before(1).await);
         injector.after(0).await;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::{Cgroup, NodeResources, occupied_memory_bytes};
+use crate::{Cgroup, NodeResources, process_memory_bytes};
 
 /// `/proc` counts CPU time in hundredths of a second on all architectures that we support.
 const TICK_US: u64 = 10_000;
@@ -51,37 +51,39 @@ impl Meter {
     #[must_use]
     pub fn read(&self) -> Option<Counters> {
         match self {
-            Self::Machine => machine(),
-            Self::Process(pid) => process(*pid),
-            Self::Cgroup(cgroup) => container(cgroup),
-            Self::Domain { id, cpu_us, memory_bytes } => {
-                Some(Counters { cpu_us: *cpu_us, memory_bytes: *memory_bytes, ..domain(*id) })
-            }
+            Self::Machine => machine_counters(),
+            Self::Process(pid) => process_counters(*pid),
+            Self::Cgroup(cgroup) => container_counters(cgroup),
+            Self::Domain { id, cpu_us, memory_bytes } => Some(Counters {
+                cpu_us: *cpu_us,
+                memory_bytes: *memory_bytes,
+                ..domain_counters(*id)
+            }),
         }
     }
 }
 
-fn text(path: impl AsRef<Path>) -> String {
+fn read_text(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-fn entries(dir: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
+fn dir_entries(dir: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn named(dir: &str, prefix: String) -> impl Iterator<Item = PathBuf> {
+fn entries_with_prefix(dir: &str, prefix: String) -> impl Iterator<Item = PathBuf> {
     let has_prefix = move |name: &std::ffi::OsStr| name.to_string_lossy().starts_with(&prefix);
-    entries(dir).filter(move |path| path.file_name().is_some_and(&has_prefix))
+    dir_entries(dir).filter(move |path| path.file_name().is_some_and(&has_prefix))
 }
 
 /// Parses the whitespace-separated fields at these indexes. Missing or invalid fields are 0.
-fn words<const N: usize>(line: &str, indexes: [usize; N]) -> [u64; N] {
+fn parse_fields<const N: usize>(line: &str, indexes: [usize; N]) -> [u64; N] {
     let fields: Vec<&str> = line.split_whitespace().collect();
     indexes.map(|index| fields.get(index).and_then(|word| word.parse().ok()).unwrap_or_default())
 }
 
 /// The number that follows `key` on the first line that consists of `key` and a number.
-fn after(text: &str, key: &str) -> Option<u64> {
+fn value_after(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse().ok())
 }
 
@@ -91,108 +93,120 @@ fn sum(pairs: impl Iterator<Item = [u64; 2]>) -> [u64; 2] {
     })
 }
 
-fn statistics(device: &Path, names: [&str; 2]) -> [u64; 2] {
-    names.map(|name| words(&text(device.join("statistics").join(name)), [0])[0])
+fn read_statistics(device: &Path, names: [&str; 2]) -> [u64; 2] {
+    names.map(|name| parse_fields(&read_text(device.join("statistics").join(name)), [0])[0])
 }
 
 /// The traffic of a guest's NIC. What the host side of the interface sends, the guest receives.
-fn of_guest(interface: PathBuf) -> [u64; 2] {
-    statistics(&interface, ["tx_bytes", "rx_bytes"])
+fn guest_traffic(interface: PathBuf) -> [u64; 2] {
+    read_statistics(&interface, ["tx_bytes", "rx_bytes"])
 }
 
-fn machine() -> Option<Counters> {
+fn machine_counters() -> Option<Counters> {
     let resources = NodeResources::measure().ok()?;
     // Stacked devices, such as bridges and logical volumes, would count the same bytes again.
-    let physical = |dir| entries(dir).filter(|device| device.join("device").exists());
-    let sectors = physical("/sys/block").map(|disk| words(&text(disk.join("stat")), [2, 6]));
+    let physical = |dir| dir_entries(dir).filter(|device| device.join("device").exists());
+    let sectors =
+        physical("/sys/block").map(|disk| parse_fields(&read_text(disk.join("stat")), [2, 6]));
     let is_host_interface = |interface: &PathBuf| {
         !interface.file_name().unwrap_or_default().to_string_lossy().starts_with("vif")
     };
     let interfaces = physical("/sys/class/net").filter(is_host_interface);
     Some(Counters {
-        cpu_us: busy_ticks(&text("/proc/stat")) * TICK_US,
+        cpu_us: busy_ticks(&read_text("/proc/stat")) * TICK_US,
         memory_bytes: resources.memory_total_bytes.saturating_sub(resources.memory_available_bytes),
         disk_bytes: sum(sectors).map(|sectors| sectors.saturating_mul(SECTOR_BYTES)),
         network_bytes: sum(
-            interfaces.map(|interface| statistics(&interface, ["rx_bytes", "tx_bytes"]))
+            interfaces.map(|interface| read_statistics(&interface, ["rx_bytes", "tx_bytes"]))
         ),
     })
 }
 
 /// Ticks spent in user mode, kernel mode and interrupts. User time includes the time of guests.
 fn busy_ticks(stat: &str) -> u64 {
-    words(stat.lines().next().unwrap_or_default(), [1, 2, 3, 6, 7]).iter().sum()
+    parse_fields(stat.lines().next().unwrap_or_default(), [1, 2, 3, 6, 7]).iter().sum()
 }
 
 /// A process's user and system ticks. Its name may contain spaces and parentheses.
 fn process_ticks(stat: &str) -> Option<u64> {
-    Some(words(stat.rsplit_once(')')?.1, [11, 12]).iter().sum())
+    Some(parse_fields(stat.rsplit_once(')')?.1, [11, 12]).iter().sum())
 }
 
-fn process(pid: u32) -> Option<Counters> {
+fn process_counters(pid: u32) -> Option<Counters> {
     let dir = Path::new("/proc").join(pid.to_string());
-    let io = text(dir.join("io"));
+    let io = read_text(dir.join("io"));
     let is_tap =
         |fd: &PathBuf| std::fs::read_link(fd).is_ok_and(|target| target.ends_with("net/tun"));
     let name = |fd: PathBuf| {
-        let info = text(dir.join("fdinfo").join(fd.file_name()?));
+        let info = read_text(dir.join("fdinfo").join(fd.file_name()?));
         info.lines().find_map(|line| Some(line.strip_prefix("iff:")?.trim().to_owned()))
     };
     // A tap with several queues is open several times.
-    let taps: BTreeSet<String> = entries(dir.join("fd")).filter(is_tap).filter_map(name).collect();
+    let taps: BTreeSet<String> =
+        dir_entries(dir.join("fd")).filter(is_tap).filter_map(name).collect();
     Some(Counters {
-        cpu_us: process_ticks(&text(dir.join("stat")))? * TICK_US,
-        memory_bytes: occupied_memory_bytes(pid)?,
-        disk_bytes: ["read_bytes:", "write_bytes:"].map(|key| after(&io, key).unwrap_or_default()),
-        network_bytes: sum(taps.iter().map(|tap| of_guest(Path::new("/sys/class/net").join(tap)))),
+        cpu_us: process_ticks(&read_text(dir.join("stat")))? * TICK_US,
+        memory_bytes: process_memory_bytes(pid)?,
+        disk_bytes: ["read_bytes:", "write_bytes:"]
+            .map(|key| value_after(&io, key).unwrap_or_default()),
+        network_bytes: sum(taps
+            .iter()
+            .map(|tap| guest_traffic(Path::new("/sys/class/net").join(tap)))),
     })
 }
 
-fn container(cgroup: &Cgroup) -> Option<Counters> {
+fn container_counters(cgroup: &Cgroup) -> Option<Counters> {
     let dir = cgroup.path();
-    let devices = text(dir.join("io.stat"));
+    let devices = read_text(dir.join("io.stat"));
     let device = |line: &str| {
         let line = line.replace(' ', "\n");
-        ["rbytes=", "wbytes="].map(|key| after(&line, key).unwrap_or_default())
+        ["rbytes=", "wbytes="].map(|key| value_after(&line, key).unwrap_or_default())
     };
     // A logical volume and the disk below it count the same bytes, so take the maximum.
     let maximum = |max: [u64; 2], pair: [u64; 2]| [max[0].max(pair[0]), max[1].max(pair[1])];
-    let interfaces =
-        process_inside(dir, 3).map(|process| text(process.join("net/dev"))).unwrap_or_default();
+    let interfaces = find_isolated_process(dir, 3)
+        .map(|process| read_text(process.join("net/dev")))
+        .unwrap_or_default();
     Some(Counters {
-        cpu_us: after(&text(dir.join("cpu.stat")), "usage_usec")?,
-        memory_bytes: cgroup.occupied_bytes().ok()?,
+        cpu_us: value_after(&read_text(dir.join("cpu.stat")), "usage_usec")?,
+        memory_bytes: cgroup.used_memory_bytes().ok()?,
         disk_bytes: devices.lines().map(device).fold([0; 2], maximum),
-        network_bytes: traffic(&interfaces),
+        network_bytes: total_traffic(&interfaces),
     })
 }
 
 /// The `/proc` directory of a process with its own network namespace, at most `depth` cgroups down.
-fn process_inside(group: &Path, depth: u32) -> Option<PathBuf> {
+fn find_isolated_process(group: &Path, depth: u32) -> Option<PathBuf> {
     let network = |process: &Path| std::fs::read_link(process.join("ns/net")).ok();
-    let first =
-        text(group.join("cgroup.procs")).lines().next().map(|pid| Path::new("/proc").join(pid));
+    let first = read_text(group.join("cgroup.procs"))
+        .lines()
+        .next()
+        .map(|pid| Path::new("/proc").join(pid));
     let own = network(Path::new("/proc/self"));
     let is_isolated =
         |process: &PathBuf| network(process).is_some_and(|namespace| Some(namespace) != own);
     first.filter(is_isolated).or_else(|| {
-        let mut children = entries(group).filter(|path| depth > 0 && path.is_dir());
-        children.find_map(|group| process_inside(&group, depth - 1))
+        let mut children = dir_entries(group).filter(|path| depth > 0 && path.is_dir());
+        children.find_map(|group| find_isolated_process(&group, depth - 1))
     })
 }
 
 /// Sums the received and sent bytes in `/proc/net/dev`, without the loopback interface.
-fn traffic(interfaces: &str) -> [u64; 2] {
+fn total_traffic(interfaces: &str) -> [u64; 2] {
     let lines = interfaces.lines().filter_map(|line| line.split_once(':'));
-    sum(lines.filter(|(name, _)| name.trim() != "lo").map(|(_, numbers)| words(numbers, [0, 8])))
+    sum(lines
+        .filter(|(name, _)| name.trim() != "lo")
+        .map(|(_, numbers)| parse_fields(numbers, [0, 8])))
 }
 
-fn domain(id: u32) -> Counters {
-    let disks = named("/sys/bus/xen-backend/devices", format!("vbd-{id}-"));
-    let sectors = sum(disks.map(|disk| statistics(&disk, ["rd_sect", "wr_sect"])));
+fn domain_counters(id: u32) -> Counters {
+    let disks = entries_with_prefix("/sys/bus/xen-backend/devices", format!("vbd-{id}-"));
+    let sectors = sum(disks.map(|disk| read_statistics(&disk, ["rd_sect", "wr_sect"])));
     Counters {
         disk_bytes: sectors.map(|sectors| sectors.saturating_mul(SECTOR_BYTES)),
-        network_bytes: sum(named("/sys/class/net", format!("vif{id}.")).map(of_guest)),
+        network_bytes: sum(
+            entries_with_prefix("/sys/class/net", format!("vif{id}.")).map(guest_traffic)
+        ),
         ..Counters::default()
     }
 }
@@ -211,7 +225,7 @@ mod tests {
     fn idle_time_and_loopback_do_not_count() {
         assert_eq!(busy_ticks("cpu  1 2 4 1000 2000 8 16 4000 1 0\ncpu0 9 9"), 31);
         let interfaces = "Inter-|\n face |\n  lo: 9 0 0 0 0 0 0 0 9\neth0:5 0 0 0 0 0 0 0 7 0";
-        assert_eq!(traffic(interfaces), [5, 7]);
+        assert_eq!(total_traffic(interfaces), [5, 7]);
     }
 
     #[test]

@@ -22,8 +22,8 @@ const REPLY_MAGIC: u32 = 0x6744_6698;
 
 const HAS_FLAGS: u16 = 1;
 const IS_READ_ONLY: u16 = 1 << 1;
-const TAKES_FLUSH: u16 = 1 << 2;
-const TAKES_ZEROES: u16 = 1 << 6;
+const SEND_FLUSH: u16 = 1 << 2;
+const SEND_WRITE_ZEROES: u16 = 1 << 6;
 
 /// The disk that a client sees. Offsets and lengths are in bytes.
 pub trait Export {
@@ -69,65 +69,65 @@ pub fn serve(
     while let Some(request) = Request::read(&mut client)? {
         on_request();
         let is_known = match request.kind {
-            Kind::Disconnect => return Ok(()),
-            Kind::Read | Kind::Write if request.length > DATA_BYTES_MAX => {
-                return Err(broken("a request that is too large"));
+            RequestKind::Disconnect => return Ok(()),
+            RequestKind::Read | RequestKind::Write if request.length > DATA_BYTES_MAX => {
+                return Err(protocol_error("a request that is too large"));
             }
-            kind => kind != Kind::Other,
+            kind => kind != RequestKind::Other,
         };
         data.resize(if request.has_data() { request.length as usize } else { 0 }, 0);
-        if request.kind == Kind::Write {
+        if request.kind == RequestKind::Write {
             client.read_exact(&mut data)?;
         }
         let end = request.offset.checked_add(request.length.into());
         let error = match end {
             Some(end) if is_known && end <= export.length() => {
-                perform(export, &request, &mut data).map_or_else(|error| number_of(&error), |()| 0)
+                perform(export, &request, &mut data).map_or_else(|error| error_code(&error), |()| 0)
             }
-            _ => INVALID,
+            _ => NBD_EINVAL,
         };
         client.write_all(&REPLY_MAGIC.to_be_bytes())?;
         client.write_all(&error.to_be_bytes())?;
         client.write_all(&request.cookie)?;
-        if request.kind == Kind::Read && error == 0 {
+        if request.kind == RequestKind::Read && error == 0 {
             client.write_all(&data)?;
         }
     }
     Ok(())
 }
 
-fn broken(what: &'static str) -> io::Error {
+fn protocol_error(what: &'static str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what)
 }
 
-const NOT_PERMITTED: u32 = 1;
-const FAILED: u32 = 5;
-const INVALID: u32 = 22;
-const NO_SPACE: u32 = 28;
+const NBD_EPERM: u32 = 1;
+const NBD_EIO: u32 = 5;
+const NBD_EINVAL: u32 = 22;
+const NBD_ENOSPC: u32 = 28;
 
-fn number_of(error: &io::Error) -> u32 {
+fn error_code(error: &io::Error) -> u32 {
     match error.kind() {
-        ErrorKind::PermissionDenied => NOT_PERMITTED,
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => NO_SPACE,
-        _ => FAILED,
+        ErrorKind::PermissionDenied => NBD_EPERM,
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => NBD_ENOSPC,
+        _ => NBD_EIO,
     }
 }
 
 fn perform(export: &dyn Export, request: &Request, data: &mut [u8]) -> io::Result<()> {
     match request.kind {
-        Kind::Read => export.read(request.offset, data),
-        Kind::Write | Kind::Zero if !export.is_writable() => {
+        RequestKind::Read => export.read(request.offset, data),
+        RequestKind::Write | RequestKind::Zero if !export.is_writable() => {
             Err(ErrorKind::PermissionDenied.into())
         }
-        Kind::Write => export.write(request.offset, data),
-        Kind::Zero => export.zero(request.offset, request.length.into()),
+        RequestKind::Write => export.write(request.offset, data),
+        RequestKind::Zero => export.zero(request.offset, request.length.into()),
         // The caller that copies the image flushes the disk at the end.
-        Kind::Flush | Kind::Disconnect | Kind::Other => Ok(()),
+        RequestKind::Flush | RequestKind::Disconnect | RequestKind::Other => Ok(()),
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum RequestKind {
     Read,
     Write,
     Disconnect,
@@ -137,7 +137,7 @@ enum Kind {
 }
 
 struct Request {
-    kind: Kind,
+    kind: RequestKind,
     cookie: [u8; 8],
     offset: u64,
     length: u32,
@@ -146,46 +146,46 @@ struct Request {
 impl Request {
     /// Reads the next request; `None` if the client has disconnected.
     fn read(client: &mut impl Read) -> io::Result<Option<Self>> {
-        let Some(magic) = first_number(client)? else { return Ok(None) };
+        let Some(magic) = read_u32_or_eof(client)? else { return Ok(None) };
         if magic != REQUEST_MAGIC {
-            return Err(broken("something other than a request"));
+            return Err(protocol_error("something other than a request"));
         }
-        let [_, _, kind_high, kind_low] = number(client)?;
+        let [_, _, kind_high, kind_low] = read_array(client)?;
         let kind = match u16::from_be_bytes([kind_high, kind_low]) {
-            0 => Kind::Read,
-            1 => Kind::Write,
-            2 => Kind::Disconnect,
-            3 => Kind::Flush,
-            6 => Kind::Zero,
-            _ => Kind::Other,
+            0 => RequestKind::Read,
+            1 => RequestKind::Write,
+            2 => RequestKind::Disconnect,
+            3 => RequestKind::Flush,
+            6 => RequestKind::Zero,
+            _ => RequestKind::Other,
         };
-        let cookie = number(client)?;
-        let offset = u64::from_be_bytes(number(client)?);
-        let length = u32::from_be_bytes(number(client)?);
+        let cookie = read_array(client)?;
+        let offset = u64::from_be_bytes(read_array(client)?);
+        let length = u32::from_be_bytes(read_array(client)?);
         Ok(Some(Self { kind, cookie, offset, length }))
     }
 
     fn has_data(&self) -> bool {
-        matches!(self.kind, Kind::Read | Kind::Write)
+        matches!(self.kind, RequestKind::Read | RequestKind::Write)
     }
 }
 
-fn number<const N: usize>(client: &mut impl Read) -> io::Result<[u8; N]> {
+fn read_array<const N: usize>(client: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     client.read_exact(&mut bytes)?;
     Ok(bytes)
 }
 
-fn first_number(client: &mut impl Read) -> io::Result<Option<u32>> {
-    match number(client) {
+fn read_u32_or_eof(client: &mut impl Read) -> io::Result<Option<u32>> {
+    match read_array(client) {
         Ok(bytes) => Ok(Some(u32::from_be_bytes(bytes))),
-        Err(error) if is_gone(&error) => Ok(None),
+        Err(error) if is_disconnect(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// Includes a reset, which occurs when the client is killed with unread data in its socket.
-fn is_gone(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
@@ -197,23 +197,23 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
     /// Announces the fixed newstyle handshake, with the flag `NBD_FLAG_NO_ZEROES`.
     const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
     client.write_all(GREETING)?;
-    if first_number(client)?.is_none() {
+    if read_u32_or_eof(client)?.is_none() {
         return Ok(false);
     }
     loop {
-        let Some(magic) = first_number(client)? else { return Ok(false) };
-        if magic != u32::from_be_bytes(*b"IHAV") || number(client)? != *b"EOPT" {
-            return Err(broken("something other than an option"));
+        let Some(magic) = read_u32_or_eof(client)? else { return Ok(false) };
+        if magic != u32::from_be_bytes(*b"IHAV") || read_array(client)? != *b"EOPT" {
+            return Err(protocol_error("something other than an option"));
         }
-        let option = u32::from_be_bytes(number(client)?);
-        let length = u32::from_be_bytes(number(client)?);
+        let option = u32::from_be_bytes(read_array(client)?);
+        let length = u32::from_be_bytes(read_array(client)?);
         if length > OPTION_BYTES_MAX {
-            return Err(broken("an option that is too long"));
+            return Err(protocol_error("an option that is too long"));
         }
         // Discard the payload: there is only one export, and any name selects it.
         client.read_exact(&mut vec![0; length as usize])?;
         if option == OPTION_GO {
-            reply(client, option, REPLY_INFO, &description(export))?;
+            reply(client, option, REPLY_INFO, &export_info(export))?;
             reply(client, option, REPLY_ACK, &[])?;
             return Ok(true);
         }
@@ -221,9 +221,9 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
     }
 }
 
-fn description(export: &dyn Export) -> Vec<u8> {
+fn export_info(export: &dyn Export) -> Vec<u8> {
     let flags = if export.is_writable() {
-        HAS_FLAGS | TAKES_FLUSH | TAKES_ZEROES
+        HAS_FLAGS | SEND_FLUSH | SEND_WRITE_ZEROES
     } else {
         HAS_FLAGS | IS_READ_ONLY
     };
@@ -248,15 +248,15 @@ mod tests {
     use super::*;
 
     /// A scripted client: the bytes that it sends, and the bytes that it has received.
-    struct Script<'a>(&'a [u8], Vec<u8>);
+    struct ScriptedClient<'a>(&'a [u8], Vec<u8>);
 
-    impl Read for Script<'_> {
+    impl Read for ScriptedClient<'_> {
         fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
             self.0.read(bytes)
         }
     }
 
-    impl Write for Script<'_> {
+    impl Write for ScriptedClient<'_> {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.1.write(bytes)
         }
@@ -266,9 +266,9 @@ mod tests {
         }
     }
 
-    struct Memory(RefCell<Vec<u8>>, bool);
+    struct MemoryExport(RefCell<Vec<u8>>, bool);
 
-    impl Export for Memory {
+    impl Export for MemoryExport {
         fn length(&self) -> u64 {
             self.0.borrow().len() as u64
         }
@@ -303,14 +303,14 @@ mod tests {
     /// Serves a disk that contains `12345678` to a client that sends `sent` after the handshake.
     /// Returns the result, the final disk content, and the bytes that the client received.
     fn serve_to(sent: &[u8], is_writable: bool) -> (io::Result<()>, Vec<u8>, Vec<u8>) {
-        let export = Memory(RefCell::new(b"12345678".to_vec()), is_writable);
+        let export = MemoryExport(RefCell::new(b"12345678".to_vec()), is_writable);
         let sent = [GO, sent].concat();
-        let mut script = Script(&sent, Vec::new());
+        let mut script = ScriptedClient(&sent, Vec::new());
         let served = serve(&mut script, &export, || ());
         (served, export.0.into_inner(), script.1)
     }
 
-    fn answer(error: u8, data: &[u8]) -> Vec<u8> {
+    fn simple_reply(error: u8, data: &[u8]) -> Vec<u8> {
         [&REPLY_MAGIC.to_be_bytes()[..], &[0, 0, 0, error], b"a cookie", data].concat()
     }
 
@@ -320,7 +320,8 @@ mod tests {
         let (served, disk, received) = serve_to(&sent, true);
         served.expect("the client left");
         assert_eq!(disk, b"12ab\0\x0078");
-        let answers = [answer(0, b""), answer(0, b""), answer(0, b"2ab\0\x007")].concat();
+        let answers =
+            [simple_reply(0, b""), simple_reply(0, b""), simple_reply(0, b"2ab\0\x007")].concat();
         assert!(received.ends_with(&answers));
     }
 
@@ -330,7 +331,7 @@ mod tests {
         let (served, disk, received) = serve_to(&sent, false);
         served.expect("the client left");
         assert_eq!(disk, b"12345678");
-        assert!(received.ends_with(&[answer(1, b""), answer(1, b"")].concat()));
+        assert!(received.ends_with(&[simple_reply(1, b""), simple_reply(1, b"")].concat()));
     }
 
     #[test]
@@ -338,7 +339,7 @@ mod tests {
         for (offset, length) in [(7, 2), (u64::MAX, 1), (0, 9)] {
             let (served, _, received) = serve_to(&request(0, offset, length), true);
             served.expect("the client left");
-            assert!(received.ends_with(&answer(22, b"")), "{offset} {length}");
+            assert!(received.ends_with(&simple_reply(22, b"")), "{offset} {length}");
         }
     }
 

@@ -28,7 +28,7 @@ use nix::unistd::{AccessFlags, Pid, access};
 use serde::{Deserialize, Serialize};
 
 /// How often to check whether a process has exited. Lower causes more wakeups; higher delays stops.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An error from inspecting or signalling a process.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ impl ProcessIdentity {
     ///
     /// # Errors
     /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
-    pub fn of(pid: u32) -> Result<Option<Self>, ProcessError> {
+    pub fn from_pid(pid: u32) -> Result<Option<Self>, ProcessError> {
         match stat(pid)? {
             None | Some(('Z' | 'X' | 'x', _)) => Ok(None),
             Some((_, start_ticks)) => Ok(Some(Self { pid, start_ticks, boot_id: boot_id()? })),
@@ -94,7 +94,7 @@ impl ProcessIdentity {
     /// Reaps the process and returns the signal that killed it. This works only once, and only in
     /// its parent: see [`Orphans`](crate::Orphans).
     #[must_use]
-    pub fn ending_signal(&self) -> Option<i32> {
+    pub fn take_exit_signal(&self) -> Option<i32> {
         // A zombie's pid cannot be reused until its parent has waited for it.
         let is_ours = matches!(stat(self.pid), Ok(Some(('Z', start))) if start == self.start_ticks);
         let pid = Pid::from_raw(i32::try_from(self.pid).ok().filter(|_| is_ours)?);
@@ -107,15 +107,15 @@ impl ProcessIdentity {
     /// Whether the process is still running.
     ///
     /// # Errors
-    /// See [`Self::of`].
+    /// See [`Self::from_pid`].
     pub fn is_alive(&self) -> Result<bool, ProcessError> {
-        Ok(Self::of(self.pid)?.as_ref() == Some(self))
+        Ok(Self::from_pid(self.pid)?.as_ref() == Some(self))
     }
 
     /// Sends SIGKILL. Returns false if the process had already exited.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::of`].
+    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::from_pid`].
     pub fn kill(&self) -> Result<bool, ProcessError> {
         self.signal(Signal::SIGKILL)
     }
@@ -123,7 +123,7 @@ impl ProcessIdentity {
     /// Sends SIGTERM. Returns false if the process had already exited.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::of`].
+    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::from_pid`].
     pub fn terminate(&self) -> Result<bool, ProcessError> {
         self.signal(Signal::SIGTERM)
     }
@@ -131,11 +131,11 @@ impl ProcessIdentity {
     /// Waits up to `timeout` for the process to exit. Returns false if it is still running.
     ///
     /// # Errors
-    /// See [`Self::of`].
+    /// See [`Self::from_pid`].
     pub async fn wait_gone(&self, timeout: Duration) -> Result<bool, ProcessError> {
         let gone = async {
             while self.is_alive()? {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(true)
         };
@@ -166,8 +166,8 @@ pub(crate) fn is_zombie(pid: i32) -> Result<bool, ProcessError> {
 /// The state letter and start time of a process; `None` if it does not exist.
 fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/stat"));
-    let Some(stat) = read_if_there(&path)? else { return Ok(None) };
-    match state_and_start(&String::from_utf8_lossy(&stat)) {
+    let Some(stat) = read_if_exists(&path)? else { return Ok(None) };
+    match parse_stat(&String::from_utf8_lossy(&stat)) {
         None => Err(ProcessError::Malformed { path }),
         parsed => Ok(parsed),
     }
@@ -175,7 +175,7 @@ fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
 
 /// Parses the state letter and start time (fields 3 and 22). The name before them may contain
 /// spaces and parentheses, so the fields are counted from the last parenthesis.
-fn state_and_start(stat: &str) -> Option<(char, u64)> {
+fn parse_stat(stat: &str) -> Option<(char, u64)> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.next()?.chars().next()?;
@@ -197,7 +197,7 @@ fn boot_id() -> Result<String, ProcessError> {
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
 pub fn command_line(pid: u32) -> Result<Option<Vec<String>>, ProcessError> {
-    let Some(bytes) = read_if_there(Path::new(&format!("/proc/{pid}/cmdline")))? else {
+    let Some(bytes) = read_if_exists(Path::new(&format!("/proc/{pid}/cmdline")))? else {
         return Ok(None);
     };
     let args: Vec<String> = bytes
@@ -222,16 +222,16 @@ pub struct ProcessLimits {
 ///
 /// # Errors
 /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
-pub fn limits_of(pid: u32) -> Result<Option<ProcessLimits>, ProcessError> {
+pub fn soft_limits(pid: u32) -> Result<Option<ProcessLimits>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/limits"));
-    let Some(text) = read_if_there(&path)? else { return Ok(None) };
-    match limits_in(&String::from_utf8_lossy(&text)) {
+    let Some(text) = read_if_exists(&path)? else { return Ok(None) };
+    match parse_limits(&String::from_utf8_lossy(&text)) {
         Some(limits) => Ok(Some(limits)),
         None => Err(ProcessError::Malformed { path }),
     }
 }
 
-fn limits_in(text: &str) -> Option<ProcessLimits> {
+fn parse_limits(text: &str) -> Option<ProcessLimits> {
     let soft = |name: &str| {
         let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
         match rest.split_ascii_whitespace().next()? {
@@ -260,7 +260,7 @@ fn pids() -> Result<Vec<u32>, ProcessError> {
 ///
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
-pub fn users_at_work() -> Result<BTreeSet<u32>, ProcessError> {
+pub fn active_uids() -> Result<BTreeSet<u32>, ProcessError> {
     let mut users = BTreeSet::new();
     for pid in pids()? {
         // After a process changes its user, root owns its files in /proc, but not its directory.
@@ -283,7 +283,7 @@ pub fn find_by_arguments(arguments: &[&str]) -> Result<Vec<ProcessIdentity>, Pro
     for pid in pids()? {
         let Some(args) = command_line(pid)? else { continue };
         let matches = args.windows(arguments.len().max(1)).any(|window| window == arguments);
-        if matches && let Some(identity) = ProcessIdentity::of(pid)? {
+        if matches && let Some(identity) = ProcessIdentity::from_pid(pid)? {
             processes.push(identity);
         }
     }
@@ -294,7 +294,7 @@ pub fn find_by_arguments(arguments: &[&str]) -> Result<Vec<ProcessIdentity>, Pro
 ///
 /// # Errors
 /// [`ProcessError::Read`] if /proc cannot be read.
-pub fn values_of_argument(argument: &str) -> Result<Vec<String>, ProcessError> {
+pub fn argument_values(argument: &str) -> Result<Vec<String>, ProcessError> {
     let mut values = Vec::new();
     for pid in pids()? {
         let args = command_line(pid)?.unwrap_or_default();
@@ -309,7 +309,7 @@ pub fn values_of_argument(argument: &str) -> Result<Vec<String>, ProcessError> {
 /// # Errors
 /// [`ProcessError::Read`] for other failures to read /proc.
 pub fn was_started_with(pid: u32, name: &str, value: &str) -> Result<Option<bool>, ProcessError> {
-    let environment = read_if_there(Path::new(&format!("/proc/{pid}/environ")))?;
+    let environment = read_if_exists(Path::new(&format!("/proc/{pid}/environ")))?;
     let expected = format!("{name}={value}");
     Ok(environment
         .map(|bytes| bytes.split(|byte| *byte == 0).any(|entry| entry == expected.as_bytes())))
@@ -329,7 +329,7 @@ pub fn check_writable(directory: &Path) -> std::io::Result<()> {
     Ok(nix::unistd::access(&directory.join("."), nix::unistd::AccessFlags::W_OK)?)
 }
 
-fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, ProcessError> {
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, ProcessError> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(source) if source.kind() == ErrorKind::NotFound => Ok(None),
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn own_user_is_among_the_active_users() {
-        let uids = users_at_work().expect("read");
+        let uids = active_uids().expect("read");
         assert!(uids.contains(&crate::accounts::own_uid()), "{uids:?}");
     }
 
@@ -357,9 +357,9 @@ mod tests {
                     Max open files            1024          524288        files\n\
                     Max locked memory         unlimited     unlimited     bytes\n";
         let expected = ProcessLimits { open_files: 1024, locked_memory_bytes: u64::MAX };
-        assert_eq!(limits_in(text), Some(expected));
-        assert_eq!(limits_in("Max open files            1024\n"), None);
-        let ours = limits_of(std::process::id()).expect("read").expect("we live");
+        assert_eq!(parse_limits(text), Some(expected));
+        assert_eq!(parse_limits("Max open files            1024\n"), None);
+        let ours = soft_limits(std::process::id()).expect("read").expect("we live");
         let (soft, _) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
             .expect("a limit");
         assert_eq!(ours.open_files, soft);
@@ -368,17 +368,17 @@ mod tests {
     #[test]
     fn a_name_with_parentheses_does_not_shift_the_fields() {
         let stat = "12 (a) R (b) S 1 12 12 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711 0 0";
-        assert_eq!(state_and_start(stat), Some(('S', 4711)));
+        assert_eq!(parse_stat(stat), Some(('S', 4711)));
     }
 
     #[test]
     fn truncated_stat_line_is_rejected() {
-        assert_eq!(state_and_start("12 (a) S 1 12"), None);
+        assert_eq!(parse_stat("12 (a) S 1 12"), None);
     }
 
     #[test]
     fn same_pid_with_another_start_time_or_boot_is_not_alive() {
-        let me = ProcessIdentity::of(std::process::id()).expect("proc").expect("alive");
+        let me = ProcessIdentity::from_pid(std::process::id()).expect("proc").expect("alive");
         assert!(me.is_alive().expect("proc"));
         for other in [
             ProcessIdentity { start_ticks: me.start_ticks + 1, ..me.clone() },

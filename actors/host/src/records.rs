@@ -65,14 +65,14 @@ impl RecordStore {
             return work(&mut Records { records: &mut content.records, changes: None });
         };
         let _lock = FileLock::acquire(&directory.join(".lock"))?;
-        let mut file = LogFile::follow(directory, content.file.take(), &mut content.records)?;
+        let mut file = LogFile::catch_up(directory, content.file.take(), &mut content.records)?;
         let mut changes = Vec::new();
         let mut records = Records { records: &mut content.records, changes: Some(&mut changes) };
         let outcome = work(&mut records);
         // If this fails, memory is ahead of the file, so the next access reloads the whole file.
         file.append(&changes)?;
-        if file.is_wasteful(&content.records) {
-            file = LogFile::rewrite(directory, &content.records)?;
+        if file.needs_compaction(&content.records) {
+            file = LogFile::compact(directory, &content.records)?;
         }
         content.file = Some(file);
         outcome
@@ -92,7 +92,7 @@ impl Records<'_> {
     /// # Errors
     /// `InvalidInput` if the name is not a valid record name.
     pub fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.records.get(checked(name)?).cloned())
+        Ok(self.records.get(validate_name(name)?).cloned())
     }
 
     /// Writes a record.
@@ -100,7 +100,7 @@ impl Records<'_> {
     /// # Errors
     /// `InvalidInput` if the name is not a valid record name.
     pub fn put(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let name = checked(name)?;
+        let name = validate_name(name)?;
         self.records.insert(name.to_owned(), bytes.to_owned());
         if let Some(changes) = &mut self.changes {
             changes.push(Change { name: name.to_owned(), bytes: Some(bytes.to_owned()) });
@@ -113,7 +113,7 @@ impl Records<'_> {
     /// # Errors
     /// `InvalidInput` if the name is not a valid record name.
     pub fn remove(&mut self, name: &str) -> io::Result<()> {
-        if self.records.remove(checked(name)?).is_some()
+        if self.records.remove(validate_name(name)?).is_some()
             && let Some(changes) = &mut self.changes
         {
             changes.push(Change { name: name.to_owned(), bytes: None });
@@ -133,7 +133,7 @@ impl Records<'_> {
 }
 
 /// Accepts only plain file names, because the legacy format stores each record in its own file.
-fn checked(name: &str) -> io::Result<&str> {
+fn validate_name(name: &str) -> io::Result<&str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || name.starts_with('.') || !name.chars().all(plain) {
         let text = format!("{name:?} is not a valid record name");

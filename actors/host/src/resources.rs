@@ -115,10 +115,10 @@ impl NodeResources {
 /// Level 2 includes AES and PCLMULQDQ here and level 3 XSAVEOPT, as they do for guests.
 #[must_use]
 pub fn cpu_level() -> u8 {
-    level_in(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
+    parse_cpu_level(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
 }
 
-fn level_in(cpuinfo: &str) -> u8 {
+fn parse_cpu_level(cpuinfo: &str) -> u8 {
     const LEVELS: [&str; 4] = [
         "lm",
         "aes cx16 lahf_lm pclmulqdq pni popcnt sse4_1 sse4_2 ssse3",
@@ -133,12 +133,12 @@ fn level_in(cpuinfo: &str) -> u8 {
 /// The memory that a process uses, including huge pages but not mapped files; `None` if the process
 /// has exited.
 #[must_use]
-pub fn occupied_memory_bytes(pid: u32) -> Option<u64> {
-    occupied_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
+pub fn process_memory_bytes(pid: u32) -> Option<u64> {
+    parse_process_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
 }
 
 /// Parses `/proc/<pid>/status`. A zombie has none of these fields.
-fn occupied_bytes(status: &str) -> Option<u64> {
+fn parse_process_memory(status: &str) -> Option<u64> {
     let size = |field| kib(status, field);
     let huge_pages = size("HugetlbPages").unwrap_or_default();
     Some((size("RssAnon")? + size("RssShmem")? + huge_pages) * 1024)
@@ -201,7 +201,7 @@ impl DiskSpace {
     ///
     /// # Errors
     /// [`ResourceError::FileSystem`] if the path does not exist or statvfs(3) fails.
-    pub fn of(path: &Path) -> Result<Self, ResourceError> {
+    pub fn measure(path: &Path) -> Result<Self, ResourceError> {
         let stat = nix::sys::statvfs::statvfs(path)
             .map_err(|source| ResourceError::FileSystem { path: path.to_owned(), source })?;
         let bytes = |n_blocks: u64| n_blocks.saturating_mul(stat.fragment_size());
@@ -238,8 +238,11 @@ mod tests {
     fn cpu_level_requires_the_flags_of_all_lower_levels() {
         let v2 = "flags\t: lm aes cx16 lahf_lm pclmulqdq pni popcnt sse4_1 sse4_2 ssse3";
         let v3 = format!("{v2} abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt");
-        assert_eq!([v2, &v3, &v3.replace(" avx ", " ")].map(level_in), [2, 3, 2]);
-        assert_eq!([&v3.replace("aes", "vaes"), "Features\t: fp asimd"].map(level_in), [1, 0]);
+        assert_eq!([v2, &v3, &v3.replace(" avx ", " ")].map(parse_cpu_level), [2, 3, 2]);
+        assert_eq!(
+            [&v3.replace("aes", "vaes"), "Features\t: fp asimd"].map(parse_cpu_level),
+            [1, 0]
+        );
     }
 
     #[test]
@@ -287,9 +290,9 @@ mod tests {
     fn process_memory_excludes_mapped_files() {
         let status = "VmRSS:\t 900 kB\nRssAnon:\t 500 kB\nRssFile:\t 300 kB\nRssShmem:\t 100 kB\n\
                       HugetlbPages:\t 2048 kB\n";
-        assert_eq!(occupied_bytes(status), Some(2648 * 1024));
-        assert_eq!(occupied_bytes("Name:\tzombie\n"), None);
-        assert!(occupied_memory_bytes(std::process::id()).is_some_and(|bytes| bytes > 0));
+        assert_eq!(parse_process_memory(status), Some(2648 * 1024));
+        assert_eq!(parse_process_memory("Name:\tzombie\n"), None);
+        assert!(process_memory_bytes(std::process::id()).is_some_and(|bytes| bytes > 0));
     }
 
     #[test]
@@ -302,7 +305,7 @@ mod tests {
     fn this_machine_has_resources() {
         let here = NodeResources::measure().expect("proc");
         assert!(here.cpus > 0 && here.memory_available_bytes <= here.memory_total_bytes);
-        let space = DiskSpace::of(Path::new("/")).expect("root");
+        let space = DiskSpace::measure(Path::new("/")).expect("root");
         assert!(space.free_bytes <= space.total_bytes && space.total_bytes > 0);
     }
 }

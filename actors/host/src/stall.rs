@@ -1,7 +1,7 @@
 //! A timeout on lack of progress rather than on total duration.
 //!
 //! [`unless_stalled`] watches a future. Any code that the future calls, even through
-//! [`run_blocking`](crate::run_blocking), reports progress with [`made`], so backends need not pass
+//! [`run_blocking`](crate::run_blocking), reports progress with [`report_progress`], so backends need not pass
 //! a handle around. The amount of progress is not measured.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The number of checks per timeout period. A stall is detected up to a tenth of a period late.
-const CHECKS: u32 = 10;
+const CHECKS_PER_TIMEOUT: u32 = 10;
 
 /// The work made no progress for too long and was abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,13 +17,13 @@ const CHECKS: u32 = 10;
 pub struct Stalled;
 
 #[derive(Default)]
-struct Watch {
-    has_moved: AtomicBool,
-    is_given_up: AtomicBool,
+struct Watchdog {
+    has_progressed: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 tokio::task_local! {
-    static WATCH: Arc<Watch>;
+    static WATCHDOG: Arc<Watchdog>;
 }
 
 /// Runs `work` for as long as it reports progress at least once per `limit`.
@@ -34,33 +34,33 @@ pub async fn unless_stalled<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, Stalled> {
-    let watch = Arc::<Watch>::default();
-    let mut work = std::pin::pin!(WATCH.scope(Arc::clone(&watch), work));
+    let watch = Arc::<Watchdog>::default();
+    let mut work = std::pin::pin!(WATCHDOG.scope(Arc::clone(&watch), work));
     let mut n_idle = 0;
-    while n_idle < CHECKS {
-        if let Ok(result) = tokio::time::timeout(limit / CHECKS, &mut work).await {
+    while n_idle < CHECKS_PER_TIMEOUT {
+        if let Ok(result) = tokio::time::timeout(limit / CHECKS_PER_TIMEOUT, &mut work).await {
             return Ok(result);
         }
-        n_idle = if watch.has_moved.swap(false, Ordering::Relaxed) { 0 } else { n_idle + 1 };
+        n_idle = if watch.has_progressed.swap(false, Ordering::Relaxed) { 0 } else { n_idle + 1 };
     }
-    watch.is_given_up.store(true, Ordering::Relaxed);
+    watch.is_abandoned.store(true, Ordering::Relaxed);
     Err(Stalled)
 }
 
 /// Reports progress. Does nothing if the work is not watched.
-pub fn made() {
-    let _unwatched = WATCH.try_with(|watch| watch.has_moved.store(true, Ordering::Relaxed));
+pub fn report_progress() {
+    let _unwatched = WATCHDOG.try_with(|watch| watch.has_progressed.store(true, Ordering::Relaxed));
 }
 
 /// Whether the work was abandoned. Its threads must then stop, because the job is rolling back.
-pub(crate) fn is_given_up() -> bool {
-    WATCH.try_with(|watch| watch.is_given_up.load(Ordering::Relaxed)).unwrap_or(false)
+pub(crate) fn is_abandoned() -> bool {
+    WATCHDOG.try_with(|watch| watch.is_abandoned.load(Ordering::Relaxed)).unwrap_or(false)
 }
 
 /// Wraps `work` so that it reports to the current watchdog from another thread.
 pub(crate) fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    let watch = WATCH.try_with(Arc::clone).unwrap_or_default();
-    move || WATCH.sync_scope(watch, work)
+    let watch = WATCHDOG.try_with(Arc::clone).unwrap_or_default();
+    move || WATCHDOG.sync_scope(watch, work)
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
         let work = async {
             for _ in 0..100 {
                 sleep(LIMIT / 2).await;
-                run_blocking(&Pool, made).await.expect("runs");
+                run_blocking(&Pool, report_progress).await.expect("runs");
             }
             std::future::pending::<()>().await;
         };

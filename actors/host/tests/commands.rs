@@ -12,12 +12,12 @@ fn shell(script: &str) -> Command {
     Command::new("/bin/sh").args(["-c", script])
 }
 
-async fn text_of(command: Command) -> String {
+async fn stdout_of(command: Command) -> String {
     RealRunner.run(command).await.expect("succeeds").text()
 }
 
 /// A generous timeout for things that should be instant. Only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Polls until a condition holds.
 async fn eventually(what: &str, condition: impl Fn() -> bool) {
@@ -26,7 +26,7 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let waited = tokio::time::timeout(PATIENCE, waiting).await;
+    let waited = tokio::time::timeout(TIMEOUT, waiting).await;
     waited.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
@@ -38,7 +38,7 @@ async fn stdout_and_stderr_are_captured() {
 
 #[tokio::test]
 async fn default_environment_is_minimal() {
-    let text = text_of(Command::new("/usr/bin/env").env("EXTRA", "1")).await;
+    let text = stdout_of(Command::new("/usr/bin/env").env("EXTRA", "1")).await;
     let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["EXTRA=1", "LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]);
@@ -46,13 +46,13 @@ async fn default_environment_is_minimal() {
 
 #[tokio::test]
 async fn working_directory_is_configurable_and_defaults_to_root() {
-    assert_eq!(text_of(Command::new("/bin/pwd")).await, "/\n");
-    assert_eq!(text_of(Command::new("/bin/pwd").cwd("/usr")).await, "/usr\n");
+    assert_eq!(stdout_of(Command::new("/bin/pwd")).await, "/\n");
+    assert_eq!(stdout_of(Command::new("/bin/pwd").cwd("/usr")).await, "/usr\n");
 }
 
 #[tokio::test]
 async fn stdin_is_empty() {
-    assert_eq!(text_of(shell("cat; echo end")).await, "end\n");
+    assert_eq!(stdout_of(shell("cat; echo end")).await, "end\n");
 }
 
 #[tokio::test]
@@ -110,11 +110,11 @@ async fn timeout_kills_the_program_and_its_children() {
 
 #[tokio::test]
 async fn background_child_does_not_delay_the_result() {
-    let command = shell("sleep 600 & echo done; echo $!").timeout(PATIENCE);
-    let text = text_of(command).await;
+    let command = shell("sleep 600 & echo done; echo $!").timeout(TIMEOUT);
+    let text = stdout_of(command).await;
     let (done, pid) = text.split_once('\n').expect("two lines");
     assert_eq!(done, "done");
-    let child = ProcessIdentity::of(pid.trim().parse().expect("a pid")).expect("proc");
+    let child = ProcessIdentity::from_pid(pid.trim().parse().expect("a pid")).expect("proc");
     child.expect("lives on").kill().expect("ours");
 }
 
@@ -150,14 +150,14 @@ async fn a_daemon_writes_to_its_log_and_has_its_own_group() {
     let group = stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(2));
     assert_eq!(group, Some(process.pid.to_string().as_str()));
     assert!(process.terminate().expect("ours"));
-    assert!(process.wait_gone(PATIENCE).await.expect("proc"));
+    assert!(process.wait_gone(TIMEOUT).await.expect("proc"));
     assert!(!process.kill().expect("gone, so nothing is signalled"));
     assert_eq!(command_line(process.pid).expect("proc"), None);
 }
 
 #[tokio::test]
 async fn wait_gone_times_out_for_a_running_process() {
-    let me = ProcessIdentity::of(std::process::id()).expect("proc").expect("alive");
+    let me = ProcessIdentity::from_pid(std::process::id()).expect("proc").expect("alive");
     assert!(!me.wait_gone(Duration::from_millis(30)).await.expect("proc"));
 }
 

@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use gantry_host::{Command, CommandRunner, Orphans, ProcessIdentity, RealRunner};
+use gantry_host::{Command, CommandRunner, OrphanReaper, ProcessIdentity, RealRunner};
 
-async fn orphan() -> ProcessIdentity {
+async fn spawn_orphan() -> ProcessIdentity {
     let script = "sleep 600 >/dev/null 2>&1 & echo $!";
     let started = RealRunner.run(Command::new("/bin/sh").args(["-c", script])).await;
     let pid = String::from_utf8(started.expect("runs").stdout).expect("a number");
-    ProcessIdentity::of(pid.trim().parse().expect("a number")).expect("readable").expect("lives")
+    ProcessIdentity::from_pid(pid.trim().parse().expect("a number"))
+        .expect("readable")
+        .expect("lives")
 }
 
 async fn kill(orphan: &ProcessIdentity) {
@@ -19,14 +21,14 @@ async fn kill(orphan: &ProcessIdentity) {
 
 #[tokio::test]
 async fn orphan_reports_its_signal_once_and_is_reaped() {
-    let mut orphans = Orphans::adopt().expect("this kernel lists children");
-    let tracked = orphan().await;
-    assert_eq!(tracked.ending_signal(), None, "it lives");
+    let mut orphans = OrphanReaper::adopt().expect("this kernel lists children");
+    let tracked = spawn_orphan().await;
+    assert_eq!(tracked.take_exit_signal(), None, "it lives");
     kill(&tracked).await;
-    assert_eq!(tracked.ending_signal(), Some(9));
-    assert_eq!(tracked.ending_signal(), None, "nothing is left of it");
+    assert_eq!(tracked.take_exit_signal(), Some(9));
+    assert_eq!(tracked.take_exit_signal(), None, "nothing is left of it");
 
-    let forgotten = orphan().await;
+    let forgotten = spawn_orphan().await;
     kill(&forgotten).await;
     let entry = format!("/proc/{}", forgotten.pid);
     orphans.reap().expect("readable");

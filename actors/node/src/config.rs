@@ -68,7 +68,7 @@ impl NodeConfig {
             master_address: Arc::new(MachineAddress::default()),
             scripts: Arc::new(ScriptDirectories::of(state_dir)),
             state_dir: state_dir.to_owned(),
-            content: Content::new(Arc::new(Pool), ImagePaths::of_node(state_dir)),
+            content: Content::new(Arc::new(Pool), ImagePaths::for_node(state_dir)),
             crash_points: CrashPoints::none(),
         }
     }

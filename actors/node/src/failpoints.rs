@@ -7,7 +7,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use gantry_host::Verdict;
+use gantry_host::HookAction;
 use gantry_model::rpc::calls::NodeCall;
 
 /// A phase boundary of a node call.
@@ -73,7 +73,7 @@ impl FromStr for CrashSpec {
     }
 }
 
-type Hook = Arc<dyn Fn(CrashAt, &'static str) -> Verdict + Send + Sync>;
+type Hook = Arc<dyn Fn(CrashAt, &'static str) -> HookAction + Send + Sync>;
 
 /// The hook that is consulted at every crash point. There is none by default.
 #[derive(Clone, Default)]
@@ -95,9 +95,9 @@ impl CrashPoints {
     }
 
     /// Calls `hook` at each crash point, with the call's wire name. The hook may end the process.
-    /// If it returns [`Verdict::Hang`], the call hangs until its task is dropped.
+    /// If it returns [`HookAction::Hang`], the call hangs until its task is dropped.
     #[must_use]
-    pub fn new(hook: impl Fn(CrashAt, &'static str) -> Verdict + Send + Sync + 'static) -> Self {
+    pub fn new(hook: impl Fn(CrashAt, &'static str) -> HookAction + Send + Sync + 'static) -> Self {
         Self { hook: Some(Arc::new(hook)) }
     }
 
@@ -106,16 +106,16 @@ impl CrashPoints {
     pub fn at(spec: CrashSpec, die: impl Fn() + Send + Sync + 'static) -> Self {
         Self::new(move |at, call| {
             if (CrashSpec { call, at }) != spec {
-                return Verdict::Go;
+                return HookAction::Continue;
             }
             die();
-            Verdict::Hang
+            HookAction::Hang
         })
     }
 
     pub(crate) async fn pass(&self, at: CrashAt, call: &'static str) {
         if let Some(hook) = &self.hook
-            && hook(at, call) == Verdict::Hang
+            && hook(at, call) == HookAction::Hang
         {
             std::future::pending::<()>().await;
         }

@@ -4,7 +4,7 @@ mod checks;
 
 use std::path::Path;
 
-use gantry_host::{NodeResources, ResourceError, occupied_memory_bytes};
+use gantry_host::{NodeResources, ResourceError, process_memory_bytes};
 use gantry_model::verify::{Checkup, Problem};
 
 /// Measures a machine. Called on a blocking thread.
@@ -48,7 +48,7 @@ impl Machine for ThisMachine {
     }
 
     fn occupied_bytes(&self, pid: u32) -> Option<u64> {
-        occupied_memory_bytes(pid)
+        process_memory_bytes(pid)
     }
 
     fn has_meters(&self) -> bool {

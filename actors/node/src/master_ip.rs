@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::{Command, CommandRunner, MovingAddress, RealRunner, may_execute};
+use gantry_host::{Command, CommandRunner, FloatingIp, RealRunner, may_execute};
 use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
@@ -53,9 +53,9 @@ impl Default for MachineAddress {
     }
 }
 
-fn moving(address: &MasterIp) -> MovingAddress {
+fn moving(address: &MasterIp) -> FloatingIp {
     let MasterIp { ip, netmask, netdev, .. } = address.clone();
-    MovingAddress { ip, prefix: netmask, interface: netdev }
+    FloatingIp { ip, prefix: netmask, interface: netdev }
 }
 
 fn failed(attempted: String, error: &(dyn std::error::Error + 'static)) -> Fault {
@@ -70,7 +70,7 @@ impl MachineAddress {
         announce: bool,
     ) -> Result<(), Fault> {
         let floating_ip = moving(address);
-        let added = floating_ip.hold(self.runner.as_ref(), lifetime).await;
+        let added = floating_ip.acquire(self.runner.as_ref(), lifetime).await;
         let interface = added
             .map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
         if announce && let Err(error) = floating_ip.announce(&interface) {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use gantry_host::{CrashPoint, Verdict};
+use gantry_host::{CrashPoint, HookAction};
 
 use super::disk::DiskUse;
 use super::machine::MachineNumber;
@@ -63,11 +63,11 @@ impl CrashSchedule {
     }
 
     /// The crash hook for effects in the fake hypervisor and storage.
-    pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> Verdict {
+    pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> HookAction {
         let fired_plan = self.pass(|_| Some(format!("{point:?} {effect:?}")));
         match fired_plan {
-            Some(CrashPlan { acts_itself: true, .. }) => Verdict::Hang,
-            Some(_) | None => Verdict::Go,
+            Some(CrashPlan { acts_itself: true, .. }) => HookAction::Hang,
+            Some(_) | None => HookAction::Continue,
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_daemon::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use gantry_engine::state::STATE_LEVELS;
-use gantry_host::{ImagePaths, Inline, NodeResources, Verdict};
+use gantry_host::{HookAction, ImagePaths, Inline, NodeResources};
 use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_link::Link;
@@ -288,7 +288,7 @@ impl Machine {
             master_address: Arc::new(env.addresses.of(self.node)),
             scripts: Arc::new(self.scripts.clone()),
             state_dir: PathBuf::from(format!("/simulated/{}", self.name)),
-            content: Content::new(Arc::new(Inline), ImagePaths::anywhere()),
+            content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
             crash_points: self.crash_points(power.clone()),
         }
     }
@@ -299,11 +299,11 @@ impl Machine {
         CrashPoints::new(move |at, call| {
             let mut planned = planned.lock().unwrap_or_else(PoisonError::into_inner);
             if *planned != Some(CrashSpec { call, at }) {
-                return Verdict::Go;
+                return HookAction::Continue;
             }
             *planned = None;
             power.cut();
-            Verdict::Hang
+            HookAction::Hang
         })
     }
 

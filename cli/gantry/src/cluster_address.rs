@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_daemon::DaemonError;
 use gantry_framework::machine::DEFAULT_PORT;
-use gantry_host::{MovingAddress, RealRunner};
+use gantry_host::{FloatingIp, RealRunner};
 use gantry_model::config::{ClusterSettings, MasterIpChoice, MasterIpSettings, host_of};
 use gantry_model::names::ClusterName;
 use tokio::net::TcpStream;
@@ -71,7 +71,7 @@ async fn resolve_cluster_name(
     let ip = ip.filter(|ip| !is_local(*ip))?;
     let is_valid = MasterIpSettings { ip: Some(ip), ..settings.clone() }.check(4).is_ok();
     let prefix = if is_v6 { 128 } else { 32 };
-    let address = MovingAddress { ip, prefix, interface: settings.netdev.clone() };
+    let address = FloatingIp { ip, prefix, interface: settings.netdev.clone() };
     let has_interface = address.interface(&RealRunner).await.is_ok();
     Some(ip).filter(|_| is_valid && has_interface)
 }

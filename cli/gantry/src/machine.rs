@@ -21,7 +21,7 @@ use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, ImportSummary, InitArgs,
     InitSummary, JoinArgs, JoinSummary, LocalLogSummary, Machine, MachineError, MachineErrorKind,
 };
-use gantry_host::{Orphans, RealRunner};
+use gantry_host::{OrphanReaper, RealRunner};
 use gantry_link::identity::JoinToken;
 use gantry_model::config::backups::BackupId;
 use gantry_model::errors::FaultCode;
@@ -228,14 +228,14 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     // A SIGTERM that arrived in the meantime takes precedence over the upgrade.
     if is_upgraded && terminate.recv().now_or_never().is_none() {
         tracing::info!("starting the installed program");
-        let Err(error) = gantry_host::start_again();
+        let Err(error) = gantry_host::reexec();
         return Err(DaemonError::context("start the installed program")(error));
     }
     stop_guests_on_host_shutdown(&options.state_dir).await
 }
 
 fn adopt_orphans() {
-    match Orphans::adopt() {
+    match OrphanReaper::adopt() {
         Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
         Err(error) => {
             let error = ErrorChain(&error);

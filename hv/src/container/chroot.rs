@@ -72,7 +72,7 @@ impl Chroot {
             .timeout(SCRIPT_TIME_MAX);
         let stopped = self.config.run("run the guest's script", stop).await;
         for pid in pids().await? {
-            if let Ok(Some(process)) = ProcessIdentity::of(pid) {
+            if let Ok(Some(process)) = ProcessIdentity::from_pid(pid) {
                 let _gone_or_killed_later = process.terminate();
             }
         }
@@ -99,7 +99,7 @@ impl Driver for Chroot {
     }
 
     fn occupied_bytes(&self, guest: &Guest) -> u64 {
-        cgroup(guest).occupied_bytes().unwrap_or_default()
+        cgroup(guest).used_memory_bytes().unwrap_or_default()
     }
 
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Cgroup, Command, Connected, Meter};
+use gantry_host::{Cgroup, Command, Meter, SocketChild};
 use gantry_model::config::{GuestSpec, NicMode};
 use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
 use gantry_model::units::MiB;
@@ -208,7 +208,7 @@ async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Re
     let console = lxc("lxc-console", guest).args(["--tty", "0"]);
     let command = Command::new(SHELL).args(["-c", r#"exec "$0" "$@" 2>&1"#]);
     let command = command.arg(console.program()).args(console.arguments());
-    let _ends_with_its_socket = Connected::start(&command, theirs.into(), Path::new("/dev/null"))
+    let _ends_with_its_socket = SocketChild::start(&command, theirs.into(), Path::new("/dev/null"))
         .map_err(std::io::Error::other)?;
     let reading = async {
         let mut delay = LOOK_PAUSE;
@@ -281,7 +281,7 @@ impl Driver for Lxc {
     }
 
     fn occupied_bytes(&self, guest: &Guest) -> u64 {
-        cgroup(guest).occupied_bytes().unwrap_or_default()
+        cgroup(guest).used_memory_bytes().unwrap_or_default()
     }
 
     fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {

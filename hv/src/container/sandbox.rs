@@ -183,7 +183,7 @@ fn is_held(disk: &Path) -> bool {
 /// Sets the memory limit. Refuses one below the current usage, which would trigger the OOM killer.
 pub(super) async fn set_memory(guest: &Guest, limit: MiB) -> Result<(), HvError> {
     let result = on_cgroup("limit", cgroup(guest), move |cgroup| {
-        let used = cgroup.occupied_bytes()?;
+        let used = cgroup.used_memory_bytes()?;
         if used >= limit.bytes() {
             return Ok(Some(MiB::whole(used)));
         }

@@ -79,7 +79,7 @@ impl KvmConfig {
         let base = base.into();
         Self {
             programs: PathList::new(base.join(PROGRAMS_FILE)),
-            images: ImagePaths::of_node(&base),
+            images: ImagePaths::for_node(&base),
             base,
             accelerator: AcceleratorChoice::Probe,
             scopes: GuestScopes::of_this_machine(),

@@ -108,7 +108,7 @@ impl Core {
             }
             on_path("read", "/proc/self".into(), |_| {
                 let daemon =
-                    ProcessIdentity::of(std::process::id()).map_err(std::io::Error::other)?;
+                    ProcessIdentity::from_pid(std::process::id()).map_err(std::io::Error::other)?;
                 Ok(daemon.ok_or(std::io::ErrorKind::NotFound)?.boot_id)
             })
             .await

@@ -62,7 +62,7 @@ pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result
     let bridge = existing(netlink, link_of(nic)).await?;
     // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
     netlink.set_mtu(port, bridge.mtu).await.map_err(refused("set the MTU of", &port.name))?;
-    netlink.join(port, &bridge).await.map_err(refused("put on its bridge", &port.name))?;
+    netlink.add_to_bridge(port, &bridge).await.map_err(refused("put on its bridge", &port.name))?;
     let vlans = vlans_of(nic)?;
     if !vlans.is_empty() {
         set_vlans(netlink, port, &vlans).await.map_err(refused("set the VLANs of", &port.name))?;

@@ -392,7 +392,7 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
                 let accepted = format!("one of Xen's own, or listed in {}", list.file().display());
                 return Err(invalid(field, path, &accepted));
             }
-        } else if let Err(error) = ImagePaths::of_node(base).check(Path::new(path)) {
+        } else if let Err(error) = ImagePaths::for_node(base).check(Path::new(path)) {
             return Err(invalid(field, path, &ErrorChain(&error).to_string()));
         }
     }

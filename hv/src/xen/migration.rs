@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Command, Connected};
+use gantry_host::{Command, SocketChild};
 use gantry_model::config::GuestSpec;
 use gantry_model::rpc::facts::FittingVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -73,7 +73,7 @@ fn start(
     argument: &str,
     socket: UnixStream,
     guest: &Guest,
-) -> Result<Connected, HvError> {
+) -> Result<SocketChild, HvError> {
     let log = guest.dir.join(LOG);
     let socket = socket
         .into_std()
@@ -84,7 +84,7 @@ fn start(
         .args(["-c", script])
         .arg(xl_program(&gantry_host::RealRunner)?)
         .arg(argument);
-    Connected::start(&command, socket, &log)
+    SocketChild::start(&command, socket, &log)
         .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
 }
 
@@ -164,12 +164,12 @@ impl Xen {
             biased;
             copied = carry(&mut daemon_end, &mut to, report_progress) => copied,
             // `xl`'s transport command may keep the socket open after `xl` has exited.
-            Err(error) = xl.ended() => return Err(failed(error.to_string())),
+            Err(error) = xl.wait() => return Err(failed(error.to_string())),
             () = canceled => Err(SendError::Canceled),
         };
         if let Err(error) = copied {
             drop(daemon_end);
-            let _resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
+            let _resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.wait()).await;
             return Err(match error {
                 SendError::XlStopped => {
                     let log =
@@ -183,7 +183,7 @@ impl Xen {
         if live {
             self.xl("pause a domain", &["pause", &id]).await?;
         } else {
-            let ended = tokio::time::timeout(STALLED_MAX, xl.ended()).await;
+            let ended = tokio::time::timeout(STALLED_MAX, xl.wait()).await;
             let ended = ended.map_err(|_| failed("xl does not end".to_owned()))?;
             ended.map_err(|error| failed(error.to_string()))?;
         }
@@ -239,7 +239,7 @@ impl Mover for Xen {
         Box::pin(async move {
             self.write_files(guest).await?;
             let mut xl = start(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
-            xl.ended().await.map_err(|error| HvError::Unexpected { why: error.to_string() })?;
+            xl.wait().await.map_err(|error| HvError::Unexpected { why: error.to_string() })?;
             self.connect(guest).await
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_host::{CrashPoint, Verdict};
+use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::conformance::migration::Pair;
 use gantry_hv::fake::{FakeEffect, FakeHypervisor, FakeWorld};
 use gantry_hv::{
@@ -126,7 +126,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
     let intent = MigrationIntent::Migrate(&migrate);
     world.injector().set_crash_hook(Some(Arc::new(|effect, point| {
         let is_crash_point = (effect, point) == (FakeEffect::Transfer, CrashPoint::AfterEffect);
-        if is_crash_point { Verdict::Hang } else { Verdict::Go }
+        if is_crash_point { HookAction::Hang } else { HookAction::Continue }
     })));
     let migration = source.migrate(departure(), &Endpoint::SharedWorld);
     let timeout = std::time::Duration::from_millis(50);

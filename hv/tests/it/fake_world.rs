@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{CrashPoint, Verdict};
+use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::fake::{FakeEffect, FakeHypervisor, FakeWorld};
 use gantry_hv::{GuestChange, GuestIntent, HvError, Hypervisor, StoppedBy};
 use gantry_model::config::GuestSpec;
@@ -48,7 +48,11 @@ async fn violations(world: &FakeWorld) -> Vec<String> {
 
 fn die_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
     world.injector().set_crash_hook(Some(Arc::new(move |current_effect, current_point| {
-        if (current_effect, current_point) == (effect, point) { Verdict::Hang } else { Verdict::Go }
+        if (current_effect, current_point) == (effect, point) {
+            HookAction::Hang
+        } else {
+            HookAction::Continue
+        }
     })));
 }
 

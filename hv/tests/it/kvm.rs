@@ -250,7 +250,8 @@ async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
         .expect("runs");
     let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
     fixture.crash();
-    let guest = ProcessIdentity::of(report.pid.expect("has one")).expect("proc").expect("runs");
+    let guest =
+        ProcessIdentity::from_pid(report.pid.expect("has one")).expect("proc").expect("runs");
     guest.kill().expect("killed");
     guest.wait_gone(PATIENCE).await.expect("proc");
     fixture.restart();
@@ -272,7 +273,7 @@ async fn a_hung_qemu_is_still_reported_and_can_be_killed() {
     let report = hv.query(spec.instance).await.expect("asks").expect("exists");
     assert_eq!(report.state, GuestState::Running);
     hv.kill(spec.instance).await.expect("killed");
-    assert_eq!(ProcessIdentity::of(pid).expect("proc"), None);
+    assert_eq!(ProcessIdentity::from_pid(pid).expect("proc"), None);
 }
 
 /// The node may be swapping or waiting for a disk. A failed shutdown request must not kill QEMU.
@@ -446,7 +447,7 @@ fn uid_of(pid: u32) -> u32 {
 async fn a_guest_runs_as_its_configured_user() {
     let mut fixture = KvmBench::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
-    let nobody = gantry_host::accounts::account_named("nobody").expect("looked up");
+    let nobody = gantry_host::accounts::account_by_name("nobody").expect("looked up");
     let nobody = nobody.expect("every machine has it").uid;
     let (spec, disks) = fixture.guest();
     let spec = with(spec, |params| {

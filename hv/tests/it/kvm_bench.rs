@@ -43,7 +43,7 @@ impl KvmBench {
     /// The configuration of this fixture's hypervisors.
     pub(crate) fn config(&self) -> KvmConfig {
         let accelerator = AcceleratorChoice::Fixed(Accelerator::Tcg);
-        let images = gantry_host::ImagePaths::anywhere();
+        let images = gantry_host::ImagePaths::allow_all();
         KvmConfig { accelerator, images, ..KvmConfig::new(self.base()) }
     }
 
@@ -111,7 +111,7 @@ impl Bench for KvmBench {
     fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
         let pid = report.pid.expect("a guest of qemu is a process");
         Box::pin(async move {
-            let process = ProcessIdentity::of(pid).expect("proc").expect("alive");
+            let process = ProcessIdentity::from_pid(pid).expect("proc").expect("alive");
             process.kill().expect("killed");
             let timeout = std::time::Duration::from_secs(180);
             assert!(process.wait_gone(timeout).await.expect("proc"));

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_host::{Command, CommandRunner, RealRunner, may_make_taps};
+use gantry_host::{Command, CommandRunner, RealRunner, check_tap_support};
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_hv::{Hypervisor, Pause};
@@ -26,7 +26,7 @@ async fn inside(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    may_make_taps().expect("this user can create taps");
+    check_tap_support().expect("this user can create taps");
     let test_binary = std::env::current_exe().expect("has a path");
     // sysfs shows the interfaces of the namespace in which it was mounted.
     let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --ignored \"$1\"";

@@ -88,7 +88,7 @@ fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, Ov
 /// Probes the format through the open file, because its path may have been replaced by a symlink.
 fn probe(file: &File) -> Result<ImageFile, StorageError> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    ImageFile::open(Path::new(&path), &ImagePaths::anywhere())
+    ImageFile::open(Path::new(&path), &ImagePaths::allow_all())
 }
 
 fn is_unknown(error: &StorageError) -> bool {
@@ -97,7 +97,7 @@ fn is_unknown(error: &StorageError) -> bool {
 
 /// Whether a dump begins with neither a partition table nor a file system.
 pub(crate) fn has_unknown_content(path: &Path) -> bool {
-    ImageFile::open(path, &ImagePaths::anywhere()).is_err_and(|error| is_unknown(&error))
+    ImageFile::open(path, &ImagePaths::allow_all()).is_err_and(|error| is_unknown(&error))
 }
 
 fn copy(from: &File, to: &File, path: &Path) -> Result<(), OvfError> {

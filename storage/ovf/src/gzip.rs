@@ -5,7 +5,7 @@ use std::io::{self, PipeReader, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use gantry_host::{Command, Confined};
+use gantry_host::{Command, SandboxedChild};
 
 /// How long gzip may produce no output. A lower value fails on busy disks; a higher one detects
 /// hangs later.
@@ -13,7 +13,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Reads the output of gzip. If gzip fails, the read that reaches the end returns the error.
 pub(crate) struct Gzip {
-    program: Option<Confined>,
+    program: Option<SandboxedChild>,
     output: PipeReader,
 }
 
@@ -35,7 +35,7 @@ impl Gzip {
         file.rewind()?;
         let (output, pipe) = io::pipe()?;
         let command = Command::new("/usr/bin/gzip").arg(flags).timeout(SILENCE_MAX);
-        let program = Confined::start(command, file.into(), pipe.into());
+        let program = SandboxedChild::start(command, file.into(), pipe.into());
         Ok(Self { program: Some(program.map_err(io::Error::other)?), output })
     }
 }
@@ -44,10 +44,10 @@ impl Read for Gzip {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let n_bytes = self.output.read(bytes)?;
         if let Some(program) = self.program.take_if(|_| n_bytes == 0 && !bytes.is_empty()) {
-            program.end().map_err(io::Error::other)?;
+            program.wait().map_err(io::Error::other)?;
         }
         if let Some(program) = &self.program {
-            program.progress().made();
+            program.progress().report();
         }
         Ok(n_bytes)
     }

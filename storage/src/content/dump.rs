@@ -72,7 +72,7 @@ impl DumpReader {
         let mut frame = Vec::with_capacity(HEADER_BYTES + PIECE_BYTES);
         frame.resize(HEADER_BYTES, 0);
         let length = self.source.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut frame)?;
-        stall::made();
+        stall::report_progress();
         self.n_bytes += length as u64;
         if length == 0 {
             return Ok(Some(header(0, sum.finalize()).into()));
@@ -183,7 +183,7 @@ impl DumpWriter {
         }
         add(sum, length, data);
         self.store(length, data)?;
-        stall::made();
+        stall::report_progress();
         Ok(Some(HEADER_BYTES + payload_length))
     }
 
@@ -228,7 +228,7 @@ impl DumpWriter {
                 let chunk = &mut buffer[..(range.end - start).min(PIECE_BYTES as u64) as usize];
                 file.read_exact_at(chunk, start)?;
                 sum.update(chunk);
-                stall::made();
+                stall::report_progress();
             }
         }
         if sum.finalize() == self.stored_sum.clone().finalize() {

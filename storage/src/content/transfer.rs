@@ -201,7 +201,7 @@ impl PartWriter {
             let chunk = self.piece.first(range.end - range.start);
             self.target.at(range, |file| file.read_exact_at(chunk, range.start))?;
             add(&mut sum, range.start, chunk);
-            stall::made();
+            stall::report_progress();
         }
         if u64::from(sum.finalize()) == expected {
             Ok(self.written.iter().map(|range| range.end - range.start).sum())

@@ -187,7 +187,7 @@ impl FakeStorage {
 
     async fn write(&self, disk: &Volume, image: &Path) -> Result<ImageFormat, StorageError> {
         let path = image.to_owned();
-        let open = move || ImageFile::open(&path, &ImagePaths::anywhere());
+        let open = move || ImageFile::open(&path, &ImagePaths::allow_all());
         let opened = run_blocking(self.world.blocking(), open).await;
         let opened = opened
             .map_err(|source| StorageError::NoThread { attempt: "read an image", source })??;

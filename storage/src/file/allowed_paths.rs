@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_host::{PathList, listed};
+use gantry_host::{PathList, format_paths};
 
 use crate::error::StorageError;
 
@@ -58,7 +58,7 @@ impl AllowedPaths {
             accepted: format!(
                 "a path below one of the directories in {}, which allows {}",
                 self.0.file().display(),
-                listed(&directories)
+                format_paths(&directories)
             ),
         })
     }

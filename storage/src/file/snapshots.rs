@@ -65,7 +65,7 @@ impl Place {
         let file = durable::create_dir(&self.snapshots()).and_then(|()| create(&path));
         let file = file.map_err(to_error())?;
         durable::sync_parent(&path).map_err(to_error())?;
-        if sparse::clone(&disk, &file).map_err(to_error())? {
+        if sparse::reflink(&disk, &file).map_err(to_error())? {
             return file.sync_all().map(|()| None).map_err(to_error());
         }
         let sizes = data_of(&disk).map(|range| range.map(|range| range.end - range.start));
@@ -102,7 +102,7 @@ impl Place {
             let directory = self.path.parent().unwrap_or(&self.base);
             let file = durable::create_dir(directory).and_then(|()| create(&temporary));
             let mut file = file.map_err(to_error())?;
-            let is_clone = sparse::clone(&snapshot, &file).map_err(to_error())?;
+            let is_clone = sparse::reflink(&snapshot, &file).map_err(to_error())?;
             let cloned_bytes = file.metadata().map_err(to_error())?.len();
             // The snapshot or the disk may be larger than configured, and a disk never shrinks.
             let present_bytes = self.path.metadata().map_or(0, |disk| disk.len());
@@ -152,7 +152,7 @@ impl Place {
 /// Copies only the data ranges, so `target` must already read as zeros.
 fn copy_data(source: &File, target: &File) -> io::Result<()> {
     let writer = BulkWriter::new(target);
-    data_of(source).try_for_each(|range| writer.copy_part(source, range?))?;
+    data_of(source).try_for_each(|range| writer.copy_range(source, range?))?;
     target.sync_all()
 }
 

@@ -22,7 +22,7 @@ fn digest<D: Digest>(file: &File) -> io::Result<String> {
         }
         hasher.update(&chunk[..n_bytes]);
         offset += n_bytes as u64;
-        stall::made();
+        stall::report_progress();
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_host::nbd::{self, Export};
-use gantry_host::{BulkWriter, Command, CommandError, Confined, Progress};
+use gantry_host::{BulkWriter, Command, CommandError, ProgressReporter, SandboxedChild};
 use gantry_model::units::MiB;
 
 use super::file::ImageFile;
@@ -117,7 +117,7 @@ impl ImageFile {
             if n_bytes == 0 {
                 break;
             }
-            progress.made();
+            progress.report();
             let end = offset + n_bytes as u64;
             if end > disk.size_bytes {
                 let disk_size = MiB::whole(disk.size_bytes);
@@ -132,11 +132,11 @@ impl ImageFile {
             written.map_err(disk.failed())?;
             offset = end;
         }
-        program.end().map(|()| offset).map_err(|source| self.not_converted(source))
+        program.wait().map(|()| offset).map_err(|source| self.not_converted(source))
     }
 
     /// Starts the decompressor, and returns it with the pipe that carries its output.
-    pub(super) fn unpack(&self) -> Result<(Confined, io::PipeReader), StorageError> {
+    pub(super) fn unpack(&self) -> Result<(SandboxedChild, io::PipeReader), StorageError> {
         let (content, stdout) = io::pipe().map_err(self.unreadable())?;
         // The program shares this file offset and starts reading there.
         (&mut self.file()).rewind().map_err(self.unreadable())?;
@@ -150,10 +150,10 @@ impl ImageFile {
         arguments: &[&str],
         stdin: OwnedFd,
         stdout: OwnedFd,
-    ) -> Result<Confined, StorageError> {
+    ) -> Result<SandboxedChild, StorageError> {
         let (program, _) = self.format().program().unwrap_or_default();
         let command = Command::new(program).args(arguments.iter().copied());
-        let started = Confined::start(command.timeout(NOTHING_DONE_MAX), stdin, stdout);
+        let started = SandboxedChild::start(command.timeout(NOTHING_DONE_MAX), stdin, stdout);
         started.map_err(|source| self.not_converted(source))
     }
 
@@ -187,15 +187,15 @@ impl ImageFile {
             let what = "its end is missing, as after an interrupted download";
             return Err(self.unfit(ImageProblem::Damaged { format: self.format(), what }));
         }
-        program.end().map_err(|source| self.not_converted(source))?;
+        program.wait().map_err(|source| self.not_converted(source))?;
         disk_result.map_err(disk.failed())?;
         let lost = || io::Error::other("the thread that reads it has ended");
         image_result.map_err(|_| lost()).flatten().map_err(self.unreadable())
     }
 }
 
-fn serve(client: &UnixStream, export: &dyn Export, progress: &Progress) -> io::Result<()> {
-    let served = nbd::serve(client, export, || progress.made());
+fn serve(client: &UnixStream, export: &dyn Export, progress: &ProgressReporter) -> io::Result<()> {
+    let served = nbd::serve(client, export, || progress.report());
     // A client that broke the protocol must not wait for a reply. This fails if it has left.
     let _gone = client.shutdown(Shutdown::Both);
     served

@@ -38,7 +38,7 @@ impl ImageFile {
 
     /// Returns `None` unless the file is compressed and contains an image in a QEMU format.
     pub(super) fn open_wrapped(path: &Path) -> Result<Option<Self>, StorageError> {
-        let image = Self::unmeasured(path, &ImagePaths::anywhere())?;
+        let image = Self::unmeasured(path, &ImagePaths::allow_all())?;
         let can_unpack =
             image.format.program().is_some_and(|(program, _)| Path::new(program).exists());
         if !image.format.is_compressed() || !can_unpack {
@@ -97,7 +97,7 @@ impl ImageFile {
         let n_bytes = read_full(&mut content, &mut head).map_err(self.unreadable())?;
         head.truncate(n_bytes);
         if n_bytes < HEAD_BYTES {
-            program.end().map_err(|source| self.not_converted(source))?;
+            program.wait().map_err(|source| self.not_converted(source))?;
         }
         Ok(head)
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{CrashPoint, Pool, Verdict};
+use gantry_host::{CrashPoint, HookAction, Pool};
 use gantry_model::config::{DiskLocation, DiskMode, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::rpc::calls::Recovery;
@@ -59,9 +59,9 @@ impl FakeBench {
         self.world.injector().set_crash_hook(Some(Arc::new(
             move |current_effect, current_point| {
                 if (current_effect, current_point) == (effect, point) {
-                    Verdict::Hang
+                    HookAction::Hang
                 } else {
-                    Verdict::Go
+                    HookAction::Continue
                 }
             },
         )));

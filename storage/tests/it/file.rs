@@ -94,7 +94,7 @@ impl Bench for FileBench {
     }
 
     fn too_large(&mut self) -> Volume {
-        let space = DiskSpace::of(self.dir.path()).expect("measures");
+        let space = DiskSpace::measure(self.dir.path()).expect("measures");
         self.disk(MiB(space.total_bytes / 1024 / 1024 + 1))
     }
 
@@ -114,7 +114,7 @@ impl Bench for FileBench {
         Box::pin(async move {
             let path = Self::path_of(disk);
             std::fs::create_dir_all(path.parent().expect("has one")).expect("made");
-            let temporary = durable::temporary_of(&path).expect("has a name");
+            let temporary = durable::temporary_path(&path).expect("has a name");
             std::fs::write(temporary, [1; 1000]).expect("writes");
         })
     }

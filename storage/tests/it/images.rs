@@ -85,7 +85,7 @@ impl Bench {
     /// Writes the image file `packed`. Checks that the disk starts with `raw` and that the rest of
     /// the disk is unchanged.
     async fn check(&self, raw: &[u8], format: ImageFormat) {
-        let image = ImageFile::open(&self.path("packed"), &ImagePaths::anywhere()).expect("fit");
+        let image = ImageFile::open(&self.path("packed"), &ImagePaths::allow_all()).expect("fit");
         assert_eq!((image.format(), image.disk_size()), (format, MiB((raw.len() / MIB) as u64)));
         assert_eq!(self.write("packed").await.expect("written"), format);
         let disk = self.content();

@@ -66,7 +66,7 @@ impl TestDir {
                 continue;
             };
             // Read the identity first, so that no signal is sent if the PID is reused afterwards.
-            let Ok(Some(identity)) = ProcessIdentity::of(pid) else { continue };
+            let Ok(Some(identity)) = ProcessIdentity::from_pid(pid) else { continue };
             let args = command_line(pid).ok().flatten().unwrap_or_default();
             if pid != std::process::id() && args.iter().any(|arg| arg.contains(&directory)) {
                 processes.push(identity);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use gantry_host::Verdict;
+use gantry_host::HookAction;
 use gantry_model::opcodes::{InstanceReplaceDisks, JobStatus, OpCode, ReplaceMode};
 use gantry_runtime::simulate;
 use gantry_storage::fake::{FakeLink, FakeStore};
@@ -105,7 +105,7 @@ impl Case {
                 guests_write(&guests, &disks).await;
             };
             tokio::task::unconstrained(step).now_or_never().expect("in-memory fakes never block");
-            Verdict::Go
+            HookAction::Continue
         });
         let disk_hook = hook.clone();
         cluster.guests().injector().set_crash_hook(Some(Arc::new(move |_, _| hook())));

@@ -15,10 +15,10 @@ use crate::stall::Stalled;
 /// Maximum number of bytes between two progress reports, and between two flushes. Without flushes,
 /// the page cache of a large node absorbs gigabytes at once, and the writeback looks like a stall.
 /// Smaller chunks cost more flushes; larger ones make slow disks look stalled.
-const PIECE_BYTES: u64 = 128 << 20;
+const CHUNK_BYTES: u64 = 128 << 20;
 
 /// The block size for comparisons: the smallest chunk size of a thin pool.
-const COMPARED_BYTES: usize = 64 << 10;
+const COMPARE_BLOCK_BYTES: usize = 64 << 10;
 
 /// Writes to one file. All offsets are in bytes.
 ///
@@ -50,29 +50,30 @@ impl<'a> BulkWriter<'a> {
 
     /// Writes `bytes` at `offset`.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.piece(bytes.len() as u64, || self.file.write_all_at(bytes, offset))
+        self.run_chunk(bytes.len() as u64, || self.file.write_all_at(bytes, offset))
     }
 
     /// Makes a range read as zeros, without writing them if the storage supports that.
     pub fn zero(&self, range: Range<u64>) -> io::Result<()> {
         if self.is_new {
-            return self.piece(0, || self.file.set_len(range.end.max(self.file.metadata()?.len())));
+            return self
+                .run_chunk(0, || self.file.set_len(range.end.max(self.file.metadata()?.len())));
         }
-        pieces(range).try_for_each(|chunk| {
-            self.piece(chunk.end - chunk.start, || sparse::zero(self.file, chunk))
+        chunks(range).try_for_each(|chunk| {
+            self.run_chunk(chunk.end - chunk.start, || sparse::zero(self.file, chunk))
         })
     }
 
     /// Overwrites a range with the data from `source`, but only the blocks that differ, so that
     /// thin storage does not allocate space for zeros. Returns whether any block differed.
     pub fn update(&self, range: Range<u64>, mut source: impl Read) -> io::Result<bool> {
-        let mut new_data = vec![0; COMPARED_BYTES];
-        let mut old_data = vec![0; COMPARED_BYTES];
+        let mut new_data = vec![0; COMPARE_BLOCK_BYTES];
+        let mut old_data = vec![0; COMPARE_BLOCK_BYTES];
         let mut has_differed = false;
-        for start in range.clone().step_by(COMPARED_BYTES) {
-            let length = (range.end - start).min(COMPARED_BYTES as u64) as usize;
+        for start in range.clone().step_by(COMPARE_BLOCK_BYTES) {
+            let length = (range.end - start).min(COMPARE_BLOCK_BYTES as u64) as usize;
             source.read_exact(&mut new_data[..length])?;
-            self.piece(0, || self.file.read_exact_at(&mut old_data[..length], start))?;
+            self.run_chunk(0, || self.file.read_exact_at(&mut old_data[..length], start))?;
             if new_data[..length] != old_data[..length] {
                 has_differed = true;
                 self.write(start, &new_data[..length])?;
@@ -89,13 +90,13 @@ impl<'a> BulkWriter<'a> {
             let data = data.start.min(length)..data.end.min(length);
             self.zero(done..data.start)?;
             done = data.end;
-            self.copy_part(source, data)?;
+            self.copy_range(source, data)?;
         }
         Ok(())
     }
 
     /// Copies a range of `source` to the same offset.
-    pub fn copy_part(&self, mut source: &File, range: Range<u64>) -> io::Result<()> {
+    pub fn copy_range(&self, mut source: &File, range: Range<u64>) -> io::Result<()> {
         source.seek(SeekFrom::Start(range.start))?;
         self.fill(range, source)
     }
@@ -103,34 +104,36 @@ impl<'a> BulkWriter<'a> {
     pub(crate) fn fill(&self, range: Range<u64>, mut source: impl Read) -> io::Result<()> {
         let mut file = self.file;
         file.seek(SeekFrom::Start(range.start))?;
-        pieces(range).map(|chunk| chunk.end - chunk.start).try_for_each(|length| {
-            self.piece(length, || match io::copy(&mut source.by_ref().take(length), &mut file)? {
-                copied if copied == length => Ok(()),
-                _ => Err(io::Error::other("the source has become shorter")),
+        chunks(range).map(|chunk| chunk.end - chunk.start).try_for_each(|length| {
+            self.run_chunk(length, || {
+                match io::copy(&mut source.by_ref().take(length), &mut file)? {
+                    copied if copied == length => Ok(()),
+                    _ => Err(io::Error::other("the source has become shorter")),
+                }
             })
         })
     }
 
-    fn piece(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        if stall::is_given_up() {
+    fn run_chunk(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if stall::is_abandoned() {
             return Err(io::Error::other(Stalled));
         }
         if self.is_new {
             sparse::check_reserve(self.file)?;
         }
         write()?;
-        if self.unflushed_bytes.fetch_add(length, Ordering::Relaxed) + length >= PIECE_BYTES {
+        if self.unflushed_bytes.fetch_add(length, Ordering::Relaxed) + length >= CHUNK_BYTES {
             self.unflushed_bytes.store(0, Ordering::Relaxed);
             self.file.sync_data()?;
         }
-        stall::made();
+        stall::report_progress();
         Ok(())
     }
 }
 
-fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+fn chunks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = range.end;
-    range.step_by(PIECE_BYTES as usize).map(move |start| start..end.min(start + PIECE_BYTES))
+    range.step_by(CHUNK_BYTES as usize).map(move |start| start..end.min(start + CHUNK_BYTES))
 }
 
 #[cfg(test)]
@@ -139,9 +142,9 @@ mod tests {
 
     #[test]
     fn chunks_cover_a_range_exactly() {
-        let middle = 7 + PIECE_BYTES;
-        let end = 9 + PIECE_BYTES;
-        assert_eq!(pieces(7..end).collect::<Vec<_>>(), [7..middle, middle..end]);
-        assert_eq!(pieces(7..7).count(), 0);
+        let middle = 7 + CHUNK_BYTES;
+        let end = 9 + CHUNK_BYTES;
+        assert_eq!(chunks(7..end).collect::<Vec<_>>(), [7..middle, middle..end]);
+        assert_eq!(chunks(7..7).count(), 0);
     }
 }

@@ -18,7 +18,7 @@ use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
 /// # Errors
 /// The OS error. If it occurs before the rename, the old content is intact.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = temporary_of(path)?;
+    let temporary = temporary_path(path)?;
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -29,7 +29,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// `InvalidInput` if the path has no file name.
-pub fn temporary_of(path: &Path) -> io::Result<PathBuf> {
+pub fn temporary_path(path: &Path) -> io::Result<PathBuf> {
     let name = path
         .file_name()
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "path has no file name"))?;
@@ -186,7 +186,7 @@ mod tests {
         let path = dir.path().join("a");
         write(&path, b"one").expect("writes");
         // The temporary name is taken by a directory: the write cannot even begin.
-        std::fs::create_dir(temporary_of(&path).expect("named")).expect("mkdir");
+        std::fs::create_dir(temporary_path(&path).expect("named")).expect("mkdir");
         write(&path, b"two").expect_err("the way is blocked");
         assert_eq!(read(&path).expect("reads").as_deref(), Some(b"one".as_slice()));
     }

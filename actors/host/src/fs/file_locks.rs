@@ -16,7 +16,7 @@ use nix::libc;
 const LISTED_MAX: usize = 4_096;
 
 /// The range of offsets that this module locks or searches.
-const ALL: Range<i64> = 0..1 << 32;
+const LOCK_RANGE: Range<i64> = 0..1 << 32;
 
 fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
     libc::flock {
@@ -29,7 +29,7 @@ fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
 }
 
 /// Takes a shared lock on one byte.
-pub fn share_byte(file: &File, offset: u32) -> io::Result<()> {
+pub fn lock_byte_shared(file: &File, offset: u32) -> io::Result<()> {
     let offset = i64::from(offset);
     fcntl(file, FcntlArg::F_OFD_SETLK(&request(libc::F_RDLCK, &(offset..offset + 1))))?;
     Ok(())
@@ -38,7 +38,7 @@ pub fn share_byte(file: &File, offset: u32) -> io::Result<()> {
 /// The start offsets of other holders' locks, found with `F_OFD_GETLK` as QEMU does.
 pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
     let mut found = BTreeSet::new();
-    let mut unsearched = Vec::from([ALL]);
+    let mut unsearched = Vec::from([LOCK_RANGE]);
     while let Some(bytes) = unsearched.pop().filter(|_| found.len() < LISTED_MAX) {
         let mut lock = request(libc::F_WRLCK, &bytes);
         fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock))?;
@@ -57,7 +57,7 @@ pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
 /// Whether no other holder has a lock. This tries to take an exclusive lock, because a mere query
 /// misses shared locks on NFSv3. `file` must be open for writing.
 pub fn is_unlocked(file: File) -> io::Result<bool> {
-    match fcntl(&file, FcntlArg::F_OFD_SETLK(&request(libc::F_WRLCK, &ALL))) {
+    match fcntl(&file, FcntlArg::F_OFD_SETLK(&request(libc::F_WRLCK, &LOCK_RANGE))) {
         Ok(_) => Ok(true),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
         Err(errno) => Err(errno.into()),
@@ -74,7 +74,7 @@ mod tests {
         let open = || path.reopen().expect("opens");
         let holder = open();
         for offset in [0, 100, u32::MAX] {
-            share_byte(&holder, offset).expect("locked");
+            lock_byte_shared(&holder, offset).expect("locked");
         }
         assert_eq!(locked_bytes(&open()).expect("listed"), [0, 100, u32::MAX].into());
         assert!(!is_unlocked(open()).expect("asked"));

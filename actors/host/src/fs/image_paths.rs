@@ -6,10 +6,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::fs::path_list::{PathList, listed};
+use crate::fs::path_list::{PathList, format_paths};
 
 /// The allowed directories if the node has no list.
-const USUAL: [&str; 4] = ["/srv", "/boot", "/usr/share", "/var/lib/gantry-images"];
+const DEFAULT_DIRS: [&str; 4] = ["/srv", "/boot", "/usr/share", "/var/lib/gantry-images"];
 
 /// Why a file may not be given to a guest. Each message completes the sentence "it must be".
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum ImagePathError {
     /// The file is outside the allowed directories.
     #[error(
         "a file below {}; the administrator of the node lists what is allowed in {}",
-        listed(allowed),
+        format_paths(allowed),
         list.display()
     )]
     NotListed {
@@ -48,19 +48,19 @@ impl ImagePaths {
     pub const FILE: &str = "image-paths";
 
     /// Allows the paths listed in `file`, or the default directories if `file` does not exist.
-    pub fn listed_in(file: impl Into<PathBuf>) -> Self {
+    pub fn from_list_file(file: impl Into<PathBuf>) -> Self {
         Self(Some(PathList::new(file)))
     }
 
     /// Uses the list in a node's state directory.
     #[must_use]
-    pub fn of_node(state_dir: &Path) -> Self {
-        Self::listed_in(state_dir.join(Self::FILE))
+    pub fn for_node(state_dir: &Path) -> Self {
+        Self::from_list_file(state_dir.join(Self::FILE))
     }
 
     /// Allows every path.
     #[must_use]
-    pub fn anywhere() -> Self {
+    pub fn allow_all() -> Self {
         Self(None)
     }
 
@@ -76,7 +76,7 @@ impl ImagePaths {
             list: list.file().to_owned(),
             source,
         })?;
-        let directories = entries.unwrap_or_else(|| USUAL.map(PathBuf::from).to_vec());
+        let directories = entries.unwrap_or_else(|| DEFAULT_DIRS.map(PathBuf::from).to_vec());
         // The directories may be links, too. A single file may also be listed.
         let is_below = |directory: &PathBuf| {
             let directory = directory.canonicalize().unwrap_or_else(|_| directory.clone());
@@ -109,7 +109,7 @@ mod tests {
         std::fs::write(path("other/b.raw"), "x").expect("written");
         let listed = [path("also"), path("other/b.raw")].map(|path| path.display().to_string());
         std::fs::write(path("list"), listed.join("\n")).expect("written");
-        let allowlist = ImagePaths::listed_in(path("list"));
+        let allowlist = ImagePaths::from_list_file(path("list"));
         for (name, is_allowed) in [
             ("images/a.raw", true),
             ("also/a.raw", true),
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn default_directories_apply_without_a_list() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let allowlist = ImagePaths::listed_in(dir.path().join("none"));
+        let allowlist = ImagePaths::from_list_file(dir.path().join("none"));
         let message =
             allowlist.check(Path::new("/etc/hostname")).expect_err("not an image").to_string();
         assert!(message.contains("/srv"), "{message}");

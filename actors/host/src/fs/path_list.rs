@@ -41,7 +41,7 @@ impl PathList {
 
 /// Formats paths for a message: separated by commas, or `nothing` if there are none.
 #[must_use]
-pub fn listed(paths: &[PathBuf]) -> String {
+pub fn format_paths(paths: &[PathBuf]) -> String {
     let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
     if paths.is_empty() { "nothing".to_owned() } else { paths.join(", ") }
 }
@@ -54,7 +54,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let list = PathList::new(dir.path().join("list"));
         std::fs::write(list.file(), text).expect("writes");
-        listed(&list.read().expect("reads").expect("is there"))
+        format_paths(&list.read().expect("reads").expect("is there"))
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub fn check_reserve(file: &File) -> io::Result<()> {
 
 /// Reflinks `source` into `target`, as XFS and Btrfs can. Returns false and changes nothing if the
 /// file system does not support that, or if the files are on different file systems.
-pub fn clone(source: &File, target: &File) -> io::Result<bool> {
+pub fn reflink(source: &File, target: &File) -> io::Result<bool> {
     use rustix::io::Errno;
     match rustix::fs::ioctl_ficlone(target, source) {
         Ok(()) => Ok(true),

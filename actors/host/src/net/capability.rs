@@ -30,7 +30,7 @@ pub enum TapError {
 ///
 /// # Errors
 /// A [`TapError`] that names the missing prerequisite.
-pub fn may_make_taps() -> Result<(), TapError> {
+pub fn check_tap_support() -> Result<(), TapError> {
     let status = std::fs::read_to_string(STATUS).map_err(TapError::Status)?;
     if !has_capability(&status, CAP_NET_ADMIN) {
         return Err(TapError::NoCapability);

@@ -18,14 +18,14 @@ const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin
 
 /// The timeout for `ip`, which normally finishes within a millisecond. A shorter one would fail on
 /// an overloaded machine; a longer one would let the address expire while we wait.
-const IP_TIME_MAX: Duration = Duration::from_secs(5);
+const IP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum length of an interface name or address label (`IFNAMSIZ` minus one).
 const LABEL_BYTES_MAX: usize = 15;
 
 /// A floating IP address and the interface for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MovingAddress {
+pub struct FloatingIp {
     /// The IPv4 or IPv6 address.
     pub ip: IpAddr,
     /// The prefix length in bits.
@@ -56,7 +56,7 @@ pub enum AddressError {
         "{ip} is one of this machine's own addresses (on {interface}), so it cannot move between \
          machines; choose an unused one"
     )]
-    Own {
+    Permanent {
         /// The address.
         ip: IpAddr,
         /// The interface that has the address.
@@ -69,27 +69,27 @@ pub enum AddressError {
 
 /// An assignment of the address to a local interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Found {
+struct Assignment {
     interface: String,
     prefix: u8,
     /// Whether the address is deprecated, which marks it as floating.
-    moves: bool,
+    is_floating: bool,
 }
 
-impl MovingAddress {
+impl FloatingIp {
     /// Adds or renews the address for `lifetime`, and removes it from all other interfaces. Returns
     /// the interface that has it.
     ///
     /// # Errors
-    /// [`AddressError::Own`] if it is a permanent address of this machine,
+    /// [`AddressError::Permanent`] if it is a permanent address of this machine,
     /// [`AddressError::NoInterface`] if no interface fits, or an error from running `ip`.
-    pub async fn hold(
+    pub async fn acquire(
         &self,
         runner: &dyn CommandRunner,
         lifetime: Duration,
     ) -> Result<String, AddressError> {
-        let assignments = self.find(runner).await?;
-        let interface = self.chosen(runner, &assignments).await?;
+        let assignments = self.floating_assignments(runner).await?;
+        let interface = self.select_interface(runner, &assignments).await?;
         for assignment in &assignments {
             if assignment.interface != interface || assignment.prefix != self.prefix {
                 self.delete(runner, assignment).await?;
@@ -118,20 +118,20 @@ impl MovingAddress {
     pub async fn interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let assignments = match self.interface {
             Some(_) => Vec::new(),
-            None => self.look(runner).await?,
+            None => self.list_assignments(runner).await?,
         };
-        self.chosen(runner, &assignments).await
+        self.select_interface(runner, &assignments).await
     }
 
-    async fn chosen(
+    async fn select_interface(
         &self,
         runner: &dyn CommandRunner,
-        assignments: &[Found],
+        assignments: &[Assignment],
     ) -> Result<String, AddressError> {
         match (&self.interface, assignments.first()) {
             (Some(interface), _) => Ok(interface.clone()),
             (None, Some(assignment)) => Ok(assignment.interface.clone()),
-            (None, None) => self.reached_through(runner).await,
+            (None, None) => self.route_interface(runner).await,
         }
     }
 
@@ -148,7 +148,7 @@ impl MovingAddress {
     /// # Errors
     /// [`AddressError::NoProgram`] or [`AddressError::Ip`] if `ip` is missing or fails.
     pub async fn release(&self, runner: &dyn CommandRunner) -> Result<(), AddressError> {
-        match self.find(runner).await {
+        match self.floating_assignments(runner).await {
             Ok(assignments) => {
                 for assignment in assignments {
                     self.delete(runner, &assignment).await?;
@@ -156,28 +156,36 @@ impl MovingAddress {
                 Ok(())
             }
             // The address is permanent, so we never added it.
-            Err(AddressError::Own { .. }) => Ok(()),
+            Err(AddressError::Permanent { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    async fn look(&self, runner: &dyn CommandRunner) -> Result<Vec<Found>, AddressError> {
+    async fn list_assignments(
+        &self,
+        runner: &dyn CommandRunner,
+    ) -> Result<Vec<Assignment>, AddressError> {
         let single = format!("{}/{}", self.ip, if self.ip.is_ipv6() { 128 } else { 32 });
         let stdout =
             self.run(runner, "look for", &["-o", "address", "show", "to", &single]).await?;
-        Ok(stdout.lines().filter_map(|line| found_in(line, self.ip)).collect())
+        Ok(stdout.lines().filter_map(|line| parse_assignment(line, self.ip)).collect())
     }
 
     /// Lists the assignments of the address, and fails if one of them is permanent.
-    async fn find(&self, runner: &dyn CommandRunner) -> Result<Vec<Found>, AddressError> {
-        let assignments = self.look(runner).await?;
-        match assignments.iter().find(|assignment| !assignment.moves) {
-            Some(own) => Err(AddressError::Own { ip: self.ip, interface: own.interface.clone() }),
+    async fn floating_assignments(
+        &self,
+        runner: &dyn CommandRunner,
+    ) -> Result<Vec<Assignment>, AddressError> {
+        let assignments = self.list_assignments(runner).await?;
+        match assignments.iter().find(|assignment| !assignment.is_floating) {
+            Some(own) => {
+                Err(AddressError::Permanent { ip: self.ip, interface: own.interface.clone() })
+            }
             None => Ok(assignments),
         }
     }
 
-    async fn reached_through(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
+    async fn route_interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let ip = self.ip.to_string();
         let no_interface = || AddressError::NoInterface(self.ip);
         let stdout = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await
@@ -195,7 +203,7 @@ impl MovingAddress {
     async fn delete(
         &self,
         runner: &dyn CommandRunner,
-        assignment: &Found,
+        assignment: &Assignment,
     ) -> Result<(), AddressError> {
         let address = format!("{}/{}", self.ip, assignment.prefix);
         let args = ["address", "del", &address, "dev", &assignment.interface];
@@ -203,7 +211,7 @@ impl MovingAddress {
             Ok(_) => Ok(()),
             // The address may have expired since it was listed.
             Err(error) => {
-                if self.find(runner).await?.contains(assignment) {
+                if self.floating_assignments(runner).await?.contains(assignment) {
                     Err(error)
                 } else {
                     Ok(())
@@ -218,7 +226,7 @@ impl MovingAddress {
         attempted: &'static str,
         args: &[&str],
     ) -> Result<String, AddressError> {
-        let command = Command::new(program(runner)?).args(args).timeout(IP_TIME_MAX);
+        let command = Command::new(find_ip_program(runner)?).args(args).timeout(IP_TIMEOUT);
         let result = runner.run(command).await;
         let output =
             result.map_err(|source| AddressError::Ip { attempted, ip: self.ip, source })?;
@@ -226,7 +234,7 @@ impl MovingAddress {
     }
 }
 
-fn program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
+fn find_ip_program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
     let mut candidates = IP_PROGRAMS.iter().map(Path::new);
     candidates
         .find(|path| runner.has_program(path))
@@ -235,14 +243,14 @@ fn program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
 }
 
 /// Parses a line of `ip -o address show`: `2: eth0    inet 192.0.2.9/32 scope global deprecated …`.
-fn found_in(line: &str, ip: IpAddr) -> Option<Found> {
+fn parse_assignment(line: &str, ip: IpAddr) -> Option<Assignment> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let family_index = words.iter().position(|word| matches!(*word, "inet" | "inet6"))?;
     let (address, prefix) = words.get(family_index + 1)?.split_once('/')?;
-    let assignment = Found {
+    let assignment = Assignment {
         interface: (*words.get(1)?).to_owned(),
         prefix: prefix.parse().ok()?,
-        moves: words.contains(&"deprecated"),
+        is_floating: words.contains(&"deprecated"),
     };
     (address.parse() == Ok(ip)).then_some(assignment)
 }
@@ -260,14 +268,14 @@ mod tests {
     use super::*;
     use crate::ScriptedRunner;
 
-    const TERM: Duration = Duration::from_secs(10);
+    const LIFETIME: Duration = Duration::from_secs(10);
     const SHOW: &str = "-o address show to 192.0.2.9/32";
-    const PUT: &str =
+    const REPLACE: &str =
         "address replace 192.0.2.9/24 dev eth0 label eth0:0 valid_lft 10 preferred_lft 0";
 
-    fn address(interface: Option<&str>) -> MovingAddress {
+    fn address(interface: Option<&str>) -> FloatingIp {
         let ip = "192.0.2.9".parse().expect("an address");
-        MovingAddress { ip, prefix: 24, interface: interface.map(str::to_owned) }
+        FloatingIp { ip, prefix: 24, interface: interface.map(str::to_owned) }
     }
 
     /// A runner that answers these `ip` arguments with these outputs.
@@ -278,7 +286,7 @@ mod tests {
         lines.iter().fold(ScriptedRunner::new(), line)
     }
 
-    fn shown(interface: &str, prefix: u8, mark: &str) -> String {
+    fn address_line(interface: &str, prefix: u8, mark: &str) -> String {
         format!(
             "2: {interface}    inet 192.0.2.9/{prefix} scope global {mark} {interface}:0\\  x\n"
         )
@@ -289,38 +297,39 @@ mod tests {
     async fn address_is_added_to_the_interface_that_routes_to_it() {
         let route =
             ("-o route get 192.0.2.9", "192.0.2.9 dev eth0 src 192.0.2.1 uid 0 \\    cache ");
-        let runner = script(&[(SHOW, ""), route, (PUT, "")]);
-        assert_eq!(address(None).hold(&runner, TERM).await.expect("put up"), "eth0");
+        let runner = script(&[(SHOW, ""), route, (REPLACE, "")]);
+        assert_eq!(address(None).acquire(&runner, LIFETIME).await.expect("put up"), "eth0");
     }
 
     // covers: C265
     #[tokio::test]
     async fn existing_address_is_only_renewed() {
-        let existing = shown("eth0", 24, "deprecated dynamic");
-        let runner = script(&[(SHOW, &existing), (PUT, "")]);
-        address(Some("eth0")).hold(&runner, TERM).await.expect("prolonged");
+        let existing = address_line("eth0", 24, "deprecated dynamic");
+        let runner = script(&[(SHOW, &existing), (REPLACE, "")]);
+        address(Some("eth0")).acquire(&runner, LIFETIME).await.expect("prolonged");
     }
 
     // covers: P63
     #[tokio::test]
     async fn address_is_removed_from_other_interfaces_and_prefixes() {
-        let elsewhere = shown("br0", 24, "deprecated") + &shown("eth0", 32, "deprecated");
+        let elsewhere =
+            address_line("br0", 24, "deprecated") + &address_line("eth0", 32, "deprecated");
         let lines = [
             (SHOW, elsewhere.as_str()),
             ("address del 192.0.2.9/24 dev br0", ""),
             ("address del 192.0.2.9/32 dev eth0", ""),
-            (PUT, ""),
+            (REPLACE, ""),
         ];
         let runner = script(&lines);
-        address(Some("eth0")).hold(&runner, TERM).await.expect("moved");
+        address(Some("eth0")).acquire(&runner, LIFETIME).await.expect("moved");
     }
 
     #[tokio::test]
     async fn the_machines_own_address_is_never_touched() {
-        let own = shown("eth0", 24, "");
+        let own = address_line("eth0", 24, "");
         let runner = script(&[(SHOW, &own), (SHOW, &own)]);
-        let error = address(None).hold(&runner, TERM).await.expect_err("its own");
-        assert!(matches!(error, AddressError::Own { .. }), "{error}");
+        let error = address(None).acquire(&runner, LIFETIME).await.expect_err("its own");
+        assert!(matches!(error, AddressError::Permanent { .. }), "{error}");
         address(None).release(&runner).await.expect("nothing to take down");
     }
 

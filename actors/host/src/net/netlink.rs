@@ -100,7 +100,7 @@ fn kind_of(info: &LinkInfo) -> Option<LinkKind> {
     }
 }
 
-async fn ask<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> io::Result<T> {
+async fn execute<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> io::Result<T> {
     tokio::time::timeout(TIMEOUT, request).await?.map_err(|error| match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
         other => io::Error::other(other),
@@ -128,20 +128,20 @@ impl Netlink {
 
     /// All interfaces.
     pub async fn links(&self) -> io::Result<Vec<Link>> {
-        ask(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
+        execute(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
     }
 
     /// Looks up an interface by name; `None` if it does not exist.
     pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
         let replies = self.handle.link().get().match_name(name.to_owned()).execute();
-        match ask(replies.map_ok(Link::from).try_collect::<Vec<_>>()).await {
+        match execute(replies.map_ok(Link::from).try_collect::<Vec<_>>()).await {
             Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
             links => Ok(links?.pop()),
         }
     }
 
     async fn set(&self, change: LinkMessage) -> io::Result<()> {
-        ask(self.handle.link().set(change).execute()).await
+        execute(self.handle.link().set(change).execute()).await
     }
 
     /// Sets the MAC address of an interface.
@@ -160,13 +160,13 @@ impl Netlink {
     }
 
     /// Makes an interface a port of a bridge, in the bridge's default VLAN.
-    pub async fn join(&self, link: &Link, bridge: &Link) -> io::Result<()> {
+    pub async fn add_to_bridge(&self, link: &Link, bridge: &Link) -> io::Result<()> {
         self.set(LinkUnspec::new_with_index(link.index).controller(bridge.index).build()).await
     }
 
     /// Deletes an interface, with its routes and VLANs but not its rules.
     pub async fn delete(&self, link: &Link) -> io::Result<()> {
-        ask(self.handle.link().del(link.index).execute()).await
+        execute(self.handle.link().del(link.index).execute()).await
     }
 
     /// The VLANs of all ports of all bridges, by the index of the port.
@@ -177,7 +177,7 @@ impl Netlink {
             .get()
             .set_filter_mask(AddressFamily::Bridge, vec![LinkExtentMask::Brvlan]);
         let mut vlans: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for port in ask(request.execute().try_collect::<Vec<_>>()).await? {
+        for port in execute(request.execute().try_collect::<Vec<_>>()).await? {
             for attribute in port.attributes {
                 let LinkAttribute::AfSpecBridge(entries) = attribute else { continue };
                 let ids = entries.into_iter().filter_map(|entry| match entry {
@@ -206,7 +206,7 @@ impl Netlink {
     pub async fn remove_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
         let message =
             LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build();
-        ask(self.handle.link().del_with_message(message).execute()).await
+        execute(self.handle.link().del_with_message(message).execute()).await
     }
 
     /// Routes one address to an interface that is up. This replaces any earlier route to it.
@@ -216,18 +216,19 @@ impl Netlink {
             .destination_prefix(address, prefix_length)
             .map_err(io::Error::other)?;
         let route = route.output_interface(link.index).scope(RouteScope::Link).table_id(table);
-        ask(self.handle.route().add(route.build()).replace().execute()).await
+        execute(self.handle.route().add(route.build()).replace().execute()).await
     }
 
     /// Answers neighbour solicitations for an address on an interface that has `proxy_ndp`.
     pub async fn proxy_neighbour(&self, address: IpAddr, link: &Link) -> io::Result<()> {
-        ask(self
-            .handle
-            .neighbours()
-            .add(link.index, address)
-            .flags(NeighbourFlags::Proxy)
-            .replace()
-            .execute())
+        execute(
+            self.handle
+                .neighbours()
+                .add(link.index, address)
+                .flags(NeighbourFlags::Proxy)
+                .replace()
+                .execute(),
+        )
         .await
     }
 
@@ -241,8 +242,8 @@ impl Netlink {
             .table_id(table)
             .action(RuleAction::ToTable);
         match address {
-            IpAddr::V4(_) => ask(rule.v4().execute()).await,
-            IpAddr::V6(_) => ask(rule.v6().execute()).await,
+            IpAddr::V4(_) => execute(rule.v4().execute()).await,
+            IpAddr::V6(_) => execute(rule.v6().execute()).await,
         }
     }
 
@@ -253,7 +254,7 @@ impl Netlink {
             if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         rule.attributes.push(RuleAttribute::Iifname(interface.to_owned()));
         loop {
-            match ask(self.handle.rule().del(rule.clone()).execute()).await {
+            match execute(self.handle.rule().del(rule.clone()).execute()).await {
                 Err(error)
                     if matches!(
                         error.kind(),

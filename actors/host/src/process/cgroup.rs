@@ -50,7 +50,7 @@ impl Cgroup {
     }
 
     /// The cgroup's memory usage in bytes, excluding the page cache.
-    pub fn occupied_bytes(&self) -> io::Result<u64> {
+    pub fn used_memory_bytes(&self) -> io::Result<u64> {
         let stat = self.read("memory.stat")?;
         let values = stat.lines().filter_map(|line| line.split_once(' '));
         let counted = values.filter(|(name, _)| matches!(*name, "anon" | "shmem" | "kernel"));
@@ -87,7 +87,7 @@ impl Cgroup {
 
     fn kill_each(&self) -> io::Result<()> {
         for pid in self.pids()? {
-            if let Ok(Some(process)) = crate::ProcessIdentity::of(pid) {
+            if let Ok(Some(process)) = crate::ProcessIdentity::from_pid(pid) {
                 process.kill().map_err(io::Error::other)?;
             }
         }

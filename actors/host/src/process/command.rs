@@ -119,24 +119,24 @@ impl Command {
 
     /// The time after which the program is killed.
     #[must_use]
-    pub fn deadline(&self) -> Duration {
+    pub fn get_timeout(&self) -> Duration {
         self.timeout
     }
 
     /// The command line, quoted as for a shell.
     #[must_use]
     pub fn line(&self) -> String {
-        let mut line = quoted(self.program.as_os_str());
+        let mut line = shell_quote(self.program.as_os_str());
         for arg in &self.args {
             line.push(' ');
-            line.push_str(&quoted(arg));
+            line.push_str(&shell_quote(arg));
         }
         line
     }
 }
 
 /// Quotes a word for a shell, if necessary.
-fn quoted(word: &OsStr) -> String {
+fn shell_quote(word: &OsStr) -> String {
     let word = word.to_string_lossy();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

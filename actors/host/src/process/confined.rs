@@ -28,11 +28,11 @@ use nix::unistd::Pid;
 
 use crate::accounts::own_uid;
 use crate::process::command::{Command, CommandError, ExitStatus, tail};
-use crate::process::runner::cannot_start;
+use crate::process::runner::start_error;
 
 /// The user and group id of sandboxed programs. Debian and systemd both leave this id unassigned,
 /// so no other process uses it and it owns no files.
-const NOBODY_ELSE: u32 = 65_533;
+const SANDBOX_UID: u32 = 65_533;
 
 /// Sets the resource limits below, and then executes the program.
 const PRLIMIT: &str = "/usr/bin/prlimit";
@@ -43,10 +43,10 @@ const ADDRESS_SPACE_BYTES_MAX: u64 = 4 << 30;
 
 /// The file size limit. The program's only regular file is the one in memory that collects its
 /// stderr, so this bounds the length of its messages.
-const MESSAGES_BYTES_MAX: u64 = 64 * 1024;
+const STDERR_BYTES_MAX: u64 = 64 * 1024;
 
 /// The paths that the program may read: executables and libraries.
-const SYSTEM: [&str; 9] = [
+const READABLE_PATHS: [&str; 9] = [
     "/bin",
     "/etc/ld.so.cache",
     "/lib",
@@ -59,15 +59,15 @@ const SYSTEM: [&str; 9] = [
 ];
 
 /// A program that runs in the sandbox. Dropping this value kills the program.
-pub struct Confined {
+pub struct SandboxedChild {
     command: Command,
     child: Child,
-    messages: File,
-    signs: Sender<Sign>,
-    watcher: Option<JoinHandle<bool>>,
+    stderr_file: File,
+    events: Sender<WatchdogEvent>,
+    watchdog: Option<JoinHandle<bool>>,
 }
 
-impl Confined {
+impl SandboxedChild {
     /// Starts a program with these descriptors as its stdin and stdout. It is killed if no
     /// [progress](Self::progress) is reported for the duration of the command's timeout.
     ///
@@ -77,32 +77,32 @@ impl Confined {
         if !command.program().exists() {
             return Err(CommandError::NotFound { program: command.program().to_owned() });
         }
-        let failed = |source| cannot_start(&command, source);
+        let failed = |source| start_error(&command, source);
         let messages = memfd_create(c"messages", MFdFlags::MFD_CLOEXEC);
-        let messages = File::from(messages.map_err(|errno| failed(errno.into()))?);
-        let stderr = messages.try_clone().map_err(failed)?;
+        let stderr_file = File::from(messages.map_err(|errno| failed(errno.into()))?);
+        let stderr = stderr_file.try_clone().map_err(failed)?;
         let os_command = prepare(&command, stdin, stdout, stderr);
-        let (signs, received) = channel();
+        let (events, received) = channel();
         let (started, child) = channel();
-        let timeout = command.deadline();
+        let timeout = command.get_timeout();
         // Landlock restricts the calling thread for good, so the program needs a dedicated thread.
         let work = move || {
             let child = start_restricted(os_command);
             let pid = child.as_ref().ok().map(Child::id);
             let is_received = started.send(child).is_ok();
-            pid.is_some_and(|pid| is_received && watch(pid, &received, timeout))
+            pid.is_some_and(|pid| is_received && run_watchdog(pid, &received, timeout))
         };
         let watcher = std::thread::Builder::new().name("confined".to_owned()).spawn(work);
         let watcher = watcher.map_err(failed)?;
         let lost = || io::Error::other("the thread that starts it has ended");
         let child = child.recv().map_err(|_| failed(lost()))?.map_err(failed)?;
-        Ok(Self { command, child, messages, signs, watcher: Some(watcher) })
+        Ok(Self { command, child, stderr_file, events, watchdog: Some(watcher) })
     }
 
     /// Returns a handle for reporting that the program is making progress.
     #[must_use]
-    pub fn progress(&self) -> Progress {
-        Progress(self.signs.clone())
+    pub fn progress(&self) -> ProgressReporter {
+        ProgressReporter(self.events.clone())
     }
 
     /// Waits for the program to exit.
@@ -110,16 +110,16 @@ impl Confined {
     /// # Errors
     /// [`CommandError::Failed`] if it failed, [`CommandError::TimedOut`] if it stalled, or
     /// [`CommandError::Lost`] if waiting failed.
-    pub fn end(mut self) -> Result<(), CommandError> {
+    pub fn wait(mut self) -> Result<(), CommandError> {
         let command_line = self.command.line();
         let (status, was_killed) = match self.reap() {
             Ok(ended) => ended,
             Err(source) => return Err(CommandError::Lost { command_line, source }),
         };
         let stdout_tail = String::new();
-        let stderr_tail = self.last_words();
+        let stderr_tail = self.stderr_tail();
         if was_killed {
-            let timeout = self.command.deadline();
+            let timeout = self.command.get_timeout();
             return Err(CommandError::TimedOut { command_line, timeout, stdout_tail, stderr_tail });
         }
         let status = match (status.code(), status.signal()) {
@@ -134,28 +134,28 @@ impl Confined {
     fn reap(&mut self) -> io::Result<(std::process::ExitStatus, bool)> {
         // Do not reap yet: the pid must stay reserved while the watchdog might still signal it.
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-        while let Err(errno) = waitid(Id::Pid(pid_of(self.child.id())), flags) {
+        while let Err(errno) = waitid(Id::Pid(to_pid(self.child.id())), flags) {
             if errno != Errno::EINTR {
                 return Err(errno.into());
             }
         }
         // Sending fails if the watchdog has already killed the program and exited.
-        let _sent = self.signs.send(Sign::Ended);
-        let watcher = self.watcher.take();
+        let _sent = self.events.send(WatchdogEvent::Exited);
+        let watcher = self.watchdog.take();
         let was_killed = watcher.is_some_and(|watcher| watcher.join().unwrap_or_default());
         Ok((self.child.wait()?, was_killed))
     }
 
-    fn last_words(&self) -> String {
-        let mut bytes = vec![0; usize::try_from(MESSAGES_BYTES_MAX).unwrap_or_default()];
-        let n_bytes = self.messages.read_at(&mut bytes, 0).unwrap_or_default();
+    fn stderr_tail(&self) -> String {
+        let mut bytes = vec![0; usize::try_from(STDERR_BYTES_MAX).unwrap_or_default()];
+        let n_bytes = self.stderr_file.read_at(&mut bytes, 0).unwrap_or_default();
         tail(&bytes[..n_bytes])
     }
 }
 
-impl Drop for Confined {
+impl Drop for SandboxedChild {
     fn drop(&mut self) {
-        if self.watcher.is_none() {
+        if self.watchdog.is_none() {
             return;
         }
         kill(self.child.id());
@@ -165,29 +165,29 @@ impl Drop for Confined {
     }
 }
 
-/// Reports the progress of a [`Confined`] program to its watchdog.
+/// Reports the progress of a [`SandboxedChild`] program to its watchdog.
 #[derive(Clone)]
-pub struct Progress(Sender<Sign>);
+pub struct ProgressReporter(Sender<WatchdogEvent>);
 
-enum Sign {
-    AtWork,
-    Ended,
+enum WatchdogEvent {
+    Progress,
+    Exited,
 }
 
-impl Progress {
+impl ProgressReporter {
     /// Reports progress, which restarts the timeout.
-    pub fn made(&self) {
+    pub fn report(&self) {
         // Sending fails if the program was already killed; waiting for it reports that.
-        let _sent = self.0.send(Sign::AtWork);
+        let _sent = self.0.send(WatchdogEvent::Progress);
     }
 }
 
 /// Kills the program if no event arrives within `timeout`. Returns whether it was killed.
-fn watch(pid: u32, events: &Receiver<Sign>, timeout: Duration) -> bool {
+fn run_watchdog(pid: u32, events: &Receiver<WatchdogEvent>, timeout: Duration) -> bool {
     loop {
         match events.recv_timeout(timeout) {
-            Ok(Sign::AtWork) => {}
-            Ok(Sign::Ended) | Err(RecvTimeoutError::Disconnected) => return false,
+            Ok(WatchdogEvent::Progress) => {}
+            Ok(WatchdogEvent::Exited) | Err(RecvTimeoutError::Disconnected) => return false,
             Err(RecvTimeoutError::Timeout) => {
                 kill(pid);
                 return true;
@@ -202,12 +202,12 @@ fn start_restricted(mut os_command: std::process::Command) -> io::Result<Child> 
     os_command.spawn()
 }
 
-fn pid_of(pid: u32) -> Pid {
+fn to_pid(pid: u32) -> Pid {
     Pid::from_raw(i32::try_from(pid).unwrap_or(i32::MAX))
 }
 
 fn kill(pid: u32) {
-    if let Err(error) = killpg(pid_of(pid), Signal::SIGKILL) {
+    if let Err(error) = killpg(to_pid(pid), Signal::SIGKILL) {
         tracing::debug!(pid, %error, "a program that was to be killed had ended already");
     }
 }
@@ -222,7 +222,7 @@ fn prepare(
     let mut os_command = std::process::Command::new(PRLIMIT);
     os_command
         .arg(format!("--as={ADDRESS_SPACE_BYTES_MAX}"))
-        .arg(format!("--fsize={MESSAGES_BYTES_MAX}"))
+        .arg(format!("--fsize={STDERR_BYTES_MAX}"))
         .args(["--core=0", "--"])
         .arg(command.program())
         .args(command.arguments())
@@ -234,7 +234,7 @@ fn prepare(
         .stdout(Stdio::from(stdout))
         .stderr(Stdio::from(stderr));
     if own_uid() == 0 {
-        os_command.uid(NOBODY_ELSE).gid(NOBODY_ELSE);
+        os_command.uid(SANDBOX_UID).gid(SANDBOX_UID);
     }
     os_command
 }
@@ -248,7 +248,7 @@ fn restrict() -> io::Result<()> {
             .handle_access(AccessNet::from_all(abi))?
             .scope(Scope::from_all(abi))?
             .create()?
-            .add_rules(path_beneath_rules(SYSTEM, AccessFs::from_read(abi)))?
+            .add_rules(path_beneath_rules(READABLE_PATHS, AccessFs::from_read(abi)))?
             .restrict_self()
     };
     let status = restricted().map_err(io::Error::other)?;
@@ -269,31 +269,31 @@ mod tests {
         std::io::Seek::rewind(&mut stdin).expect("rewound");
         let (mut reader, writer) = std::io::pipe().expect("made");
         let command = Command::new("/bin/sh").args(["-c", script]).timeout(timeout);
-        let program = Confined::start(command, stdin.into(), writer.into()).expect("started");
+        let program = SandboxedChild::start(command, stdin.into(), writer.into()).expect("started");
         let mut output = String::new();
         reader.read_to_string(&mut output).expect("text");
-        (output, program.end())
+        (output, program.wait())
     }
 
-    const LONG: Duration = Duration::from_secs(60);
+    const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]
     fn program_reads_stdin_and_writes_stdout() {
-        let (output, result) = run("read line; echo got $line", "this\n", LONG);
+        let (output, result) = run("read line; echo got $line", "this\n", LONG_TIMEOUT);
         result.expect("succeeds");
         assert_eq!(output, "got this\n");
     }
 
     #[test]
     fn program_cannot_open_world_readable_files() {
-        let (output, result) = run("read line </etc/passwd && echo $line", "", LONG);
+        let (output, result) = run("read line </etc/passwd && echo $line", "", LONG_TIMEOUT);
         let error = result.expect_err("not allowed").to_string();
         assert!(error.contains("ermission denied") && output.is_empty(), "{output} {error}");
     }
 
     #[test]
     fn program_runs_as_the_sandbox_user_if_the_daemon_is_root() {
-        let (output, _) = run("/usr/bin/id -u; /usr/bin/id -G", "", LONG);
+        let (output, _) = run("/usr/bin/id -u; /usr/bin/id -G", "", LONG_TIMEOUT);
         let expected = match own_uid() {
             0 => "65533\n65533\n".to_owned(),
             uid => format!("{uid}\n"),
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn error_contains_the_exit_code_and_stderr() {
-        let (_, result) = run("echo that went wrong >&2; exit 3", "", LONG);
+        let (_, result) = run("echo that went wrong >&2; exit 3", "", LONG_TIMEOUT);
         let error = result.expect_err("failed").to_string();
         assert!(error.contains("exit code 3") && error.contains("that went wrong"), "{error}");
     }
@@ -319,7 +319,8 @@ mod tests {
     fn missing_program_is_reported_as_not_found() {
         let (reader, writer) = std::io::pipe().expect("made");
         let command = Command::new("/usr/bin/no-such-program");
-        let error = Confined::start(command, reader.into(), writer.into()).err().expect("refused");
+        let error =
+            SandboxedChild::start(command, reader.into(), writer.into()).err().expect("refused");
         assert!(matches!(error, CommandError::NotFound { .. }), "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! Adopts and reaps orphans: the children of programs that have exited.
 //!
 //! A guest is such an orphan, because QEMU daemonizes. As its parent, we learn which signal killed
-//! it ([`ProcessIdentity::ending_signal`]). After the daemon restarts, the guest's parent is init,
+//! it ([`ProcessIdentity::take_exit_signal`]). After the daemon restarts, the guest's parent is init,
 //! and the signal stays unknown.
 
 use std::collections::BTreeSet;
@@ -18,15 +18,15 @@ use crate::process::{ProcessError, is_zombie};
 
 /// The interval between checks for zombies. A shorter one could reap a child before its owner waits
 /// for it; a longer one keeps zombies in the process table for longer.
-const PAUSE: Duration = Duration::from_secs(60);
+const REAP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Reaps orphans. Remembers which children were zombies at the last check.
 #[derive(Debug, Default)]
-pub struct Orphans {
-    dead: BTreeSet<i32>,
+pub struct OrphanReaper {
+    zombies: BTreeSet<i32>,
 }
 
-impl Orphans {
+impl OrphanReaper {
     /// Makes this process a child subreaper, so that it becomes the parent of future orphans.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Orphans {
     /// Removes dead orphans from the process table for as long as this is polled.
     pub async fn reap_forever(mut self) {
         loop {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(REAP_INTERVAL).await;
             if let Err(error) = self.reap() {
                 tracing::warn!(%error, "could not check for orphaned processes that have exited");
             }
@@ -59,14 +59,14 @@ impl Orphans {
                 dead.insert(pid);
             }
         }
-        for pid in dead.intersection(&self.dead) {
+        for pid in dead.intersection(&self.zombies) {
             match waitpid(Pid::from_raw(*pid), Some(WaitPidFlag::WNOHANG)) {
                 Ok(status) => tracing::debug!(?status, "an orphaned process has exited"),
                 Err(Errno::ECHILD) => {}
                 Err(error) => tracing::warn!(pid, %error, "could not wait for an orphaned process"),
             }
         }
-        self.dead = dead;
+        self.zombies = dead;
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ pub fn own_program() -> io::Result<PathBuf> {
 ///
 /// # Errors
 /// The error of execv(3), or of [`own_program`].
-pub fn start_again() -> io::Result<Infallible> {
+pub fn reexec() -> io::Result<Infallible> {
     let program = CString::new(own_program()?.into_os_string().into_vec())?;
     let arguments = std::env::args_os().map(|argument| CString::new(argument.into_vec()));
     Ok(nix::unistd::execv(&program, &arguments.collect::<Result<Vec<_>, _>>()?)?)

@@ -88,14 +88,14 @@ impl CommandRunner for RealRunner {
 /// A child process whose stdin and stdout are a socket. It has no timeout, and keeps running when
 /// this value is dropped. To stop it, close the other end of the socket.
 #[derive(Debug)]
-pub struct Connected {
+pub struct SocketChild {
     child: Child,
     log: PathBuf,
 }
 
-/// Why a [`Connected`] program did not end successfully.
+/// Why a [`SocketChild`] program did not end successfully.
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectedError {
+pub enum SocketChildError {
     /// The program exited unsuccessfully.
     #[error("{log_tail} ({status})")]
     Failed {
@@ -109,7 +109,7 @@ pub enum ConnectedError {
     Wait(std::io::Error),
 }
 
-impl Connected {
+impl SocketChild {
     /// Starts the program. Its stderr goes to the file `log`, which unlike a pipe outlives us.
     ///
     /// # Errors
@@ -119,21 +119,21 @@ impl Connected {
         let stderr = File::create(log).map_err(failed)?;
         let mut os_command = prepare(command)?;
         os_command.stdin(socket.try_clone().map_err(failed)?).stdout(socket).stderr(stderr);
-        let child = os_command.spawn().map_err(|source| cannot_start(command, source))?;
+        let child = os_command.spawn().map_err(|source| start_error(command, source))?;
         Ok(Self { child, log: log.to_owned() })
     }
 
     /// Waits for the program to exit. Cancel-safe.
     ///
     /// # Errors
-    /// [`ConnectedError::Failed`] if it failed, or [`ConnectedError::Wait`] if waiting failed.
-    pub async fn ended(&mut self) -> Result<(), ConnectedError> {
-        let status = self.child.wait().await.map_err(ConnectedError::Wait)?;
+    /// [`SocketChildError::Failed`] if it failed, or [`SocketChildError::Wait`] if waiting failed.
+    pub async fn wait(&mut self) -> Result<(), SocketChildError> {
+        let status = self.child.wait().await.map_err(SocketChildError::Wait)?;
         if status.success() {
             return Ok(());
         }
         let log_tail = tail(&std::fs::read(&self.log).unwrap_or_default());
-        Err(ConnectedError::Failed { log_tail, status })
+        Err(SocketChildError::Failed { log_tail, status })
     }
 }
 
@@ -153,7 +153,7 @@ fn prepare(command: &Command) -> Result<tokio::process::Command, CommandError> {
     Ok(os_command)
 }
 
-pub(crate) fn cannot_start(command: &Command, source: std::io::Error) -> CommandError {
+pub(crate) fn start_error(command: &Command, source: std::io::Error) -> CommandError {
     // `NotFound` may also refer to the working directory, so check the program itself.
     if source.kind() == std::io::ErrorKind::NotFound && !command.program().exists() {
         return CommandError::NotFound { program: command.program().to_owned() };
@@ -167,12 +167,12 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let stderr = stdout.try_clone().map_err(failed)?;
     let mut os_command = prepare(command)?;
     os_command.stdout(stdout).stderr(stderr).kill_on_drop(false);
-    let child = os_command.spawn().map_err(|source| cannot_start(command, source))?;
+    let child = os_command.spawn().map_err(|source| start_error(command, source))?;
     let exited = || failed(std::io::Error::other("it exited immediately; see its log"));
     let pid = child.id().ok_or_else(exited)?;
     // Tokio reaps a dropped child in the background when it exits.
     drop(child);
-    ProcessIdentity::of(pid)
+    ProcessIdentity::from_pid(pid)
         .map_err(|error| failed(std::io::Error::other(error)))?
         .ok_or_else(exited)
 }
@@ -181,12 +181,12 @@ async fn run(command: Command) -> Result<Output, CommandError> {
     let mut os_command = prepare(&command)?;
     os_command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     tracing::debug!(command = command.line(), "running a program");
-    let mut child = os_command.spawn().map_err(|source| cannot_start(&command, source))?;
+    let mut child = os_command.spawn().map_err(|source| start_error(&command, source))?;
     let group = child.id();
-    let mut stdout = Captured::default();
-    let mut stderr = Captured::default();
+    let mut stdout = CapturedOutput::default();
+    let mut stderr = CapturedOutput::default();
     let waiting = tokio::time::timeout(
-        command.deadline(),
+        command.get_timeout(),
         wait_and_read(&mut child, &mut stdout, &mut stderr),
     );
     let status = match waiting.await {
@@ -198,7 +198,7 @@ async fn run(command: Command) -> Result<Output, CommandError> {
             kill_group(group, &mut child).await;
             return Err(CommandError::TimedOut {
                 command_line: command.line(),
-                timeout: command.deadline(),
+                timeout: command.get_timeout(),
                 stdout_tail: tail(&stdout.bytes),
                 stderr_tail: tail(&stderr.bytes),
             });
@@ -224,8 +224,8 @@ async fn run(command: Command) -> Result<Output, CommandError> {
 
 async fn wait_and_read(
     child: &mut Child,
-    stdout: &mut Captured,
-    stderr: &mut Captured,
+    stdout: &mut CapturedOutput,
+    stderr: &mut CapturedOutput,
 ) -> std::io::Result<std::process::ExitStatus> {
     let pipes = (child.stdout.take(), child.stderr.take());
     let reading = async { tokio::join!(stdout.read(pipes.0), stderr.read(pipes.1)) };
@@ -255,12 +255,12 @@ async fn kill_group(group: Option<u32>, child: &mut Child) {
 
 /// The output captured from one pipe so far.
 #[derive(Default)]
-struct Captured {
+struct CapturedOutput {
     bytes: Vec<u8>,
     overflowed: bool,
 }
 
-impl Captured {
+impl CapturedOutput {
     /// Reads until EOF. Data beyond the limit is discarded, so that the program does not block.
     async fn read(&mut self, pipe: Option<impl AsyncRead + Unpin>) {
         let Some(mut pipe) = pipe else { return };

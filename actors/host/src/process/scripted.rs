@@ -10,21 +10,21 @@ use crate::process::ProcessIdentity;
 use crate::process::command::{Command, CommandError, Output};
 use crate::process::runner::CommandRunner;
 
-enum Answer {
+enum ScriptedResult {
     Run(Result<Output, CommandError>),
     Daemon(Result<ProcessIdentity, CommandError>),
 }
 
-struct Line {
+struct ScriptLine {
     command_line: String,
-    answer: Answer,
+    answer: ScriptedResult,
 }
 
 /// Expects commands in the order of its script, and returns the scripted results. Any other command
 /// fails with [`CommandError::Unscripted`]. Clones share the script.
 #[derive(Clone, Default)]
 pub struct ScriptedRunner {
-    script: Arc<Mutex<VecDeque<Line>>>,
+    script: Arc<Mutex<VecDeque<ScriptLine>>>,
 }
 
 impl ScriptedRunner {
@@ -41,7 +41,7 @@ impl ScriptedRunner {
         command_line: impl Into<String>,
         result: Result<Output, CommandError>,
     ) -> Self {
-        self.push(command_line.into(), Answer::Run(result));
+        self.push(command_line.into(), ScriptedResult::Run(result));
         self
     }
 
@@ -59,7 +59,7 @@ impl ScriptedRunner {
         command_line: impl Into<String>,
         result: Result<ProcessIdentity, CommandError>,
     ) -> Self {
-        self.push(command_line.into(), Answer::Daemon(result));
+        self.push(command_line.into(), ScriptedResult::Daemon(result));
         self
     }
 
@@ -70,17 +70,17 @@ impl ScriptedRunner {
         script.iter().map(|line| line.command_line.clone()).collect()
     }
 
-    fn push(&self, command_line: String, answer: Answer) {
+    fn push(&self, command_line: String, answer: ScriptedResult) {
         let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        script.push_back(Line { command_line, answer });
+        script.push_back(ScriptLine { command_line, answer });
     }
 
-    fn take(&self, command: &Command, is_daemon: bool) -> Result<Answer, CommandError> {
+    fn take(&self, command: &Command, is_daemon: bool) -> Result<ScriptedResult, CommandError> {
         let command_line = command.line();
         let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_match = |line: &Line| {
+        let is_match = |line: &ScriptLine| {
             line.command_line == command_line
-                && matches!(line.answer, Answer::Daemon(_)) == is_daemon
+                && matches!(line.answer, ScriptedResult::Daemon(_)) == is_daemon
         };
         match script.pop_front() {
             Some(line) if is_match(&line) => Ok(line.answer),
@@ -102,8 +102,8 @@ impl CommandRunner for ScriptedRunner {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         Box::pin(async move {
             match self.take(&command, false)? {
-                Answer::Run(result) => result,
-                Answer::Daemon(_) => unreachable!("take() checked the kind"),
+                ScriptedResult::Run(result) => result,
+                ScriptedResult::Daemon(_) => unreachable!("take() checked the kind"),
             }
         })
     }
@@ -115,8 +115,8 @@ impl CommandRunner for ScriptedRunner {
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>> {
         Box::pin(async move {
             match self.take(&command, true)? {
-                Answer::Daemon(result) => result,
-                Answer::Run(_) => unreachable!("take() checked the kind"),
+                ScriptedResult::Daemon(result) => result,
+                ScriptedResult::Run(_) => unreachable!("take() checked the kind"),
             }
         })
     }

@@ -21,13 +21,13 @@ use crate::fs::durable;
 const NAME: &str = ".records";
 
 /// The temporary name of the file during compaction.
-const NEW_NAME: &str = ".records.new";
+const TEMPORARY_NAME: &str = ".records.new";
 
 /// The size of a frame header: length and checksum.
-const HEAD_BYTES: usize = 12;
+const HEADER_BYTES: usize = 12;
 
 /// Smaller files are never compacted. This avoids rewriting a small store again and again.
-const REWRITE_BYTES_MIN: u64 = 1024 * 1024;
+const COMPACT_BYTES_MIN: u64 = 1024 * 1024;
 
 /// A file is compacted when it exceeds this multiple of its live data. Lower rewrites more often;
 /// higher makes a new process read more.
@@ -35,7 +35,7 @@ const WASTE_FACTOR: u64 = 4;
 
 /// A file must grow by its size divided by this before it is checked for compaction again. The
 /// check visits all records and blocks every access, so it must be rare for a large store.
-const GROWTH_PART: u64 = 4;
+const GROWTH_DIVISOR: u64 = 4;
 
 /// A change to one record. `bytes` is `None` if the record was removed.
 #[derive(Debug)]
@@ -52,12 +52,12 @@ pub(super) struct LogFile {
     /// All frames before this offset are applied in memory.
     read_bytes: u64,
     /// The file size at which to check for compaction next.
-    weigh_at_bytes: u64,
+    next_check_bytes: u64,
 }
 
 impl LogFile {
     /// Brings `records` up to date with the file. The caller must hold the lock.
-    pub(super) fn follow(
+    pub(super) fn catch_up(
         directory: &Path,
         open_log: Option<Self>,
         records: &mut BTreeMap<String, Vec<u8>>,
@@ -72,31 +72,31 @@ impl LogFile {
             (Some(open_log), Some(inode)) if open_log.inode == inode => open_log,
             (_, Some(_)) => {
                 records.clear();
-                Self::of(OpenOptions::new().read(true).write(true).open(&path)?)?
+                Self::from_file(OpenOptions::new().read(true).write(true).open(&path)?)?
             }
             (_, None) => {
-                *records = read_old_form(directory)?;
-                return Self::rewrite(directory, records);
+                *records = read_legacy_format(directory)?;
+                return Self::compact(directory, records);
             }
         };
-        log.read_on(&path, records)?;
+        log.read_new_frames(&path, records)?;
         Ok(log)
     }
 
-    fn of(file: File) -> io::Result<Self> {
+    fn from_file(file: File) -> io::Result<Self> {
         let inode = file.metadata()?.ino();
-        Ok(Self { file, inode, read_bytes: 0, weigh_at_bytes: REWRITE_BYTES_MIN })
+        Ok(Self { file, inode, read_bytes: 0, next_check_bytes: COMPACT_BYTES_MIN })
     }
 
     /// Compacts the log: replaces the file with one that contains only the live records.
-    pub(super) fn rewrite(
+    pub(super) fn compact(
         directory: &Path,
         records: &BTreeMap<String, Vec<u8>>,
     ) -> io::Result<Self> {
-        let path = directory.join(NEW_NAME);
+        let path = directory.join(TEMPORARY_NAME);
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(true).open(&path)?;
-        let mut log = Self::of(file)?;
+        let mut log = Self::from_file(file)?;
         let changes: Vec<Change> = records
             .iter()
             .map(|(name, bytes)| Change { name: name.clone(), bytes: Some(bytes.clone()) })
@@ -107,7 +107,11 @@ impl LogFile {
     }
 
     /// Applies the frames that others have appended, and truncates a torn frame at the end.
-    fn read_on(&mut self, path: &Path, records: &mut BTreeMap<String, Vec<u8>>) -> io::Result<()> {
+    fn read_new_frames(
+        &mut self,
+        path: &Path,
+        records: &mut BTreeMap<String, Vec<u8>>,
+    ) -> io::Result<()> {
         let length = self.file.metadata()?.len();
         if length <= self.read_bytes {
             return Ok(());
@@ -117,7 +121,7 @@ impl LogFile {
         self.file.read_exact_at(&mut new, self.read_bytes)?;
         let mut rest = new.as_slice();
         while let Some((body, after)) = next_frame(rest) {
-            apply(body, records).ok_or_else(|| damaged(path, self.read_bytes))?;
+            apply(body, records).ok_or_else(|| damage_error(path, self.read_bytes))?;
             self.read_bytes += (rest.len() - after.len()) as u64;
             rest = after;
         }
@@ -133,7 +137,7 @@ impl LogFile {
         if changes.is_empty() {
             return Ok(());
         }
-        let mut frame = vec![0; HEAD_BYTES];
+        let mut frame = vec![0; HEADER_BYTES];
         for Change { name, bytes } in changes {
             frame.extend(u16::try_from(name.len()).map_err(io::Error::other)?.to_le_bytes());
             frame.extend(name.as_bytes());
@@ -148,22 +152,22 @@ impl LogFile {
                 }
             }
         }
-        let body = &frame[HEAD_BYTES..];
+        let body = &frame[HEADER_BYTES..];
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
         let sum = checksum(body);
         frame[..4].copy_from_slice(&length.to_le_bytes());
-        frame[4..HEAD_BYTES].copy_from_slice(&sum.to_le_bytes());
+        frame[4..HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
         self.file.write_all_at(&frame, self.read_bytes)?;
         self.read_bytes += frame.len() as u64;
         Ok(())
     }
 
     /// Whether most of the file is obsolete. Returns false until the file is due for a check.
-    pub(super) fn is_wasteful(&mut self, records: &BTreeMap<String, Vec<u8>>) -> bool {
-        if self.read_bytes < self.weigh_at_bytes {
+    pub(super) fn needs_compaction(&mut self, records: &BTreeMap<String, Vec<u8>>) -> bool {
+        if self.read_bytes < self.next_check_bytes {
             return false;
         }
-        self.weigh_at_bytes = self.read_bytes + self.read_bytes / GROWTH_PART;
+        self.next_check_bytes = self.read_bytes + self.read_bytes / GROWTH_DIVISOR;
         let live: usize = records.iter().map(|(name, bytes)| name.len() + bytes.len()).sum();
         self.read_bytes > WASTE_FACTOR * live as u64
     }
@@ -211,18 +215,18 @@ fn checksum(bytes: &[u8]) -> u64 {
     })
 }
 
-fn damaged(path: &Path, at: u64) -> io::Error {
+fn damage_error(path: &Path, at: u64) -> io::Error {
     let text = format!("{} is damaged at byte {at}", path.display());
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
 /// Reads the legacy format, in which each record is a file in the directory.
-fn read_old_form(directory: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
+fn read_legacy_format(directory: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut records = BTreeMap::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if super::checked(&name).is_ok()
+        if super::validate_name(&name).is_ok()
             && let Some(bytes) = durable::read(&entry.path())?
         {
             records.insert(name, bytes);
@@ -238,16 +242,16 @@ mod tests {
     #[test]
     fn compaction_is_only_considered_after_the_file_has_grown() {
         let file = tempfile::tempfile().expect("a file");
-        let mut log = LogFile::of(file).expect("it has an inode");
-        log.read_bytes = REWRITE_BYTES_MIN - 1;
+        let mut log = LogFile::from_file(file).expect("it has an inode");
+        log.read_bytes = COMPACT_BYTES_MIN - 1;
         let nothing = BTreeMap::new();
-        assert!(!log.is_wasteful(&nothing), "it is small");
-        log.read_bytes = REWRITE_BYTES_MIN;
-        let live = BTreeMap::from([("a".to_owned(), vec![0; REWRITE_BYTES_MIN as usize])]);
-        assert!(!log.is_wasteful(&live), "all of it is needed");
-        log.read_bytes += REWRITE_BYTES_MIN / GROWTH_PART - 1;
-        assert!(!log.is_wasteful(&nothing), "it has not grown enough to be checked");
+        assert!(!log.needs_compaction(&nothing), "it is small");
+        log.read_bytes = COMPACT_BYTES_MIN;
+        let live = BTreeMap::from([("a".to_owned(), vec![0; COMPACT_BYTES_MIN as usize])]);
+        assert!(!log.needs_compaction(&live), "all of it is needed");
+        log.read_bytes += COMPACT_BYTES_MIN / GROWTH_DIVISOR - 1;
+        assert!(!log.needs_compaction(&nothing), "it has not grown enough to be checked");
         log.read_bytes += 1;
-        assert!(log.is_wasteful(&nothing));
+        assert!(log.needs_compaction(&nothing));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn both(check: impl Fn(&RecordStore)) {
+fn for_both_stores(check: impl Fn(&RecordStore)) {
     check(&RecordStore::in_memory());
     let dir = tempfile::tempdir().expect("tempdir");
     check(&RecordStore::in_directory(&dir.path().join("world")).expect("made"));
@@ -18,7 +18,7 @@ fn get(store: &RecordStore, name: &str) -> Option<Vec<u8>> {
 
 #[test]
 fn records_come_back_by_prefix_and_in_order() {
-    both(|store| {
+    for_both_stores(|store| {
         let names = store
             .exclusive(|records| {
                 for name in ["b.2", "a.1", "b.1", "c"] {
@@ -36,7 +36,7 @@ fn records_come_back_by_prefix_and_in_order() {
 
 #[test]
 fn names_that_leave_the_directory_are_refused() {
-    both(|store| {
+    for_both_stores(|store| {
         for name in ["", ".lock", "../a", "a/b"] {
             store.exclusive(|records| records.put(name, b"")).expect_err(name);
         }

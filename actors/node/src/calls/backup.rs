@@ -150,7 +150,7 @@ async fn advance(
         let (id, mut work) = parked.ok_or(Canceled)?;
         let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
         env.backups.all().insert(place(call), (id, work));
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         match progress? {
             Progress::Done(summary) => {
                 outcome.notes.push(summary);

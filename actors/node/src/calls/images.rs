@@ -104,7 +104,7 @@ async fn store(
     let [local_path, local_inner] = [&path, &inner].map(|path| path.display().to_string());
     let convert = move || {
         let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
-        ImageFile::open(&image, &ImagePaths::anywhere())?.to_raw(&raw, &new)
+        ImageFile::open(&image, &ImagePaths::allow_all())?.to_raw(&raw, &new)
     };
     let converted = env.content.work("convert an image", convert).await;
     let source_name = without_query(&source.image);
@@ -160,7 +160,7 @@ async fn make_raw(
                 return Err(Canceled.into());
             }
             // curl aborts a download that stalls.
-            gantry_host::stall::made();
+            gantry_host::stall::report_progress();
         }
         store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
     };

@@ -314,7 +314,7 @@ async fn watch(
             return (FaultCode::EnvironmentError, reason);
         }
         if current != previous {
-            stall::made();
+            stall::report_progress();
             show_output(call, env, n_shown, false).await;
         }
         previous = current;

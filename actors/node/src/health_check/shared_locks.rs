@@ -26,7 +26,7 @@ pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Exami
         // Open for writing, as QEMU does. NFS 4 delegates a file to readers, whose locks then stay
         // local.
         let file = File::options().read(true).write(true).open(path)?;
-        file_locks::share_byte(&file, own_byte)?;
+        file_locks::lock_byte_shared(&file, own_byte)?;
         Ok((file_locks::locked_bytes(&file)?, file))
     };
     let marker = SharedMark::path_in(Path::new(directory));

@@ -45,7 +45,7 @@ pub(super) fn problems(check: &Checkup, state_dir: &Path) -> Vec<Problem> {
         let fix = "run `mount -t sysfs sysfs /sys` there".to_owned();
         report(Code::NodeSetup, "/sys is not mounted".to_owned(), fix);
     }
-    if DiskSpace::of(state_dir).is_ok_and(|space| space.free_bytes < STATE_FREE_BYTES_MIN) {
+    if DiskSpace::measure(state_dir).is_ok_and(|space| space.free_bytes < STATE_FREE_BYTES_MIN) {
         let dir = state_dir.display();
         let free_mib_min = STATE_FREE_BYTES_MIN >> 20;
         let fix = format!("free some space on the file system that `df {dir}` shows");

@@ -114,7 +114,7 @@ fn head(status: Status, length: u64) -> String {
 }
 
 fn open_file(path: &Path, allowed: Option<&ImagePaths>) -> Option<(std::fs::File, u64)> {
-    let file = open_allowed(path, allowed.unwrap_or(&ImagePaths::anywhere())).ok()?;
+    let file = open_allowed(path, allowed.unwrap_or(&ImagePaths::allow_all())).ok()?;
     let length = file.metadata().ok()?.len();
     Some((file, length))
 }

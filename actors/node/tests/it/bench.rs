@@ -162,7 +162,7 @@ impl Bench {
         NodeConfig {
             machine: Arc::new(FixedMachine(machine)),
             programs: Arc::new(self.management.clone()),
-            content: Content::new(Arc::new(Inline), ImagePaths::anywhere()),
+            content: Content::new(Arc::new(Inline), ImagePaths::allow_all()),
             crash_points,
             scripts: Arc::new(self.scripts.clone()),
             journal: journal.unwrap_or(config.journal),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_host::{CrashPoint, Verdict};
+use gantry_host::{CrashPoint, HookAction};
 use gantry_hv::fake::FakeEffect;
 use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
@@ -246,7 +246,7 @@ fn a_backend_panic_is_an_unknown_outcome_and_is_recovered() {
         fixture.world.injector().set_crash_hook(Some(std::sync::Arc::new(|effect, point| {
             let is_target = (effect, point) == (FakeEffect::Begin, CrashPoint::AfterEffect);
             assert!(!is_target, "on purpose");
-            Verdict::Go
+            HookAction::Continue
         })));
         let call = message(1, start(1));
         let lost = node.call(&call).await.expect_err("the actor failed");

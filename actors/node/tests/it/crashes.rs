@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{CrashHook, CrashPoint, Verdict};
+use gantry_host::{CrashHook, CrashPoint, HookAction};
 use gantry_hv::LiveMigration;
 use gantry_hv::fake::{FakeEffect, FakeHypervisor};
 use gantry_model::config::{DiskTemplate, GuestSpec, MirrorRole, Volume};
@@ -396,7 +396,11 @@ fn hang_at<E: PartialEq + Copy + Send + Sync + 'static>(
     point: CrashPoint,
 ) -> CrashHook<E> {
     Arc::new(move |current_effect, current_point| {
-        if (current_effect, current_point) == (effect, point) { Verdict::Hang } else { Verdict::Go }
+        if (current_effect, current_point) == (effect, point) {
+            HookAction::Hang
+        } else {
+            HookAction::Continue
+        }
     })
 }
 

@@ -42,7 +42,7 @@ fn an_effect_whose_result_cannot_be_recorded_is_never_reported_as_failed() {
                 if (at, call) == (CrashAt::AfterEffect, "instance.start") {
                     failing_disk.fail_sync(true);
                 }
-                gantry_host::Verdict::Go
+                gantry_host::HookAction::Continue
             })
         };
         let node = fixture.boot_with(break_disk).await;

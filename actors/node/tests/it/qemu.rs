@@ -173,7 +173,7 @@ async fn a_real_guest_outlives_its_agent() {
     let stopped = agent.done(5, stop).await;
     assert!(stopped.notes.is_empty(), "the guest shut down cleanly: {stopped:?}");
     until("its end is reported", || pid(&leader).is_none()).await;
-    let process = ProcessIdentity::of(before.expect("it ran")).expect("proc");
+    let process = ProcessIdentity::from_pid(before.expect("it ran")).expect("proc");
     assert!(process.is_none(), "{process:?}");
     agent.done(6, DiskRemove { disk }).await;
     agent.stop().await;

@@ -44,7 +44,7 @@ impl Agent {
         let (hypervisors, storage) = backends(&platform);
         let name = NodeName::new("node1").expect("valid");
         let membership = Arc::new(FakeMembership::default());
-        let content = Content::new(Arc::new(Pool), ImagePaths::anywhere());
+        let content = Content::new(Arc::new(Pool), ImagePaths::allow_all());
         let config =
             NodeConfig { content, ..NodeConfig::new(name, dir, hypervisors, storage, membership) };
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");

@@ -76,7 +76,7 @@ pub(super) fn space(host: &Host) -> Finding {
     const CHECK: &str = "free space";
     let dir = nearest_existing_dir(host.state_dir.path());
     let shown = display_path(dir);
-    let free = match DiskSpace::of(dir) {
+    let free = match DiskSpace::measure(dir) {
         Ok(space) => space.free_bytes,
         Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "check with `df`"),
     };

@@ -86,7 +86,7 @@ fn running(base: &Path, n: u128) -> (RunDir, std::process::Child) {
     let dir = RunDir::new(base, record.spec.instance);
     dir.begin(&record).expect("written");
     let process = std::process::Command::new("sleep").arg("600").spawn().expect("runs");
-    let identity = gantry_host::ProcessIdentity::of(process.id()).expect("asks");
+    let identity = gantry_host::ProcessIdentity::from_pid(process.id()).expect("asks");
     dir.mark_executing(&identity.expect("lives")).expect("written");
     (dir, process)
 }

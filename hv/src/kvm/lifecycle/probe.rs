@@ -233,7 +233,7 @@ impl Program {
         let listed = programs_in(allowed)?;
         if !listed.contains(&program) {
             let file = allowed.file().display();
-            let listed = gantry_host::listed(&listed);
+            let listed = gantry_host::format_paths(&listed);
             let accepted = format!("a program allowed by the node's {file}: {listed}");
             return Err(invalid("kvm_path", path, &accepted));
         }

@@ -11,7 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
-use gantry_host::{ProcessIdentity, find_by_arguments, values_of_argument, was_started_with};
+use gantry_host::{ProcessIdentity, argument_values, find_by_arguments, was_started_with};
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::params::{HypervisorKind, RebootBehavior};
@@ -236,7 +236,7 @@ impl RunDir {
             }
             dir.file_name()?.to_str()?.parse().ok()
         };
-        let pid_files = values_of_argument("-pidfile").map_err(to_error)?;
+        let pid_files = argument_values("-pidfile").map_err(to_error)?;
         Ok(pid_files.iter().filter_map(instance_of).collect())
     }
 
@@ -274,7 +274,7 @@ impl RunDir {
     pub(crate) fn launched(&self, mark: Uuid) -> Result<Option<ProcessIdentity>, HvError> {
         let pid =
             std::fs::read_to_string(self.pid()).ok().and_then(|text| text.trim().parse().ok());
-        let process = pid.and_then(|pid| ProcessIdentity::of(pid).ok()?);
+        let process = pid.and_then(|pid| ProcessIdentity::from_pid(pid).ok()?);
         let is_ours = |process: &ProcessIdentity| {
             was_started_with(process.pid, MARK, &mark.to_string())
                 .is_ok_and(|matches| matches == Some(true))

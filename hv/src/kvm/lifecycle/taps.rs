@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
-use gantry_host::{Command, may_execute, may_make_taps};
+use gantry_host::{Command, check_tap_support, may_execute};
 use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
@@ -48,7 +48,7 @@ impl Wiring<'_> {
         params: &KvmParams,
     ) -> Result<Cables, HvError> {
         let needs_taps = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
-        let denied = if needs_taps { may_make_taps().err() } else { None };
+        let denied = if needs_taps { check_tap_support().err() } else { None };
         let denied = denied.map(|error| ErrorChain(&error).to_string());
         let vhost = params.nic_type == NicType::Paravirtual
             && params.vhost_net

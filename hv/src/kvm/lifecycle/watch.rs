@@ -441,7 +441,7 @@ impl Watcher {
             String::new()
         });
         if self.began {
-            let signal = self.shared.process.ending_signal().or_else(|| signal_in(&detail));
+            let signal = self.shared.process.take_exit_signal().or_else(|| signal_in(&detail));
             self.push(GuestChange::Exited { detail, signal });
         }
         if let Some(hub) = &self.shared.console {

@@ -172,7 +172,7 @@ impl KvmHypervisor {
 
     async fn known_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
         let name = user.to_owned();
-        let account = self.on_disk(dir, move |_| Ok(accounts::account_named(&name))).await?;
+        let account = self.on_disk(dir, move |_| Ok(accounts::account_by_name(&name))).await?;
         match account.map_err(io_error("look up the user", Path::new(user)))? {
             Some(account) => Ok(account),
             None => Err(invalid("security_domain", user, "a user of the node")),
@@ -210,7 +210,7 @@ fn take_from(
     // Hold the lock throughout, so that two starts cannot choose the same id.
     let mut taken = lock(reserved);
     let attempt = "find a user for";
-    let in_use = gantry_host::users_at_work().map_err(|source| HvError::Process {
+    let in_use = gantry_host::active_uids().map_err(|source| HvError::Process {
         attempt,
         instance,
         source,

@@ -93,7 +93,7 @@ impl GuestScopes {
             .arg(command.program())
             .args(command.arguments().iter().cloned())
             .cwd(command.directory())
-            .timeout(command.deadline());
+            .timeout(command.get_timeout());
         for (name, value) in command.environment() {
             wrapped = wrapped.env(name, value);
         }
@@ -179,7 +179,7 @@ mod tests {
              'Gantry guest web1.example' --property TasksMax=infinity \
              --property Before=gantry.service -- /usr/bin/qemu -name web1"
         );
-        assert_eq!(command.deadline(), Duration::from_secs(7));
+        assert_eq!(command.get_timeout(), Duration::from_secs(7));
     }
 
     #[test]

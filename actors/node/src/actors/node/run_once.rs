@@ -86,7 +86,7 @@ async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault>
 }
 
 fn this_boot() -> io::Result<String> {
-    let daemon = ProcessIdentity::of(std::process::id()).map_err(io::Error::other)?;
+    let daemon = ProcessIdentity::from_pid(std::process::id()).map_err(io::Error::other)?;
     Ok(daemon.map(|daemon| daemon.boot_id).unwrap_or_default())
 }
 
@@ -182,7 +182,7 @@ mod tests {
         let first = runs.path().join("one");
         let second = runs.path().join("two");
         begin(&first).expect("recorded");
-        let alive = ProcessIdentity::of(std::process::id()).expect("read");
+        let alive = ProcessIdentity::from_pid(std::process::id()).expect("read");
         std::fs::write(first.join(PROCESS), serde_json::to_vec(&alive).expect("encoded"))
             .expect("written");
         begin(&second).expect_err("the first one runs");

@@ -76,7 +76,7 @@ pub(crate) async fn merge(
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
             if std::mem::replace(&mut last, progress) != progress {
-                gantry_host::stall::made();
+                gantry_host::stall::report_progress();
             }
             if deadline.left() == Left::GivenUp {
                 return Err(Canceled.into());

@@ -210,7 +210,7 @@ impl CallHandler for DiskAwaitSync {
                 }
                 if last_missing.replace(missing) != Some(missing) {
                     changed_at = Instant::now();
-                    gantry_host::stall::made();
+                    gantry_host::stall::report_progress();
                 }
                 let is_fatal =
                     trouble.is_some_and(|trouble| trouble != ReplicaTrouble::Disconnected);

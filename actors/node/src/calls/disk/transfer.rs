@@ -123,7 +123,7 @@ pub(crate) async fn next_batch(
     while n_bytes < BATCH_BYTES {
         let Some(next) = stream.reader.read().await? else { return Ok(true) };
         // Report progress per chunk, because zeros fill a batch very slowly.
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         n_bytes += next.len();
         batch.push(next);
     }

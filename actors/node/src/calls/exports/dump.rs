@@ -244,7 +244,7 @@ async fn export(
 /// per MiB, plus ten minutes.
 async fn allow_read_back(size: MiB) {
     for _ in 0..size.0.div_ceil(60) + 10 {
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }

@@ -151,7 +151,7 @@ pub(crate) async fn verify(
         checked.map_err(|error| {
             format!("the signature was not accepted: {}", explain_failure(&error, "gpgv"))
         })?;
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         notes.push("The signature is correct".to_owned());
     }
     let mut expected = Vec::from_iter(source.checksum.clone());

@@ -129,7 +129,7 @@ async fn await_end(
             Ok(Err(RecvError::Closed)) => return Err("its hypervisor is gone".into()),
             _ => {}
         }
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         let startup_timeout =
             call.script.as_ref().map(|(_, timeout)| *timeout).filter(|_| !has_asked());
         if deadline.left() == Left::GivenUp {

@@ -65,7 +65,7 @@ pub(crate) async fn await_copies(
     let copies = hypervisor.copies().map_err(to_fault)?;
     while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
         if std::mem::replace(&mut last, progress) != progress {
-            gantry_host::stall::made();
+            gantry_host::stall::report_progress();
         }
         match deadline.left() {
             Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,

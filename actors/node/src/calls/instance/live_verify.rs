@@ -341,7 +341,7 @@ impl<'a> DiskPair<'a> {
         let original = read_checksums(env, self.original.clone(), bytes.clone());
         // Both reads must finish before a device is detached, even if one fails.
         let (original, copy) = futures_util::future::join(original, copy).await;
-        gantry_host::stall::made();
+        gantry_host::stall::report_progress();
         Ok(Reading { bytes, original: original?, copy: copy? })
     }
 }
