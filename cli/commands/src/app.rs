@@ -10,7 +10,7 @@ use gantry_framework::io::Io;
 use gantry_framework::options::GlobalArgs;
 use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
-use gantry_htools::{PlacementCommand, as_clap_reads_it, completions};
+use gantry_htools::{PlacementCommand, completions, rewrite_short_options};
 
 use crate::arity::argument_error;
 use crate::backup::BackupCommand;
@@ -341,7 +341,7 @@ fn expand_tool_args(program: Program, args: &[OsString]) -> Vec<OsString> {
     let Some(index) = tool else { return args };
     let (before, after) = args.split_at(index + 2);
     let name = before.last().and_then(|name| name.to_str()).unwrap_or_default();
-    before.iter().cloned().chain(as_clap_reads_it(name, after)).collect()
+    before.iter().cloned().chain(rewrite_short_options(name, after)).collect()
 }
 
 /// Lets option values start with a hyphen, as in Ganeti. For example, `-s -1G` is an invalid size

@@ -34,7 +34,7 @@ pub(super) struct LimitArgs {
     #[arg(short = 'O', long, value_name = "NODE")]
     pub(super) offline: Vec<String>,
     /// Maximum number of virtual CPUs per physical CPU of a node
-    #[arg(long, value_name = "RATIO", value_parser = above_zero)]
+    #[arg(long, value_name = "RATIO", value_parser = parse_positive)]
     max_cpu: Option<f64>,
     /// Fraction of each node's disk space that must stay free, from 0 to 1
     #[arg(long, value_name = "RATIO", default_value_t = 0.0, value_parser = parse_number)]
@@ -69,7 +69,7 @@ pub(super) struct MoveArgs {
 
 /// What instances use.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct UseArgs {
+pub(super) struct UtilisationArgs {
     /// Read the load of instances from this file: name, CPU, memory, disk, network
     #[arg(short = 'U', long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     dynu_file: Option<PathBuf>,
@@ -80,7 +80,7 @@ pub(super) struct UseArgs {
 
 /// When a balance is good enough.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct EnoughArgs {
+pub(super) struct StopArgs {
     /// Maximum number of moves, or of instances to place
     #[arg(short = 'l', long, value_name = "N", allow_negative_numbers = true)]
     pub(super) max_length: Option<i64>,
@@ -117,21 +117,21 @@ fn parse_number(text: &str) -> Result<f64, NumberError> {
     number.ok_or_else(|| NumberError::Malformed(text.to_owned()))
 }
 
-pub(super) fn not_negative(text: &str) -> Result<f64, NumberError> {
+pub(super) fn parse_non_negative(text: &str) -> Result<f64, NumberError> {
     match parse_number(text)? {
         number if number >= 0.0 => Ok(number),
         _ => Err(NumberError::Negative),
     }
 }
 
-pub(super) fn above_zero(text: &str) -> Result<f64, NumberError> {
+pub(super) fn parse_positive(text: &str) -> Result<f64, NumberError> {
     match parse_number(text)? {
         number if number > 0.0 => Ok(number),
         _ => Err(NumberError::NotPositive),
     }
 }
 
-impl EnoughArgs {
+impl StopArgs {
     /// The maximum number of moves or instances. A negative value means no limit.
     pub(super) fn n_max(&self) -> Option<usize> {
         self.max_length.and_then(|n| usize::try_from(n).ok())
@@ -153,7 +153,7 @@ impl MoveArgs {
         preparation.exclusion_tags = self.exclusion_tags.clone();
     }
 
-    pub(super) fn options(&self, stop: &EnoughArgs, restricted: bool) -> BalanceOptions {
+    pub(super) fn options(&self, stop: &StopArgs, restricted: bool) -> BalanceOptions {
         BalanceOptions {
             disk_moves: !self.no_disk_moves,
             instance_moves: !self.no_instance_moves,
@@ -168,7 +168,7 @@ impl MoveArgs {
     }
 }
 
-impl UseArgs {
+impl UtilisationArgs {
     pub(super) fn prepare(&self, preparation: &mut Preparation) -> Result<(), CommandError> {
         preparation.ignore_utilisation = self.ignore_dynu;
         if let Some(path) = &self.dynu_file {

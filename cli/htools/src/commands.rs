@@ -8,10 +8,10 @@ use gantry_placement::balance::Step;
 use gantry_placement::cluster::{Cluster, Move};
 use gantry_placement::index::NodeIdx;
 
-use super::outcome::{file_error, say, show};
+use super::outcome::{file_error, print_line, print_text};
 
 /// Header of the script that `-CFILE` writes.
-const SCRIPT_HEAD: &str = "#!/bin/sh
+const SCRIPT_HEADER: &str = "#!/bin/sh
 
 # Auto-generated script for executing cluster rebalancing
 
@@ -30,7 +30,7 @@ check() {
 
 /// Returns a move in hbal's short notation, and its `gnt-instance` subcommands. `instance` is the
 /// name to print; `suffix` is stripped from node names.
-pub(super) fn move_text(
+pub(super) fn format_move(
     cluster: &Cluster,
     step: &Step,
     instance: &str,
@@ -113,7 +113,7 @@ pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
 }
 
 /// Formats job sets as the body of a shell script.
-pub(super) fn script(sets: &[Vec<Job>]) -> String {
+pub(super) fn format_script(sets: &[Vec<Job>]) -> String {
     let mut text = String::new();
     for (index, set) in sets.iter().enumerate() {
         let number = index + 1;
@@ -141,9 +141,9 @@ pub(super) fn write_commands(
         for line in script.lines().filter(|line| *line != "  check") {
             text.push_str(&format!("  {line}\n"));
         }
-        return show(ctx, &text);
+        return print_text(ctx, &text);
     }
-    std::fs::write(path, format!("{SCRIPT_HEAD}{script}"))
+    std::fs::write(path, format!("{SCRIPT_HEADER}{script}"))
         .map_err(|error| file_error("write", path, error))?;
-    say(ctx, &format!("The commands have been written to file '{}'", path.display()))
+    print_line(ctx, &format!("The commands have been written to file '{}'", path.display()))
 }

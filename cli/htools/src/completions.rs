@@ -6,14 +6,14 @@ use clap::{Arg, Command, ValueHint};
 /// Lists all options of a tool, then its positional arguments.
 pub fn completions(command: &Command) -> String {
     let options = command.get_arguments().filter(|arg| !arg.is_positional());
-    let mut text: String = options.map(option).collect();
+    let mut text: String = options.map(format_option).collect();
     if command.get_positionals().any(|arg| !arg.is_hide_set()) {
         text.push_str("file 0 none\n");
     }
     text
 }
 
-fn option(arg: &Arg) -> String {
+fn format_option(arg: &Arg) -> String {
     let short = arg.get_short().map(|short| format!("-{short}"));
     let long = arg.get_long().map(|long| format!("--{long}"));
     let names: Vec<String> = short.into_iter().chain(long).collect();

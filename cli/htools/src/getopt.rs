@@ -7,14 +7,14 @@
 use std::ffi::OsString;
 
 /// Short options that may have a value attached.
-const OPTIONAL: [(char, &str); 3] =
+const OPTIONAL_VALUE: [(char, &str); 3] =
     [('p', "--print-nodes"), ('C', "--print-commands"), ('L', "--luxi")];
 
 /// Short options that require a value, either attached or as the next argument.
-const REQUIRED: &str = "tmISGlegOUd";
+const REQUIRED_VALUE: &str = "tmISGlegOUd";
 
 /// Rewrites the arguments that follow the tool name into a form that clap parses.
-pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
+pub fn rewrite_short_options(tool: &str, words: &[OsString]) -> Vec<OsString> {
     let mut rewritten = Vec::with_capacity(words.len());
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -25,7 +25,7 @@ pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
                 rewritten.extend(words.by_ref().cloned());
             }
             Some(letters) if !letters.is_empty() && !letters.starts_with('-') => {
-                if rewrite(tool, letters, &mut rewritten) {
+                if expand_letters(tool, letters, &mut rewritten) {
                     rewritten.extend(words.next().cloned());
                 }
             }
@@ -36,17 +36,17 @@ pub fn as_clap_reads_it(tool: &str, words: &[OsString]) -> Vec<OsString> {
 }
 
 /// Expands combined short options. Returns whether the next argument is the last one's value.
-fn rewrite(tool: &str, letters: &str, rewritten: &mut Vec<OsString>) -> bool {
+fn expand_letters(tool: &str, letters: &str, rewritten: &mut Vec<OsString>) -> bool {
     for (index, letter) in letters.char_indices() {
         let rest = &letters[index + letter.len_utf8()..];
-        if let Some((_, long)) = OPTIONAL.iter().find(|(short, _)| *short == letter) {
+        if let Some((_, long)) = OPTIONAL_VALUE.iter().find(|(short, _)| *short == letter) {
             let value = if rest.is_empty() { String::new() } else { format!("={rest}") };
             rewritten.push(format!("{long}{value}").into());
             return false;
         }
         // Everywhere else `-d` is short for --debug.
         let is_directory = letter == 'd' && tool == "hscan";
-        if REQUIRED.contains(letter) && (letter != 'd' || is_directory) {
+        if REQUIRED_VALUE.contains(letter) && (letter != 'd' || is_directory) {
             let name = if is_directory { "--output-dir".to_owned() } else { format!("-{letter}") };
             rewritten.push(name.into());
             if !rest.is_empty() {
@@ -66,7 +66,7 @@ mod tests {
     #[track_caller]
     fn check(tool: &str, words: &str, expected: &str) {
         let words: Vec<OsString> = words.split(' ').map(OsString::from).collect();
-        let rewritten = as_clap_reads_it(tool, &words);
+        let rewritten = rewrite_short_options(tool, &words);
         let rewritten: Vec<&str> = rewritten.iter().filter_map(|word| word.to_str()).collect();
         assert_eq!(rewritten.join(" "), expected);
     }

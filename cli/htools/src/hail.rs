@@ -107,7 +107,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if verbosity > 2 {
         ctx.warn("Received cluster data:")?;
         for instance in &cluster.description.instances {
-            let state = state_word(instance.status);
+            let state = status_name(instance.status);
             ctx.warn(&format!("  {} runSt = {state}", instance.name))?;
         }
     }
@@ -137,7 +137,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// Ganeti's name for the status, which scripts search the output for.
-fn state_word(status: InstanceStatus) -> &'static str {
+fn status_name(status: InstanceStatus) -> &'static str {
     match status {
         InstanceStatus::AdminDown => "StatusDown",
         InstanceStatus::AdminOffline => "StatusOffline",

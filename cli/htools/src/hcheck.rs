@@ -11,9 +11,9 @@ use gantry_placement::score::Balance;
 use gantry_placement::text::SameNames;
 use serde_json::{Map, Value, json};
 
-use super::arguments::{EnoughArgs, LimitArgs, MoveArgs, UseArgs, VerbosityArgs};
+use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::keys::{YesNo, print_keys};
-use super::outcome::{no_arguments, say, show};
+use super::outcome::{print_line, print_text, reject_arguments};
 use super::source::{SourceArgs, prepare};
 
 /// Check whether a cluster is healthy, and whether balancing would help
@@ -42,13 +42,13 @@ pub struct Args {
     #[command(flatten)]
     verbosity: VerbosityArgs,
     #[command(flatten)]
-    enough: EnoughArgs,
+    enough: StopArgs,
     #[command(flatten)]
     moves: MoveArgs,
     #[command(flatten)]
     limits: LimitArgs,
     #[command(flatten)]
-    uses: UseArgs,
+    uses: UtilisationArgs,
 }
 
 /// Prefix of the machine-readable keys.
@@ -64,7 +64,7 @@ const COUNTS: [(&str, &str); 5] = [
 ];
 
 /// The problem counts and the score of one group.
-struct Counted {
+struct GroupStats {
     group: GroupIdx,
     counts: Vec<i64>,
     score: f64,
@@ -74,11 +74,11 @@ struct Counted {
 #[derive(Clone, Copy)]
 struct Phase {
     key: &'static str,
-    words: &'static str,
+    label: &'static str,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
+    reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
     let mut preparation = Preparation {
@@ -90,13 +90,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     args.limits.prepare(&mut preparation);
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
-    let for_scripts = args.machine_readable == Some(YesNo::Yes);
+    let machine_readable = args.machine_readable == Some(YesNo::Yes);
     let report = Report {
-        for_scripts,
+        machine_readable,
         verbosity,
         n_counts: COUNTS.len() - usize::from(args.no_capacity_checks),
     };
-    if for_scripts {
+    if machine_readable {
         let key = |(index, group): (usize, &gantry_placement::description::Group)| {
             (format!("GROUP_UUID_{index}"), group.uuid.clone())
         };
@@ -105,7 +105,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let before = report.count(&cluster, &layout);
     let needs_rebalance = before.iter().flat_map(|stats| &stats.counts).sum::<i64>() > 0;
-    if verbosity >= 1 && !for_scripts {
+    if verbosity >= 1 && !machine_readable {
         let message = if args.no_simulation {
             "Running in no-simulation mode."
         } else if needs_rebalance {
@@ -113,23 +113,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         } else {
             "No need to rebalance cluster, no problems found."
         };
-        say(ctx, message)?;
+        print_line(ctx, message)?;
     }
-    let phase = Phase { key: "INIT", words: "initially" };
+    let phase = Phase { key: "INIT", label: "initially" };
     report.print(ctx, &cluster, phase, &before, needs_rebalance)?;
     let simulate = !args.no_simulation && needs_rebalance;
     let mut document =
-        json!({"is_healthy": !needs_rebalance, "groups": objects(&cluster, &before)});
-    if simulate || for_scripts {
+        json!({"is_healthy": !needs_rebalance, "groups": stats_to_json(&cluster, &before)});
+    if simulate || machine_readable {
         let options = args.moves.options(&args.enough, false);
-        let layout = if simulate { rebalanced(&cluster, layout, &options) } else { layout };
+        let layout = if simulate { rebalance(&cluster, layout, &options) } else { layout };
         let after = report.count(&cluster, &layout);
-        document["groups_after_rebalancing"] = objects(&cluster, &after);
-        let phase = Phase { key: "FINAL", words: "after rebalancing" };
+        document["groups_after_rebalancing"] = stats_to_json(&cluster, &after);
+        let phase = Phase { key: "FINAL", label: "after rebalancing" };
         // Scripts expect this flag to describe the initial state, even in the final report.
         report.print(ctx, &cluster, phase, &after, needs_rebalance)?;
     }
-    if for_scripts {
+    if machine_readable {
         print_keys(ctx, PREFIX, &[("OK".to_owned(), "1".to_owned())])?;
     }
     ctx.set_document(document);
@@ -141,8 +141,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 /// The group statistics for `--json`.
-fn objects(cluster: &Cluster, groups: &[Counted]) -> Value {
-    let object = |Counted { group, counts, score }: &Counted| {
+fn stats_to_json(cluster: &Cluster, groups: &[GroupStats]) -> Value {
+    let object = |GroupStats { group, counts, score }: &GroupStats| {
         let counts = COUNTS.iter().zip(counts);
         let mut object: Map<String, Value> =
             counts.map(|((key, _), count)| (key.to_lowercase(), json!(count))).collect();
@@ -153,7 +153,7 @@ fn objects(cluster: &Cluster, groups: &[Counted]) -> Value {
     groups.iter().map(object).collect()
 }
 
-fn rebalanced(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
+fn rebalance(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
     for index in 0..cluster.description.groups.len() {
         let nodes = cluster.nodes_of(GroupIdx::of(index));
         let mut steepest = Steepest::new(cluster, layout, &nodes, options);
@@ -165,13 +165,13 @@ fn rebalanced(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -
 
 /// Collects and prints the statistics.
 struct Report {
-    for_scripts: bool,
+    machine_readable: bool,
     verbosity: i32,
     n_counts: usize,
 }
 
 impl Report {
-    fn count(&self, cluster: &Cluster, layout: &Layout) -> Vec<Counted> {
+    fn count(&self, cluster: &Cluster, layout: &Layout) -> Vec<GroupStats> {
         let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
         let groups = groups.map(|group| (group, cluster.nodes_of(group)));
         let groups = groups.filter(|(_, nodes)| !nodes.is_empty());
@@ -184,7 +184,7 @@ impl Report {
         layout: &Layout,
         group: GroupIdx,
         nodes: &[NodeIdx],
-    ) -> Counted {
+    ) -> GroupStats {
         let count = |is_bad: &dyn Fn(NodeIdx) -> bool| {
             nodes.iter().filter(|&&node| is_bad(node)).count() as i64
         };
@@ -200,7 +200,7 @@ impl Report {
         if self.n_counts > counts.len() {
             counts.push(count(&|node| !can_lose(cluster, layout, nodes, node)));
         }
-        Counted { group, counts, score: Balance::new(cluster, layout, nodes).score() }
+        GroupStats { group, counts, score: Balance::new(cluster, layout, nodes).score() }
     }
 
     fn print(
@@ -208,32 +208,32 @@ impl Report {
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         phase: Phase,
-        groups: &[Counted],
+        groups: &[GroupStats],
         needs_rebalance: bool,
     ) -> Result<(), CommandError> {
-        for Counted { group, counts, score } in groups {
+        for GroupStats { group, counts, score } in groups {
             let name = &cluster.description.groups[group.at()].name;
             let last = (("SCORE", "Group score"), fixed(*score, 8));
             let key = format!("GROUP_{}", group.0);
             let title = format!("Statistics for group {name}");
-            self.print_one(ctx, phase, &key, &title, counts, last)?;
+            self.print_section(ctx, phase, &key, &title, counts, last)?;
         }
         let sum = |index: usize| groups.iter().map(|group| group.counts[index]).sum();
         let counts: Vec<i64> = match groups {
             [] => Vec::new(),
             _ => (0..self.n_counts).map(sum).collect(),
         };
-        let flag = match (self.for_scripts, needs_rebalance) {
+        let flag = match (self.machine_readable, needs_rebalance) {
             (true, true) => "1",
             (true, false) => "0",
             (false, true) => "True",
             (false, false) => "False",
         };
         let last = (("NEED_REBALANCE", "Cluster is not healthy"), flag.to_owned());
-        self.print_one(ctx, phase, "CLUSTER", "Cluster statistics", &counts, last)
+        self.print_section(ctx, phase, "CLUSTER", "Cluster statistics", &counts, last)
     }
 
-    fn print_one(
+    fn print_section(
         &self,
         ctx: &mut Context<'_>,
         phase: Phase,
@@ -245,7 +245,7 @@ impl Report {
         let count_rows =
             COUNTS.iter().zip(counts).map(|(names, count)| (*names, count.to_string()));
         let rows = count_rows.chain([last]);
-        if self.for_scripts {
+        if self.machine_readable {
             let keys: Vec<(String, String)> = rows
                 .map(|((name, _), value)| (format!("{}_{key}_{name}", phase.key), value))
                 .collect();
@@ -254,10 +254,10 @@ impl Report {
         if self.verbosity < 1 {
             return Ok(());
         }
-        let mut text = format!("\n{title} {}\n", phase.words);
+        let mut text = format!("\n{title} {}\n", phase.label);
         for ((_, label), value) in rows {
             text.push_str(&format!("    {label}: {value}\n"));
         }
-        show(ctx, &text)
+        print_text(ctx, &text)
     }
 }

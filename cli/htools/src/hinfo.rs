@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::VerbosityArgs;
 use super::monitoring::MonitoringArgs;
-use super::outcome::{no_arguments, say, show};
+use super::outcome::{print_line, print_text, reject_arguments};
 use super::source::{SourceArgs, prepare};
 use super::tables::{metrics, show_instances, show_nodes, table};
 
@@ -48,7 +48,7 @@ pub struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
+    reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
     let mut preparation = Preparation {
@@ -60,20 +60,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     args.monitoring.prepare(ctx, &description, &mut preparation).await?;
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
-    say_sizes(ctx, &cluster, verbosity)?;
-    say_split(ctx, &cluster, verbosity)?;
-    say_groups(ctx, &cluster, &layout, verbosity)?;
+    print_sizes(ctx, &cluster, verbosity)?;
+    print_split_instances(ctx, &cluster, verbosity)?;
+    print_groups(ctx, &cluster, &layout, verbosity)?;
     let instances: Vec<_> = cluster.instances().collect();
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     show_instances(ctx, args.print_instances, "Instances", &cluster, &layout, &instances)?;
     show_nodes(ctx, args.print_nodes.as_deref(), "Cluster", &cluster, &layout, &nodes)?;
     let balance = Balance::new(&cluster, &layout, &nodes);
-    ctx.set_document(document(&cluster, &layout, &balance));
+    ctx.set_document(to_json(&cluster, &layout, &balance));
     let score = fixed(balance.score(), 8);
-    show(ctx, &format!("Cluster coefficients:\n{}Cluster score: {score}\n", metrics(&balance)))
+    print_text(
+        ctx,
+        &format!("Cluster coefficients:\n{}Cluster score: {score}\n", metrics(&balance)),
+    )
 }
 
-fn document(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
+fn to_json(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
     let metrics = METRICS.iter().zip(balance.metrics());
     let metrics: Map<String, Value> =
         metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect();
@@ -106,17 +109,21 @@ fn document(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
     })
 }
 
-fn say_sizes(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result<(), CommandError> {
+fn print_sizes(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    verbosity: i32,
+) -> Result<(), CommandError> {
     let description = &cluster.description;
-    say(ctx, &format!("Loaded cluster tags: {}", description.tags.join(",")))?;
+    print_line(ctx, &format!("Loaded cluster tags: {}", description.tags.join(",")))?;
     if description.instances.is_empty() && verbosity > 1 {
-        say(ctx, "Cluster is empty.")?;
+        print_line(ctx, "Cluster is empty.")?;
     }
     let plural = |n: usize, noun: &str| match n {
         1 => format!("1 {noun}"),
         _ => format!("{n} {noun}s"),
     };
-    say(
+    print_line(
         ctx,
         &format!(
             "Loaded {}, {}, {}",
@@ -127,18 +134,22 @@ fn say_sizes(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result
     )?;
     let suffix = cluster.common_suffix();
     if !suffix.is_empty() && verbosity > 2 {
-        say(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
+        print_line(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
     }
     Ok(())
 }
 
-fn say_split(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result<(), CommandError> {
+fn print_split_instances(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    verbosity: i32,
+) -> Result<(), CommandError> {
     let split: Vec<_> = cluster.split_instances().collect();
     match split.as_slice() {
-        [] if verbosity > 1 => say(ctx, "No split instances found"),
+        [] if verbosity > 1 => print_line(ctx, "No split instances found"),
         [] => Ok(()),
         split => {
-            say(ctx, "Found instances belonging to multiple node groups:")?;
+            print_line(ctx, "Found instances belonging to multiple node groups:")?;
             for &instance in split {
                 ctx.warn(&format!("  {}", cluster.description.instance(instance).name))?;
             }
@@ -147,7 +158,7 @@ fn say_split(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result
     }
 }
 
-fn say_groups(
+fn print_groups(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     layout: &Layout,
@@ -185,7 +196,7 @@ fn say_groups(
             ("N+1", false),
             ("Score", true),
         ];
-        show(ctx, &format!("Node group information:\n{}", table("  ", &columns, &rows)))?;
+        print_text(ctx, &format!("Node group information:\n{}", table("  ", &columns, &rows)))?;
     }
-    say(ctx, &format!("Cluster is N+1 {}", if all_happy { "happy" } else { "unhappy" }))
+    print_line(ctx, &format!("Cluster is N+1 {}", if all_happy { "happy" } else { "unhappy" }))
 }

@@ -14,7 +14,7 @@ use gantry_placement::text::SameNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
-use super::outcome::{error, no_arguments, say};
+use super::outcome::{error, print_line, reject_arguments};
 use super::saved::save;
 use super::source::{SourceArgs, prepare};
 
@@ -71,7 +71,7 @@ pub struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
+    reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
     let preparation = Preparation {
@@ -92,11 +92,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         (true, true) => Singles::None,
     };
     let leave = Leave { singles, copies: args.full_evacuation };
-    let groups = reboot_groups(&cluster, &layout, &graph, leave).map_err(stuck)?;
+    let groups = reboot_groups(&cluster, &layout, &graph, leave).map_err(planning_error)?;
     if verbosity > 1 {
-        say(ctx, &describe(&groups.colourings))?;
+        print_line(ctx, &format_colourings(&groups.colourings))?;
     }
-    if args.source.is_own() {
+    if args.source.is_local() {
         let voters = ctx.client().await?.cluster().await?.holders.voters;
         for group in &groups.groups {
             let names =
@@ -121,7 +121,7 @@ fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -
     })
 }
 
-fn stuck(reason: Stuck) -> CommandError {
+fn planning_error(reason: Stuck) -> CommandError {
     match reason {
         Stuck::NonRedundant => error(reason).hint(
             "--ignore-non-redundant lets such instances stay, --skip-non-redundant leaves out \
@@ -171,7 +171,7 @@ fn choose_nodes(
 }
 
 /// Summarises the result of each colouring heuristic, the best first.
-fn describe(colourings: &[Colouring]) -> String {
+fn format_colourings(colourings: &[Colouring]) -> String {
     let mut colourings: Vec<&Colouring> = colourings.iter().collect();
     // The list is reversed below, so the last of equal results is printed first.
     colourings.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
@@ -202,19 +202,19 @@ fn print(
         groups.truncate(1);
     }
     if !args.no_headers {
-        say(ctx, title)?;
+        print_line(ctx, title)?;
     }
     let node = |node: NodeIdx| cluster.description.node(node).name.as_str();
     let mut document = Vec::new();
     for group in &groups {
         let names: Vec<&str> = group.nodes.iter().map(|&idx| node(idx)).collect();
-        say(ctx, &names.join(if args.one_step_only { "\n" } else { "," }))?;
+        print_line(ctx, &names.join(if args.one_step_only { "\n" } else { "," }))?;
         let mut moves = Vec::new();
         if args.print_moves {
             for &(instance, location) in &group.moves {
                 let name = &cluster.description.instance(instance).name;
                 let nodes: Vec<&str> = location.nodes().map(node).collect();
-                say(ctx, &format!("  {name} {}", nodes.join(" ")))?;
+                print_line(ctx, &format!("  {name} {}", nodes.join(" ")))?;
                 moves.push(json!({"instance": name, "nodes": nodes}));
             }
         }

@@ -15,9 +15,9 @@ use gantry_wire::ErrorChain;
 use serde_json::{Value, json};
 
 use super::arguments::VerbosityArgs;
-use super::http::{TrustArgs, without_user};
-use super::outcome::{error, file_error, say, show};
-use super::source::{KVM_NODE_MEMORY_MIB, remote};
+use super::http::{TrustArgs, strip_credentials};
+use super::outcome::{error, file_error, print_line, print_text};
+use super::source::{KVM_NODE_MEMORY_MIB, load_remote};
 use super::tables::node_table;
 
 /// Save clusters to files that the other tools can read
@@ -63,13 +63,13 @@ pub struct Args {
 const LOCAL: &str = "LOCAL";
 
 /// Determines the exit code if a cluster could not be queried.
-const NOT_ALL: CommandErrorKind = CommandErrorKind::Usage;
+const SCAN_FAILED: CommandErrorKind = CommandErrorKind::Usage;
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let names = args.clusters.iter().map(|name| without_user(name).chars().count());
+    let names = args.clusters.iter().map(|name| strip_credentials(name).chars().count());
     let width = names.max().unwrap_or(LOCAL.len());
     if !args.no_headers {
-        say(
+        print_line(
             ctx,
             &format!(
                 "{:<width$} {:>5} {:>5} {:>5} {:>5} {:>6} {:>6} {:>6} {:>6} {:>10}",
@@ -90,18 +90,28 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut n_failed = 0;
     if args.clusters.is_empty() {
         let description = super::own::describe(ctx).await?;
-        written.push(write(ctx, &args, LOCAL, width, description, 0)?);
+        written.push(save_cluster(ctx, &args, LOCAL, width, description, 0)?);
     }
     for address in &args.clusters {
-        let name = without_user(address);
-        match remote(address, &args.trust).await {
+        let name = strip_credentials(address);
+        match load_remote(address, &args.trust).await {
             Ok(description) => {
-                written.push(write(ctx, &args, &name, width, description, KVM_NODE_MEMORY_MIB)?);
+                written.push(save_cluster(
+                    ctx,
+                    &args,
+                    &name,
+                    width,
+                    description,
+                    KVM_NODE_MEMORY_MIB,
+                )?);
             }
             Err(error) => {
                 let reason = ErrorChain(&error).to_string();
                 written.push(json!({"name": name, "error": reason}));
-                say(ctx, &format!("\nError for {name}: failed to load data. Details:\n{reason}"))?;
+                print_line(
+                    ctx,
+                    &format!("\nError for {name}: failed to load data. Details:\n{reason}"),
+                )?;
                 n_failed += 1;
             }
         }
@@ -109,11 +119,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.set_document(json!({"clusters": written}));
     match n_failed {
         0 => Ok(()),
-        _ => Err(CommandError::new(NOT_ALL, Failure::Checks { n_failed })),
+        _ => Err(CommandError::new(SCAN_FAILED, Failure::Checks { n_failed })),
     }
 }
 
-fn write(
+fn save_cluster(
     ctx: &mut Context<'_>,
     args: &Args,
     name: &str,
@@ -133,7 +143,7 @@ fn write(
     };
     let score = Balance::new(&cluster, &layout, &nodes).score();
     let free_disk: i64 = described.iter().map(|node| node.free_disk_mib).sum();
-    say(
+    print_line(
         ctx,
         &format!(
             "{name:<width$} {:>5} {:>5} {:>5} {:>5} {:>6} {:>6} {:>6} {:>6} {}",
@@ -149,7 +159,7 @@ fn write(
         ),
     )?;
     if let Some(fields) = &args.print_nodes {
-        show(ctx, &node_table(fields, &cluster, &layout, &nodes))?;
+        print_text(ctx, &node_table(fields, &cluster, &layout, &nodes))?;
     }
     let path = args.output_dir.join(format!("{}.data", name.replace('/', "_")));
     std::fs::write(&path, text::write(&cluster.description))

@@ -18,11 +18,11 @@ use gantry_placement::text::SameNames;
 
 use super::arguments::{LimitArgs, VerbosityArgs};
 use super::keys::YesNo;
-use super::outcome::{error, no_arguments};
-use super::picture::Picture;
+use super::outcome::{error, reject_arguments};
+use super::picture::Chart;
 use super::saved::save;
 use super::source::{SourceArgs, prepare};
-use super::space_report::{Kind, SpaceReport};
+use super::space_report::{AllocationMode, SpaceReport};
 use super::tables::show_nodes;
 
 /// Find out how many more instances fit
@@ -166,7 +166,7 @@ impl Size {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
+    reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &args.simulate, SameNames::Refused).await?;
     let mut preparation = Preparation {
@@ -191,9 +191,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, &nodes)?;
     let for_scripts = args.machine_readable == Some(YesNo::Yes);
     let mut report = SpaceReport::new(&cluster, &layout, template, for_scripts);
-    report.cluster(ctx)?;
+    report.print_cluster(ctx)?;
 
-    let allocation = Wanted::new(ctx, &args, &mut cluster, &layout, template)?;
+    let allocation = Allocation::new(ctx, &args, &mut cluster, &layout, template)?;
     let n_max = args.max_length.and_then(|n| usize::try_from(n).ok());
     let start = Filled::start(layout);
     let initial = start.clone();
@@ -213,9 +213,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         filler.finish(&tiered);
     }
-    allocation.note_stop(&mut tiered);
-    show(ctx, &args, &cluster, Kind::Tiered, &tiered)?;
-    report.tiered(ctx, &cluster, largest_first, &tiered)?;
+    allocation.mark_if_skipped(&mut tiered);
+    print_and_save(ctx, &args, &cluster, AllocationMode::Tiered, &tiered)?;
+    report.print_tiered(ctx, &cluster, largest_first, &tiered)?;
 
     let standard_size = args.standard_alloc.unwrap_or_else(|| Size::from(&policy.std));
     let mut standard = start;
@@ -227,10 +227,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     } else {
         Filler::forget(&mut cluster, &standard);
     }
-    allocation.note_stop(&mut standard);
-    show(ctx, &args, &cluster, Kind::Standard, &standard)?;
+    allocation.mark_if_skipped(&mut standard);
+    print_and_save(ctx, &args, &cluster, AllocationMode::Standard, &standard)?;
     draw(ctx, &args, &cluster, [&initial, &tiered, &standard])?;
-    report.standard(ctx, &cluster, standard_size, &standard)
+    report.print_standard(ctx, &cluster, standard_size, &standard)
 }
 
 /// Draws the initial cluster, and the cluster after tiered and after standard allocation.
@@ -249,18 +249,18 @@ fn draw(
         ("standard instances", &standard.layout),
     ];
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
-    let chart = Picture { title: &title, cluster, nodes: &nodes, states: &states, steps: &[] };
+    let chart = Chart { title: &title, cluster, nodes: &nodes, states: &states, steps: &[] };
     chart.write(ctx, args.svg.as_deref())
 }
 
 /// Where and how instances may be allocated.
-struct Wanted {
+struct Allocation {
     options: AllocateOptions,
     /// `None` if existing N+1 failures forbid any allocation.
     targets: Option<Targets>,
 }
 
-impl Wanted {
+impl Allocation {
     fn new(
         ctx: &mut Context<'_>,
         args: &Args,
@@ -287,10 +287,10 @@ impl Wanted {
         }
         if !args.accept_existing_errors {
             let bad_groups = bad_nodes.iter().map(|&node| cluster.capacity(node).group);
-            close(cluster, bad_groups.collect());
+            mark_unallocable(cluster, bad_groups.collect());
         }
         if args.independent_groups {
-            close(cluster, at_risk.clone());
+            mark_unallocable(cluster, at_risk.clone());
             options.unchecked_groups = at_risk;
         }
         let is_open = |group: &gantry_placement::description::Group| {
@@ -308,7 +308,7 @@ impl Wanted {
     }
 
     /// Records the failure reason if allocation was not even attempted.
-    fn note_stop(&self, filled: &mut Filled) {
+    fn mark_if_skipped(&self, filled: &mut Filled) {
         if self.targets.is_none() {
             filled.refuse();
         }
@@ -316,17 +316,17 @@ impl Wanted {
 }
 
 /// Marks groups as unallocable.
-fn close(cluster: &mut Cluster, groups: Vec<GroupIdx>) {
+fn mark_unallocable(cluster: &mut Cluster, groups: Vec<GroupIdx>) {
     for group in groups {
         cluster.description.groups[group.at()].alloc_policy = AllocPolicy::Unallocable;
     }
 }
 
-fn show(
+fn print_and_save(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
-    kind: Kind,
+    kind: AllocationMode,
     filled: &Filled,
 ) -> Result<(), CommandError> {
     let name = kind.name();

@@ -16,8 +16,8 @@ use gantry_placement::text::SameNames;
 use serde_json::json;
 
 use super::arguments::VerbosityArgs;
-use super::commands::{Job, job_sets, move_text, script, write_commands};
-use super::outcome::{error, no_arguments, say};
+use super::commands::{Job, format_move, format_script, job_sets, write_commands};
+use super::outcome::{error, print_line, reject_arguments};
 use super::saved::save;
 use super::source::{SourceArgs, prepare};
 
@@ -58,7 +58,7 @@ pub struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
+    reject_arguments(&args.arguments)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
     let preparation = Preparation {
@@ -74,8 +74,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if verbosity > 1 {
         let off = offline_candidates(&cluster, &layout);
         let on = online_candidates(&cluster);
-        say(ctx, &format!("Offline candidates: {}", names(&off).join(",")))?;
-        say(ctx, &format!("Online candidates: {}", names(&on).join(",")))?;
+        print_line(ctx, &format!("Offline candidates: {}", names(&off).join(",")))?;
+        print_line(ctx, &format!("Online candidates: {}", names(&on).join(",")))?;
     }
     let std = &cluster.description.policy.std;
     let min = reserve(std, args.minimal_resources);
@@ -85,11 +85,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let is_enough = enough.is_some();
         let nodes = enough.unwrap_or_else(|| online_candidates(&cluster));
         let squeezed = switch(&cluster, &layout, &nodes, false);
-        let commands = power_on(&cluster, &squeezed);
+        let commands = power_on_script(&cluster, &squeezed);
         let result = Outcome { title: "'Nodes to online'", when: "after hsqueeze expansion" };
         result.print(ctx, &args, &names(&nodes))?;
         if verbosity > 1 && !is_enough {
-            say(ctx, "Onlining all nodes will not yield enough capacity")?;
+            print_line(ctx, "Onlining all nodes will not yield enough capacity")?;
         }
         return result.finish(ctx, &args, &commands, Some(&squeezed));
     }
@@ -101,7 +101,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return result.finish(ctx, &args, "echo Nothing to do", None);
     }
     let squeezed = switch(&cluster, &layout, &nodes, true);
-    let commands = power_off(&cluster, &squeezed);
+    let commands = power_off_script(&cluster, &squeezed);
     let result = Outcome { title: "'Nodes to offline'", when: "after hsqueeze run" };
     result.print(ctx, &args, &names(&nodes))?;
     result.finish(ctx, &args, &commands, Some(&squeezed))
@@ -121,10 +121,10 @@ impl Outcome {
         nodes: &[String],
     ) -> Result<(), CommandError> {
         if !args.no_headers {
-            say(ctx, self.title)?;
+            print_line(ctx, self.title)?;
         }
         for node in nodes {
-            say(ctx, node)?;
+            print_line(ctx, node)?;
         }
         ctx.set_document(json!({"action": self.title.trim_matches('\''), "nodes": nodes}));
         Ok(())
@@ -161,17 +161,17 @@ fn short_names(cluster: &Cluster, nodes: &[NodeIdx]) -> Vec<String> {
     nodes.iter().map(short).collect()
 }
 
-fn moves(cluster: &Cluster, squeezed: &Squeezed) -> String {
+fn moves_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
     let suffix = cluster.common_suffix();
     let job = |step: &gantry_placement::balance::Step| {
         let name = &cluster.description.instance(step.instance).name;
-        Job { step: *step, commands: move_text(cluster, step, name, &suffix).1 }
+        Job { step: *step, commands: format_move(cluster, step, name, &suffix).1 }
     };
-    script(&job_sets(squeezed.steps.iter().map(job).collect()))
+    format_script(&job_sets(squeezed.steps.iter().map(job).collect()))
 }
 
-fn power_off(cluster: &Cluster, squeezed: &Squeezed) -> String {
-    let mut text = format!("{}\necho Tagging Commands\n", moves(cluster, squeezed));
+fn power_off_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
+    let mut text = format!("{}\necho Tagging Commands\n", moves_script(cluster, squeezed));
     let names = short_names(cluster, &squeezed.nodes);
     for name in &names {
         text.push_str(&format!("  gnt-node add-tags {name} {STANDBY_AUTO}\n"));
@@ -183,10 +183,10 @@ fn power_off(cluster: &Cluster, squeezed: &Squeezed) -> String {
     text
 }
 
-fn power_on(cluster: &Cluster, squeezed: &Squeezed) -> String {
+fn power_on_script(cluster: &Cluster, squeezed: &Squeezed) -> String {
     let mut text = "echo Power Commands\n".to_owned();
     for name in short_names(cluster, &squeezed.nodes) {
         text.push_str(&format!("  gnt-node power -f on {name}\n"));
     }
-    text + &moves(cluster, squeezed)
+    text + &moves_script(cluster, squeezed)
 }

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// The CA bundles of Debian and Red Hat.
-const SYSTEM_AUTHORITIES: [&str; 2] =
+const SYSTEM_CA_BUNDLES: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 /// Which servers are trusted.
@@ -37,7 +37,7 @@ pub(crate) struct TrustArgs {
 }
 
 impl TrustArgs {
-    fn authorities(&self) -> io::Result<RootCerts> {
+    fn root_certs(&self) -> io::Result<RootCerts> {
         let pem = match self
             .cacert
             .clone()
@@ -46,7 +46,7 @@ impl TrustArgs {
             Some(path) => std::fs::read(&path).map_err(|error| {
                 io::Error::new(error.kind(), format!("{}: {error}", path.display()))
             })?,
-            None => SYSTEM_AUTHORITIES
+            None => SYSTEM_CA_BUNDLES
                 .iter()
                 .find_map(|path| std::fs::read(path).ok())
                 .unwrap_or_default(),
@@ -85,10 +85,10 @@ fn hint(problem: &ureq::Error) -> &'static str {
 
 /// Fetches `path` from a server, verifying its certificate with the system's CAs.
 pub async fn get(address: &str, path: &str) -> Result<Vec<u8>, GetError> {
-    get_trusting(address, path, TrustArgs::default()).await
+    get_with_trust(address, path, TrustArgs::default()).await
 }
 
-pub(super) async fn get_trusting(
+pub(super) async fn get_with_trust(
     address: &str,
     path: &str,
     trust: TrustArgs,
@@ -100,7 +100,7 @@ pub(super) async fn get_trusting(
     };
     let task = tokio::task::spawn_blocking(move || {
         fetch(&url, &trust).map_err(|problem| GetError::Request {
-            url: without_user(&url),
+            url: strip_credentials(&url),
             problem: Box::new(problem),
         })
     });
@@ -108,7 +108,7 @@ pub(super) async fn get_trusting(
 }
 
 /// Removes the user name and password from an address, so that it can be printed.
-pub(super) fn without_user(address: &str) -> String {
+pub(super) fn strip_credentials(address: &str) -> String {
     let (scheme, rest) = address.split_once("://").unwrap_or(("", address));
     let host = rest.find('/').unwrap_or(rest.len());
     let begin = rest[..host].rfind('@').map_or(0, |at| at + 1);
@@ -118,7 +118,7 @@ pub(super) fn without_user(address: &str) -> String {
 
 fn fetch(url: &str, trust: &TrustArgs) -> Result<Vec<u8>, ureq::Error> {
     let tls = TlsConfig::builder()
-        .root_certs(trust.authorities()?)
+        .root_certs(trust.root_certs()?)
         .disable_verification(trust.insecure)
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .build();
@@ -133,7 +133,7 @@ fn fetch(url: &str, trust: &TrustArgs) -> Result<Vec<u8>, ureq::Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::without_user;
+    use super::strip_credentials;
 
     #[test]
     fn passwords_are_not_shown() {
@@ -143,7 +143,7 @@ mod tests {
             ("cluster.example", "cluster.example"),
             ("me:secret@cluster.example", "cluster.example"),
         ] {
-            assert_eq!(without_user(address), shown);
+            assert_eq!(strip_credentials(address), shown);
         }
     }
 }

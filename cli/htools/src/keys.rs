@@ -3,10 +3,10 @@
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 
-use super::outcome::show;
+use super::outcome::print_text;
 
 /// Quotes a value for the shell if necessary.
-fn quoted(value: &str) -> String {
+fn shell_quote(value: &str) -> String {
     if value.chars().all(|c| c.is_alphanumeric() || c == '.') {
         value.to_owned()
     } else {
@@ -21,10 +21,10 @@ pub(super) fn print_keys(
     keys: &[(String, String)],
 ) -> Result<(), CommandError> {
     let line = |(key, value): &(String, String)| {
-        format!("{prefix}_{}={}\n", key.to_uppercase(), quoted(value))
+        format!("{prefix}_{}={}\n", key.to_uppercase(), shell_quote(value))
     };
     let text: String = keys.iter().map(line).collect();
-    show(ctx, &text)
+    print_text(ctx, &text)
 }
 
 /// A switch that may have `yes` or `no` behind it.

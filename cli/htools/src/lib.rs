@@ -32,11 +32,11 @@ mod together;
 pub use completions::completions;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-pub use getopt::as_clap_reads_it;
+pub use getopt::rewrite_short_options;
 pub use hbal::propose_moves;
 pub use http::get as http_get;
-pub use own::complete_info;
-pub use together::Together;
+pub use own::wait_for_node_reports;
+pub use together::RebootPlanner;
 
 /// Tools that look at where instances are.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -19,7 +19,7 @@ use super::source::read_bytes;
 const PORT: u16 = 1815;
 
 /// Maximum number of parallel requests. Daemons reply in milliseconds, so more would not help.
-const ASKED_MAX: usize = 32;
+const PARALLEL_REQUESTS_MAX: usize = 32;
 
 /// Whether to ask them.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -53,7 +53,7 @@ impl MonitoringArgs {
         }
         let collector = if self.mond_xen { Collector::XenInstances } else { Collector::Nodes };
         let reports = match &self.mond_data {
-            None => ask(ctx, description, collector).await?,
+            None => fetch_reports(ctx, description, collector).await?,
             Some(path) => {
                 let mut reports = read_file(&read_bytes(path)?, collector).map_err(|reason| {
                     error(format_args!("can't parse MonD data: {}: {reason}", path.display()))
@@ -75,7 +75,7 @@ impl MonitoringArgs {
 }
 
 /// Fetches a report from the monitoring daemon of each node.
-async fn ask(
+async fn fetch_reports(
     ctx: &mut Context<'_>,
     description: &Description,
     collector: Collector,
@@ -90,7 +90,7 @@ async fn ask(
         }
     };
     let names: Vec<String> = description.nodes.iter().map(|node| node.name.clone()).collect();
-    let answers = stream::iter(names).map(fetch_report).buffered(ASKED_MAX);
+    let answers = stream::iter(names).map(fetch_report).buffered(PARALLEL_REQUESTS_MAX);
     let answers: Vec<(String, Option<Report>)> = answers.collect().await;
     for (name, _) in answers.iter().filter(|(_, report)| report.is_none()) {
         let collector = collector.name();

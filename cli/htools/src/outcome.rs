@@ -10,7 +10,7 @@ pub(super) fn error(text: impl std::fmt::Display) -> CommandError {
 }
 
 /// Fails if a tool that takes no positional arguments has received any.
-pub(super) fn no_arguments(arguments: &[String]) -> Result<(), CommandError> {
+pub(super) fn reject_arguments(arguments: &[String]) -> Result<(), CommandError> {
     match arguments {
         [] => Ok(()),
         _ => Err(error("This program doesn't take any arguments.")),
@@ -28,11 +28,11 @@ pub(super) fn file_error(
 }
 
 /// Prints text unchanged, except with `--json`.
-pub(super) fn show(ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
+pub(super) fn print_text(ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
     if ctx.json() { Ok(()) } else { ctx.print(text) }
 }
 
 /// Prints one line, except with `--json`.
-pub(super) fn say(ctx: &mut Context<'_>, line: &str) -> Result<(), CommandError> {
+pub(super) fn print_line(ctx: &mut Context<'_>, line: &str) -> Result<(), CommandError> {
     if ctx.json() { Ok(()) } else { ctx.print_line(line) }
 }

@@ -59,13 +59,13 @@ const INSTANCE_FIELDS: [&str; 13] = [
 /// How long to wait for a new master to hear from all nodes. The master itself gives up on a node
 /// after 10 s. A shorter timeout could expire before that; a longer one only helps if the master
 /// keeps changing.
-const REPORTS_WAIT: Duration = Duration::from_secs(30);
-const REPORTS_EVERY: Duration = Duration::from_millis(200);
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
+const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Queries the local cluster for its groups, nodes and instances.
 pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
     let client = ctx.client().await?;
-    let info = complete_info(ctx, &client).await?;
+    let info = wait_for_node_reports(ctx, &client).await?;
     describe_with(&client, &info).await
 }
 
@@ -76,16 +76,16 @@ pub(super) async fn describe_with(
 ) -> Result<Description, CommandError> {
     let nodes = client.query(Resource::Node, &NODE_FIELDS, &[]).await?;
     let instances = client.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
-    described(info, &nodes, &instances)
+    build_description(info, &nodes, &instances)
 }
 
 /// Waits until the master has heard from all reachable nodes, and returns the cluster info. Before
 /// that, some nodes look dead and their instances would be moved.
-pub async fn complete_info(
+pub async fn wait_for_node_reports(
     ctx: &mut Context<'_>,
     client: &Client,
 ) -> Result<ClusterInfo, CommandError> {
-    let deadline = Instant::now() + REPORTS_WAIT;
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
     loop {
         let info = client.cluster().await?;
         if info.unheard.is_empty() {
@@ -101,11 +101,11 @@ pub async fn complete_info(
         if ctx.io.stderr_is_terminal && !ctx.json() {
             ctx.show_status(&format!("waiting for reports from {nodes}"))?;
         }
-        sleep(REPORTS_EVERY).await;
+        sleep(REPORTS_POLL_INTERVAL).await;
     }
 }
 
-fn described(
+fn build_description(
     info: &ClusterInfo,
     nodes: &Table,
     instances: &Table,
@@ -121,11 +121,11 @@ fn described(
         })
     };
     let groups: Vec<Value> = info.groups.iter().map(group).collect();
-    let mut nodes = objects(nodes);
+    let mut nodes = rows_to_objects(nodes);
     // A witness only holds a copy of the Raft log and never runs instances.
     nodes.retain(|node| node.get("witness") != Some(&json!(true)));
     let unresponsive: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
-    let mut instances = objects(instances);
+    let mut instances = rows_to_objects(instances);
     let is_pinned: Vec<bool> =
         instances.iter().map(|instance| is_pinned(instance, &unresponsive)).collect();
     instances.iter_mut().for_each(complete_instance);
@@ -151,7 +151,7 @@ fn described(
 }
 
 /// Converts rows to JSON objects. A cell without a value becomes `null`.
-fn objects(table: &Table) -> Vec<Map<String, Value>> {
+fn rows_to_objects(table: &Table) -> Vec<Map<String, Value>> {
     let object = |row: &Vec<Cell>| {
         let fields = table.fields.iter().zip(row).map(|(field, cell)| {
             let value = match cell {

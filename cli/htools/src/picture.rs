@@ -16,9 +16,9 @@ use gantry_placement::index::NodeIdx;
 use super::outcome::file_error;
 
 /// Computes the used fraction of a resource. A value above 1 means that the node is overloaded.
-type Part = fn(&Capacity, &Load) -> f64;
+type UsageFn = fn(&Capacity, &Load) -> f64;
 
-const RESOURCES: [(&str, Part); 4] = [
+const RESOURCES: [(&str, UsageFn); 4] = [
     ("Memory", |capacity, load| 1.0 - load.ratios(capacity).free_memory),
     ("Disk space", |capacity, load| 1.0 - load.ratios(capacity).free_disk),
     ("Virtual processors", |capacity, load| load.ratios(capacity).vcpus / capacity.vcpu_ratio),
@@ -33,19 +33,19 @@ const RESOURCES: [(&str, Part); 4] = [
 
 /// One colour for each entry of `states`.
 const COLOURS: [&str; 3] = ["#b8bcc4", "#2f6fb4", "#3f9c6b"];
-const TOO_MUCH: &str = "#c8442f";
-const RESERVED: &str = "#d9b44a";
+const OVERLOAD_COLOUR: &str = "#c8442f";
+const RESERVED_COLOUR: &str = "#d9b44a";
 
 // All sizes are in SVG user units, which are pixels unless the chart is scaled.
 const MARGIN: usize = 16;
-const HEAD: usize = 78;
-const CHARACTER: usize = 8;
-const BAR: (usize, usize) = (150, 6);
+const HEADER_HEIGHT: usize = 78;
+const CHAR_WIDTH: usize = 8;
+const BAR_SIZE: (usize, usize) = (150, 6);
 const GAP: usize = 24;
-const MOVES: usize = 200;
+const MOVES_WIDTH: usize = 200;
 
 /// The data of a chart.
-pub(super) struct Picture<'a> {
+pub(super) struct Chart<'a> {
     pub(super) title: &'a str,
     pub(super) cluster: &'a Cluster,
     pub(super) nodes: &'a [NodeIdx],
@@ -54,7 +54,7 @@ pub(super) struct Picture<'a> {
     pub(super) steps: &'a [Step],
 }
 
-impl Picture<'_> {
+impl Chart<'_> {
     /// Writes the chart if a path is given, and reports that on standard error.
     pub(super) fn write(
         &self,
@@ -67,19 +67,19 @@ impl Picture<'_> {
     }
 
     fn row_height(&self) -> usize {
-        self.states.len() * (BAR.1 + 1) + 10
+        self.states.len() * (BAR_SIZE.1 + 1) + 10
     }
 
     /// The y coordinate of the middle of a row.
     fn row_middle(&self, row: usize) -> usize {
-        HEAD + row * self.row_height() + self.row_height() / 2
+        HEADER_HEIGHT + row * self.row_height() + self.row_height() / 2
     }
 
     /// The x coordinate of the first bar, to the right of the longest node name.
     fn bars_begin(&self) -> usize {
         let suffix = self.cluster.common_suffix();
         let widths = self.nodes.iter().map(|&node| self.name(node, &suffix).chars().count());
-        MARGIN + CHARACTER * widths.max().unwrap_or_default().max(6) + GAP / 2
+        MARGIN + CHAR_WIDTH * widths.max().unwrap_or_default().max(6) + GAP / 2
     }
 
     fn name(&self, node: NodeIdx, suffix: &str) -> String {
@@ -89,10 +89,10 @@ impl Picture<'_> {
 
     fn draw(&self) -> String {
         let bars_begin = self.bars_begin();
-        let bars_end = bars_begin + RESOURCES.len() * (BAR.0 + GAP);
-        let moves = if self.steps.is_empty() { 0 } else { MOVES };
+        let bars_end = bars_begin + RESOURCES.len() * (BAR_SIZE.0 + GAP);
+        let moves = if self.steps.is_empty() { 0 } else { MOVES_WIDTH };
         let width = bars_end + moves + MARGIN;
-        let height = HEAD + self.nodes.len() * self.row_height() + MARGIN;
+        let height = HEADER_HEIGHT + self.nodes.len() * self.row_height() + MARGIN;
         let mut text = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
              viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
@@ -105,8 +105,8 @@ impl Picture<'_> {
         label(&mut text, MARGIN, 24, "font-size=\"16\" font-weight=\"bold\"", self.title);
         self.draw_legend(&mut text);
         for (column, (title, _)) in RESOURCES.iter().enumerate() {
-            let left = bars_begin + column * (BAR.0 + GAP);
-            label(&mut text, left, HEAD - 8, "font-weight=\"bold\"", title);
+            let left = bars_begin + column * (BAR_SIZE.0 + GAP);
+            label(&mut text, left, HEADER_HEIGHT - 8, "font-weight=\"bold\"", title);
         }
         let suffix = self.cluster.common_suffix();
         for (row, &node) in self.nodes.iter().enumerate() {
@@ -119,7 +119,7 @@ impl Picture<'_> {
 
     fn draw_legend(&self, text: &mut String) {
         let names = self.states.iter().map(|(name, _)| *name).zip(COLOURS);
-        let more = [("reserved for failover", RESERVED), ("too much", TOO_MUCH)];
+        let more = [("reserved for failover", RESERVED_COLOUR), ("too much", OVERLOAD_COLOUR)];
         let mut left = MARGIN;
         for (name, colour) in names.chain(more) {
             rectangle(text, (left, 38), (10.0, 10), colour);
@@ -143,20 +143,26 @@ impl Picture<'_> {
         let capacity = self.cluster.capacity(node);
         let style = if capacity.is_offline { "fill=\"#999\" font-style=\"italic\"" } else { "" };
         label(text, MARGIN, self.row_middle(row) + 4, style, &self.name(node, suffix));
-        let top = HEAD + row * self.row_height() + 5;
+        let top = HEADER_HEIGHT + row * self.row_height() + 5;
         for (column, (_, usage)) in RESOURCES.iter().enumerate() {
-            let left = bars_begin + column * (BAR.0 + GAP);
+            let left = bars_begin + column * (BAR_SIZE.0 + GAP);
             for (state, (_, layout)) in self.states.iter().enumerate() {
                 let load = layout.load(node);
-                let top = top + state * (BAR.1 + 1);
+                let top = top + state * (BAR_SIZE.1 + 1);
                 let usage = usage(capacity, load);
-                rectangle(text, (left, top), (length(1.0), BAR.1), "#f0f1f3");
+                rectangle(text, (left, top), (bar_length(1.0), BAR_SIZE.1), "#f0f1f3");
                 if column == 0 {
                     let reserved = load.reserved_memory_mib as f64 / capacity.total_memory_mib;
-                    rectangle(text, (left, top), (length(usage + reserved), BAR.1), RESERVED);
+                    rectangle(
+                        text,
+                        (left, top),
+                        (bar_length(usage + reserved), BAR_SIZE.1),
+                        RESERVED_COLOUR,
+                    );
                 }
-                let colour = if usage > 1.0 { TOO_MUCH } else { COLOURS[state % COLOURS.len()] };
-                rectangle(text, (left, top), (length(usage), BAR.1), colour);
+                let colour =
+                    if usage > 1.0 { OVERLOAD_COLOUR } else { COLOURS[state % COLOURS.len()] };
+                rectangle(text, (left, top), (bar_length(usage), BAR_SIZE.1), colour);
             }
         }
     }
@@ -171,8 +177,9 @@ impl Picture<'_> {
                 let end = self.row_middle(to);
                 // Longer curves bend farther out, so that they can be told apart.
                 let max_distance = self.nodes.len().max(2) - 1;
-                let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / max_distance;
-                let name = escaped(name);
+                let bend =
+                    left + offset + (MOVES_WIDTH - 40) * from.abs_diff(to) * 4 / 3 / max_distance;
+                let name = escape_xml(name);
                 let _infallible = writeln!(
                     text,
                     "<path d=\"M{left},{start} C{bend},{start} {bend},{end} {left},{end}\" \
@@ -196,9 +203,9 @@ impl Picture<'_> {
 }
 
 /// The length of a bar; zero if `usage` is not finite.
-fn length(usage: f64) -> f64 {
+fn bar_length(usage: f64) -> f64 {
     let usage = if usage.is_finite() { usage.clamp(0.0, 1.0) } else { 0.0 };
-    usage * BAR.0 as f64
+    usage * BAR_SIZE.0 as f64
 }
 
 fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
@@ -212,11 +219,11 @@ fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: 
 }
 
 fn label(text: &mut String, left: usize, baseline: usize, style: &str, content: &str) {
-    let content = escaped(content);
+    let content = escape_xml(content);
     let _infallible =
         writeln!(text, "<text x=\"{left}\" y=\"{baseline}\" {style}>{content}</text>");
 }
 
-fn escaped(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

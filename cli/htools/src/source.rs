@@ -19,7 +19,7 @@ use super::outcome::{error, file_error};
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Prefix of an address that names a directory with saved remote API responses.
-const FILE_ADDRESS: &str = "file://";
+const FILE_SCHEME: &str = "file://";
 
 /// Heading of these options in `--help`.
 pub(super) const HEADING: &str = "Where the cluster comes from";
@@ -94,13 +94,13 @@ pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
 
 impl SourceArgs {
     /// Whether the source is the local cluster (`-L`).
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         self.luxi.is_some()
     }
 
     /// Memory use of a KVM node's own OS; 0 means the value that each node reports.
     pub(super) fn kvm_node_memory_mib(&self) -> i64 {
-        let default = if self.is_own() { 0 } else { KVM_NODE_MEMORY_MIB };
+        let default = if self.is_local() { 0 } else { KVM_NODE_MEMORY_MIB };
         self.static_kvm_node_memory.unwrap_or(default)
     }
 
@@ -125,11 +125,11 @@ impl SourceArgs {
             error(format_args!("failed to load data, aborting: {reason}"))
         };
         if let Some(address) = &self.master {
-            return remote(address, &self.trust)
+            return load_remote(address, &self.trust)
                 .await
                 .map_err(|reason| failed(&ErrorChain(&reason)));
         }
-        if self.is_own() {
+        if self.is_local() {
             return super::own::describe(ctx).await;
         }
         if !simulate.is_empty() {
@@ -184,7 +184,10 @@ pub(super) enum RemoteError {
 }
 
 /// Loads a cluster from its remote API, or from a `file://` directory of saved responses.
-pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, RemoteError> {
+pub(super) async fn load_remote(
+    address: &str,
+    trust: &TrustArgs,
+) -> Result<Description, RemoteError> {
     let mut documents = Vec::new();
     for (path, file) in [
         ("/2/groups?bulk=1", "groups.json"),
@@ -192,12 +195,12 @@ pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Descripti
         ("/2/instances?bulk=1", "instances.json"),
         ("/2/info", "info.json"),
     ] {
-        let document = match address.strip_prefix(FILE_ADDRESS) {
+        let document = match address.strip_prefix(FILE_SCHEME) {
             Some(dir) => {
                 let path = Path::new(dir).join(file);
                 std::fs::read(&path).map_err(|source| RemoteError::File { path, source })?
             }
-            None => super::http::get_trusting(address, path, trust.clone()).await?,
+            None => super::http::get_with_trust(address, path, trust.clone()).await?,
         };
         documents.push(document);
     }

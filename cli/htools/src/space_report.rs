@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::hspace::Size;
 use super::keys::print_keys;
-use super::outcome::show;
+use super::outcome::print_text;
 
 /// Prefix of the machine-readable keys.
 const PREFIX: &str = "HTS";
@@ -21,14 +21,14 @@ type Keys = Vec<(String, String)>;
 
 /// The allocation mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum AllocationMode {
     /// Instances shrink as space runs out.
     Tiered,
     /// All instances have the same size.
     Standard,
 }
 
-impl Kind {
+impl AllocationMode {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Tiered => "Tiered",
@@ -43,7 +43,7 @@ pub(super) struct SpaceReport {
     n_nodes: usize,
     has_spindles: bool,
     template: DiskTemplate,
-    for_scripts: bool,
+    machine_readable: bool,
     document: serde_json::Map<String, Value>,
 }
 
@@ -52,11 +52,11 @@ fn totals(cluster: &Cluster, layout: &Layout) -> Totals {
     Totals::of(cluster, layout, &nodes)
 }
 
-fn keys(keys: &[(&str, String)]) -> Keys {
+fn to_keys(keys: &[(&str, String)]) -> Keys {
     keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect()
 }
 
-fn parts(parts: &[(&str, String)]) -> String {
+fn format_resources(parts: &[(&str, String)]) -> String {
     parts.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -65,31 +65,31 @@ impl SpaceReport {
         cluster: &Cluster,
         layout: &Layout,
         template: DiskTemplate,
-        for_scripts: bool,
+        machine_readable: bool,
     ) -> Self {
         Self {
             start: totals(cluster, layout),
             n_nodes: cluster.nodes().len(),
             has_spindles: cluster.nodes().any(|node| cluster.capacity(node).exclusive_storage),
             template,
-            for_scripts,
+            machine_readable,
             document: serde_json::Map::new(),
         }
     }
 
     /// Records keys for `--json`, and prints them in machine-readable mode.
-    fn keys(&mut self, ctx: &mut Context<'_>, keys: Keys) -> Result<(), CommandError> {
+    fn emit_keys(&mut self, ctx: &mut Context<'_>, keys: Keys) -> Result<(), CommandError> {
         for (key, value) in &keys {
             self.document.insert(key.to_lowercase(), json!(value));
         }
-        if self.for_scripts { print_keys(ctx, PREFIX, &keys) } else { Ok(()) }
+        if self.machine_readable { print_keys(ctx, PREFIX, &keys) } else { Ok(()) }
     }
 
-    fn people(&self, ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
-        if self.for_scripts { Ok(()) } else { show(ctx, text) }
+    fn print_human(&self, ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
+        if self.machine_readable { Ok(()) } else { print_text(ctx, text) }
     }
 
-    pub(super) fn cluster(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    pub(super) fn print_cluster(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         let start = self.start.clone();
         let mut resources = vec![
             ("MEM", fixed(start.memory_mib, 0)),
@@ -101,9 +101,9 @@ impl SpaceReport {
         let prefixed =
             resources.iter().map(|(key, value)| (format!("CLUSTER_{key}"), value.clone()));
         let mut entries: Keys = prefixed.collect();
-        entries.extend(keys(&[("CLUSTER_NODES", self.n_nodes.to_string())]));
-        self.keys(ctx, entries)?;
-        self.keys(ctx, phase("INI", &start))?;
+        entries.extend(to_keys(&[("CLUSTER_NODES", self.n_nodes.to_string())]));
+        self.emit_keys(ctx, entries)?;
+        self.emit_keys(ctx, phase_keys("INI", &start))?;
         if !self.has_spindles {
             resources.pop();
         }
@@ -111,50 +111,55 @@ impl SpaceReport {
             0 => "no".to_owned(),
             n => n.to_string(),
         };
-        self.people(
+        self.print_human(
             ctx,
             &format!(
                 "The cluster has {} nodes and the following resources:\n  {}.\n\
                  There are {n_instances} initial instances on the cluster.\n",
                 self.n_nodes,
-                parts(&resources)
+                format_resources(&resources)
             ),
         )
     }
 
-    fn size(&mut self, ctx: &mut Context<'_>, kind: Kind, size: Size) -> Result<(), CommandError> {
+    fn print_spec(
+        &mut self,
+        ctx: &mut Context<'_>,
+        kind: AllocationMode,
+        size: Size,
+    ) -> Result<(), CommandError> {
         let (prefix, label) = match kind {
-            Kind::Tiered => ("TSPEC_INI", "Tiered (initial size)"),
-            Kind::Standard => ("SPEC", "Standard (fixed-size)"),
+            AllocationMode::Tiered => ("TSPEC_INI", "Tiered (initial size)"),
+            AllocationMode::Standard => ("SPEC", "Standard (fixed-size)"),
         };
-        let mut resources = size_parts(size);
+        let mut resources = size_resources(size);
         let mut entries: Keys = resources
             .iter()
             .map(|(key, value)| (format!("{prefix}_{key}"), value.clone()))
             .collect();
         entries.push((format!("{prefix}_RQN"), self.template.n_nodes().to_string()));
         entries.push((format!("{prefix}_DISK_TEMPLATE"), self.template.to_string()));
-        self.keys(ctx, entries)?;
+        self.emit_keys(ctx, entries)?;
         if !self.has_spindles {
             resources.pop();
         }
         let template = self.template;
         let text = format!(
             "{label} instance spec is:\n  {}, using disk template '{template}'.\n",
-            parts(&resources)
+            format_resources(&resources)
         );
-        self.people(ctx, &text)
+        self.print_human(ctx, &text)
     }
 
     /// Prints the result of tiered allocation.
-    pub(super) fn tiered(
+    pub(super) fn print_tiered(
         &mut self,
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         size: Size,
         filled: &Filled,
     ) -> Result<(), CommandError> {
-        self.size(ctx, Kind::Tiered, size)?;
+        self.print_spec(ctx, AllocationMode::Tiered, size)?;
         let end = totals(cluster, &filled.layout);
         let mut sizes: Vec<(Size, usize)> = Vec::new();
         for instance in &filled.placed {
@@ -169,49 +174,52 @@ impl SpaceReport {
                 _ => sizes.push((size, 1)),
             }
         }
-        self.keys(ctx, phase("TRL", &end))?;
+        self.emit_keys(ctx, phase_keys("TRL", &end))?;
         let format_tier = |(size, n): &(Size, usize)| {
             let Size { memory_mib, disk_mib, n_vcpus, n_spindles } = size;
             format!("{memory_mib},{disk_mib},{n_vcpus},{n_spindles}={n}")
         };
         let tiers: Vec<String> = sizes.iter().map(format_tier).collect();
-        self.keys(ctx, keys(&[("TSPEC", tiers.join(" "))]))?;
-        self.keys(ctx, key_metrics(&self.start, &end))?;
+        self.emit_keys(ctx, to_keys(&[("TSPEC", tiers.join(" "))]))?;
+        self.emit_keys(ctx, key_metrics(&self.start, &end))?;
         let mut text = "Tiered allocation results:\n".to_owned();
         if sizes.is_empty() {
             text.push_str("  - no instances allocated\n");
         }
         for (size, n) in sizes {
-            let mut resources = size_parts(size);
+            let mut resources = size_resources(size);
             if !self.has_spindles {
                 resources.pop();
             }
-            text.push_str(&format!("  - {n:>3} instances of spec {}\n", parts(&resources)));
+            text.push_str(&format!(
+                "  - {n:>3} instances of spec {}\n",
+                format_resources(&resources)
+            ));
         }
-        text.push_str(&self.result(&end, filled));
-        self.people(ctx, &text)
+        text.push_str(&self.format_summary(&end, filled));
+        self.print_human(ctx, &text)
     }
 
     /// Prints the result of standard allocation, and finishes the report.
-    pub(super) fn standard(
+    pub(super) fn print_standard(
         &mut self,
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         size: Size,
         filled: &Filled,
     ) -> Result<(), CommandError> {
-        self.size(ctx, Kind::Standard, size)?;
+        self.print_spec(ctx, AllocationMode::Standard, size)?;
         let end = totals(cluster, &filled.layout);
         let n_placed = filled.placed.len();
-        self.keys(ctx, phase("FIN", &end))?;
+        self.emit_keys(ctx, phase_keys("FIN", &end))?;
         let n_before = self.start.n_instances;
         let n_after = end.n_instances;
         let usage = gantry_placement::numbers::ratio(n_before, n_after);
-        let reasons = reasons(filled);
+        let reasons = sorted_reasons(filled);
         let main_reason = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
-        self.keys(
+        self.emit_keys(
             ctx,
-            keys(&[
+            to_keys(&[
                 ("ALLOC_USAGE", fixed(usage, 8)),
                 ("ALLOC_INSTANCES", n_placed.to_string()),
                 ("ALLOC_FAIL_REASON", main_reason.to_uppercase()),
@@ -219,21 +227,21 @@ impl SpaceReport {
         )?;
         let counts =
             reasons.iter().map(|(reason, n)| (format!("ALLOC_{reason}_CNT"), n.to_string()));
-        self.keys(ctx, counts.collect())?;
+        self.emit_keys(ctx, counts.collect())?;
         let text = format!(
             "Normal (fixed-size) allocation results:\n  - {n_placed:>3} instances allocated\n{}",
-            self.result(&end, filled)
+            self.format_summary(&end, filled)
         );
-        self.people(ctx, &text)?;
-        if self.for_scripts {
-            print_keys(ctx, PREFIX, &keys(&[("OK", "1".to_owned())]))?;
+        self.print_human(ctx, &text)?;
+        if self.machine_readable {
+            print_keys(ctx, PREFIX, &to_keys(&[("OK", "1".to_owned())]))?;
         }
         ctx.set_document(Value::Object(std::mem::take(&mut self.document)));
         Ok(())
     }
 
-    fn result(&self, end: &Totals, filled: &Filled) -> String {
-        let reasons = reasons(filled);
+    fn format_summary(&self, end: &Totals, filled: &Filled) -> String {
+        let reasons = sorted_reasons(filled);
         let main_reason = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
         let mut text = format!(
             "  - most likely failure reason: {main_reason}\n  - initial cluster score: {}\n  \
@@ -255,7 +263,7 @@ impl SpaceReport {
     }
 }
 
-fn size_parts(size: Size) -> Vec<(&'static str, String)> {
+fn size_resources(size: Size) -> Vec<(&'static str, String)> {
     vec![
         ("MEM", size.memory_mib.to_string()),
         ("DSK", size.disk_mib.to_string()),
@@ -265,13 +273,13 @@ fn size_parts(size: Size) -> Vec<(&'static str, String)> {
 }
 
 /// Why no more instances fit, the most frequent reason first.
-fn reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
+fn sorted_reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
     let mut reasons = filled.reasons();
     reasons.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
     reasons
 }
 
-fn phase(name: &str, totals: &Totals) -> Keys {
+fn phase_keys(name: &str, totals: &Totals) -> Keys {
     let entries = [
         ("SCORE", fixed(totals.score, 8)),
         ("INST_CNT", totals.n_instances.to_string()),

@@ -9,12 +9,12 @@ use gantry_placement::reboot::{Leave, Singles, reboot_graph, reboot_groups};
 use super::source::prepare;
 
 /// Computes reboot groups from a snapshot of the local cluster.
-pub struct Together {
+pub struct RebootPlanner {
     cluster: Cluster,
     layout: Layout,
 }
 
-impl Together {
+impl RebootPlanner {
     pub async fn load(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
         let description = super::own::describe(ctx).await?;
         let cluster = prepare(ctx, description, &Preparation::default(), 0)?;
@@ -23,7 +23,7 @@ impl Together {
 
     /// The largest reboot group among these nodes. Empty if their guests fit nowhere else, or if
     /// none of the nodes can host instances.
-    pub fn largest(&self, names: &[&str]) -> Vec<&str> {
+    pub fn largest_group(&self, names: &[&str]) -> Vec<&str> {
         let Self { cluster, layout } = self;
         let name = |node: NodeIdx| cluster.description.node(node).name.as_str();
         let is_selected =

@@ -8,7 +8,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::output::join_names;
 use gantry_framework::output::table::{Column, format_table};
 use gantry_framework::target_nodes::NodesArgs;
-use gantry_htools::complete_info;
+use gantry_htools::wait_for_node_reports;
 use gantry_model::forecast::{Forecast, Obstacle, Scenario, Stopped};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::query::{DiskHealth, InstanceStatus, Resource};
@@ -72,7 +72,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
     let client = ctx.client().await?;
     let mut free_memory = BTreeMap::new();
-    complete_info(ctx, &client).await?;
+    wait_for_node_reports(ctx, &client).await?;
     for NodeMemory { name, offline, free } in client.list::<NodeMemory>(&[]).await? {
         if let Some(free) = free {
             free_memory.insert(name, free);

@@ -6,11 +6,11 @@ use gantry_model::config::DiskTemplate;
 use gantry_model::query::DiskHealth;
 use serde_json::{Value, json};
 
-use super::tags::Kind;
+use super::tags::RepairKind;
 
 /// The administrative state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(super) enum NodeState {
     Online,
     Drained,
     Offline,
@@ -18,11 +18,11 @@ pub(super) enum Mark {
 
 /// The properties of an instance that determine its repair.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patient<'a> {
+pub(super) struct RepairCandidate<'a> {
     pub(super) name: &'a str,
     pub(super) template: DiskTemplate,
-    pub(super) primary: Mark,
-    pub(super) secondary: Option<Mark>,
+    pub(super) primary: NodeState,
+    pub(super) secondary: Option<NodeState>,
     /// `None` if the primary node does not report.
     pub(super) disk_health: Option<DiskHealth>,
     pub(super) should_run: bool,
@@ -31,42 +31,44 @@ pub(super) struct Patient<'a> {
 }
 
 /// Returns the repair that is needed, if any, and the opcodes of its job in Ganeti's JSON format.
-pub(super) fn diagnose(instance: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
+pub(super) fn diagnose(instance: &RepairCandidate<'_>) -> Option<(RepairKind, Vec<Value>)> {
     let op = |verb: &str, mut fields: Value| {
         fields["OP_ID"] = json!(format!("OP_INSTANCE_{verb}"));
         fields["instance_name"] = json!(instance.name);
         fields
     };
-    let replace = |mode| (Kind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
-    let can_leave = instance.template.is_everywhere() || instance.secondary == Some(Mark::Online);
+    let replace =
+        |mode| (RepairKind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
+    let can_leave =
+        instance.template.is_everywhere() || instance.secondary == Some(NodeState::Online);
     let is_lost = match instance.secondary {
-        Some(secondary) => secondary == Mark::Offline,
+        Some(secondary) => secondary == NodeState::Offline,
         None => instance.template.is_on_lvm(),
     };
     let has_failed =
         matches!(instance.disk_health, Some(DiskHealth::Failed | DiskHealth::SecondaryFailed));
     Some(match instance.primary {
-        Mark::Offline if can_leave => {
-            (Kind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
+        NodeState::Offline if can_leave => {
+            (RepairKind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
         }
-        Mark::Offline if is_lost && instance.can_reinstall => {
+        NodeState::Offline if is_lost && instance.can_reinstall => {
             let stop = op("SHUTDOWN", json!({ "ignore_offline_nodes": true }));
             let mut ops = Vec::from_iter(instance.should_run.then_some(stop));
             ops.push(op("RECREATE_DISKS", json!({ "iallocator": "." })));
             ops.push(op("REINSTALL", json!({})));
             ops.extend(instance.should_run.then(|| op("STARTUP", json!({}))));
-            (Kind::Reinstall, ops)
+            (RepairKind::Reinstall, ops)
         }
-        Mark::Offline => return None,
-        _ if instance.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
+        NodeState::Offline => return None,
+        _ if instance.secondary == Some(NodeState::Offline) => replace("replace_new_secondary"),
         // A split brain is left to the operator, because repairing it discards one side's writes.
         _ if instance.secondary.is_some() && has_failed => replace("replace_auto"),
-        Mark::Drained if can_leave && instance.disk_health == Some(DiskHealth::Healthy) => {
+        NodeState::Drained if can_leave && instance.disk_health == Some(DiskHealth::Healthy) => {
             // A stopped instance loses nothing by a failover.
             let verb = if instance.should_run { "MIGRATE" } else { "FAILOVER" };
-            (Kind::Migrate, vec![op(verb, json!({}))])
+            (RepairKind::Migrate, vec![op(verb, json!({}))])
         }
-        Mark::Drained | Mark::Online => return None,
+        NodeState::Drained | NodeState::Online => return None,
     })
 }
 
@@ -74,7 +76,7 @@ pub(super) fn diagnose(instance: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
 mod tests {
     use DiskHealth::{Disconnected, Failed, Healthy, StandAlone, Syncing};
     use DiskTemplate::{Drbd, File, Plain, Rbd};
-    use Mark::{Drained, Offline, Online};
+    use NodeState::{Drained, Offline, Online};
     use gantry_model::opcodes::OpRequest;
 
     use super::*;
@@ -102,7 +104,7 @@ mod tests {
             let name = "web1";
             let should_run = true;
             let can_reinstall = true;
-            let candidate = Patient {
+            let candidate = RepairCandidate {
                 name,
                 template,
                 primary,
@@ -118,8 +120,9 @@ mod tests {
                 std::iter::once(kind.as_str()).chain(verbs)
             });
             assert_eq!(Vec::from_iter(words).join(" "), expected, "{candidate:?}");
-            let without_reinstall = diagnose(&Patient { can_reinstall: false, ..candidate });
-            assert!(without_reinstall.is_none_or(|(kind, _)| kind != Kind::Reinstall));
+            let without_reinstall =
+                diagnose(&RepairCandidate { can_reinstall: false, ..candidate });
+            assert!(without_reinstall.is_none_or(|(kind, _)| kind != RepairKind::Reinstall));
         }
     }
 }

@@ -25,8 +25,8 @@ use gantry_model::reasons::Reason;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::diagnosis::{Mark, Patient, diagnose};
-use self::tags::{Kind, Policy, Repair, Stage};
+use self::diagnosis::{NodeState, RepairCandidate, diagnose};
+use self::tags::{Policy, Repair, RepairKind, Stage};
 
 /// Repair instances as far as their tags allow
 ///
@@ -45,7 +45,7 @@ pub struct Args {
     )]
     luxi: Option<String>,
     /// Seconds that a repair waits, so that its tag is set before it locks the instance
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = delay_argument)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_delay)]
     job_delay: f64,
     /// Show the repairs and tags, but change nothing
     #[arg(long)]
@@ -56,7 +56,7 @@ pub struct Args {
 #[error("it must be a number from 0 to 3600")]
 struct InvalidDelay;
 
-fn delay_argument(text: &str) -> Result<f64, InvalidDelay> {
+fn parse_delay(text: &str) -> Result<f64, InvalidDelay> {
     let seconds = text.parse().ok().filter(|seconds| (0.0..=3600.0).contains(seconds));
     seconds.ok_or(InvalidDelay)
 }
@@ -97,14 +97,14 @@ impl View for TaggedGroup {
     const RESOURCE: Resource = Resource::Group;
 }
 
-struct Run<'a, 'b> {
+struct Repairer<'a, 'b> {
     ctx: &'a mut Context<'b>,
     args: Args,
     now_s: u64,
-    marks: BTreeMap<NodeName, Mark>,
+    node_states: BTreeMap<NodeName, NodeState>,
 }
 
-fn refusal(text: impl ToString) -> CommandError {
+fn wrong_state(text: impl ToString) -> CommandError {
     Fault::new(FaultCode::WrongState, text.to_string()).into()
 }
 
@@ -112,15 +112,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let cluster_tags = client.cluster().await?.cluster.tags;
     let groups: Vec<TaggedGroup> = client.list(&[]).await?;
-    let marks = marks(&client).await?;
+    let node_states = query_node_states(&client).await?;
     let instances: Vec<InstanceCondition> = client.list(&[]).await?;
-    let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks };
+    let mut run = Repairer { now_s: (ctx.io.now)().seconds(), ctx, args, node_states };
     let mut tags_by_group = BTreeMap::new();
     let mut counts = BTreeMap::new();
     let mut states = json!({});
-    run.end_suspensions(("cluster", None), &cluster_tags).await?;
+    run.remove_expired_suspensions(("cluster", None), &cluster_tags).await?;
     for group in groups {
-        run.end_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags).await?;
+        run.remove_expired_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags)
+            .await?;
         tags_by_group.insert(group.name, group.tags);
     }
     let mut all_succeeded = true;
@@ -128,7 +129,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let name = instance.name.as_str();
         let group_tags = tags_by_group.get(&instance.group).map_or(&[][..], Vec::as_slice);
         // An error for one instance must not prevent the repair of the others.
-        let state = match run.look_at(instance, [group_tags, &cluster_tags]).await {
+        let state = match run.process_instance(instance, [group_tags, &cluster_tags]).await {
             Ok(state) => state,
             Err(error) => {
                 all_succeeded = false;
@@ -153,15 +154,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError> {
+async fn query_node_states(client: &Client) -> Result<BTreeMap<NodeName, NodeState>, CommandError> {
     let mut by_node = BTreeMap::new();
     for node in client.list::<NodeView>(&[]).await? {
         let state = if node.offline {
-            Mark::Offline
+            NodeState::Offline
         } else if node.drained {
-            Mark::Drained
+            NodeState::Drained
         } else {
-            Mark::Online
+            NodeState::Online
         };
         by_node.insert(node.name, state);
     }
@@ -169,26 +170,26 @@ async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError
 }
 
 /// The kind and name of a tagged object. The cluster has no name.
-type Object<'a> = (&'a str, Option<&'a str>);
+type TaggedObject<'a> = (&'a str, Option<&'a str>);
 
-impl Run<'_, '_> {
+impl Repairer<'_, '_> {
     /// Advances one instance. A broken one is reloaded first: earlier repairs may have been slow.
-    async fn look_at(
+    async fn process_instance(
         &mut self,
         instance: &InstanceCondition,
         inherited: [&[String]; 2],
     ) -> Result<&'static str, CommandError> {
-        if self.needs(instance).is_none() {
-            return self.step(instance, inherited).await;
+        if self.needed_repair(instance).is_none() {
+            return self.advance(instance, inherited).await;
         }
         let client = self.ctx.client().await?;
-        self.marks = marks(&client).await?;
+        self.node_states = query_node_states(&client).await?;
         let fresh: InstanceCondition = client.get(instance.name.as_str()).await?;
-        self.step(&fresh, inherited).await
+        self.advance(&fresh, inherited).await
     }
 
     /// Advances the repair of one instance by one step, and returns its new status.
-    async fn step(
+    async fn advance(
         &mut self,
         instance: &InstanceCondition,
         [group_tags, cluster_tags]: [&[String]; 2],
@@ -196,15 +197,15 @@ impl Run<'_, '_> {
         let name = instance.name.as_str();
         let tags = instance.tags.as_slice();
         let policy = tags::policy([tags, group_tags, cluster_tags], self.now_s);
-        self.end_suspensions(("instance", Some(name)), tags).await?;
-        let last = match tags::current(tags).map_err(refusal)? {
+        self.remove_expired_suspensions(("instance", Some(name)), tags).await?;
+        let last = match tags::current_repair(tags).map_err(wrong_state)? {
             Some(Repair { stage: Stage::Failure, .. }) => return Ok(FAILED),
             Some(repair) if repair.stage == Stage::Pending => {
-                return self.conclude(name, tags, repair).await;
+                return self.finish_pending(name, tags, repair).await;
             }
             last => last,
         };
-        let Some((kind, ops)) = self.needs(instance) else { return Ok(HEALTHY) };
+        let Some((kind, ops)) = self.needed_repair(instance) else { return Ok(HEALTHY) };
         let kind_name = kind.as_str();
         let id = uuid::Uuid::new_v4().to_string();
         let mut repair =
@@ -212,7 +213,7 @@ impl Run<'_, '_> {
         match policy {
             Policy::UpTo(allowed) if kind <= allowed => {
                 self.ctx.print_line(&format!("Executing {kind_name} repair on {name}"))?;
-                repair.jobs.extend(self.begin(name, kind, &ops).await?);
+                repair.jobs.extend(self.submit_repair(name, kind, &ops).await?);
                 self.record(name, tags, &repair).await?;
                 return Ok(PENDING);
             }
@@ -237,9 +238,10 @@ impl Run<'_, '_> {
         Ok(NEEDS_REPAIR)
     }
 
-    fn needs(&self, instance: &InstanceCondition) -> Option<(Kind, Vec<Value>)> {
-        let node_state = |node: &NodeName| self.marks.get(node).copied().unwrap_or(Mark::Online);
-        diagnose(&Patient {
+    fn needed_repair(&self, instance: &InstanceCondition) -> Option<(RepairKind, Vec<Value>)> {
+        let node_state =
+            |node: &NodeName| self.node_states.get(node).copied().unwrap_or(NodeState::Online);
+        diagnose(&RepairCandidate {
             name: instance.name.as_str(),
             template: instance.disk_template,
             primary: node_state(&instance.primary),
@@ -251,7 +253,7 @@ impl Run<'_, '_> {
     }
 
     /// Records the result of a pending repair, if its jobs have ended.
-    async fn conclude(
+    async fn finish_pending(
         &mut self,
         name: &str,
         tags: &[String],
@@ -278,25 +280,29 @@ impl Run<'_, '_> {
         tags: &[String],
         repair: &Repair,
     ) -> Result<(), CommandError> {
-        let tag = repair.tag();
+        let tag = repair.to_tag();
         self.ctx.print_line(&format!(">>> Adding the following tag to {name}:\n{tag:?}"))?;
         let add =
             json!({ "OP_ID": "OP_TAGS_SET", "kind": "instance", "name": name, "tags": [tag] });
-        self.complete(add).await?;
-        let old = tags.iter().filter(|tag| Repair::of_tag(tag).is_some());
-        self.remove(("instance", Some(name)), old.collect()).await
+        self.run_opcode(add).await?;
+        let old = tags.iter().filter(|tag| Repair::from_tag(tag).is_some());
+        self.remove_tags(("instance", Some(name)), old.collect()).await
     }
 
-    async fn end_suspensions(
+    async fn remove_expired_suspensions(
         &mut self,
-        object: Object<'_>,
+        object: TaggedObject<'_>,
         tags: &[String],
     ) -> Result<(), CommandError> {
         let expired = tags.iter().filter(|tag| tags::has_expired(tag, self.now_s) == Some(true));
-        self.remove(object, expired.collect()).await
+        self.remove_tags(object, expired.collect()).await
     }
 
-    async fn remove(&mut self, object: Object<'_>, tags: Vec<&String>) -> Result<(), CommandError> {
+    async fn remove_tags(
+        &mut self,
+        object: TaggedObject<'_>,
+        tags: Vec<&String>,
+    ) -> Result<(), CommandError> {
         let (kind, name) = object;
         if tags.is_empty() {
             return Ok(());
@@ -308,26 +314,26 @@ impl Run<'_, '_> {
         for tag in &tags {
             self.ctx.print_line(&format!("{tag:?}"))?;
         }
-        self.complete(json!({ "OP_ID": "OP_TAGS_DEL", "kind": kind, "name": name, "tags": tags }))
+        self.run_opcode(json!({ "OP_ID": "OP_TAGS_DEL", "kind": kind, "name": name, "tags": tags }))
             .await
     }
 
     /// Submits one opcode and waits for its job. Does nothing in a dry run.
-    async fn complete(&mut self, op: Value) -> Result<(), CommandError> {
+    async fn run_opcode(&mut self, op: Value) -> Result<(), CommandError> {
         if self.args.dry_run {
             return Ok(());
         }
         let Some(job) = self.submit(vec![self.request(&op)?]).await? else { return Ok(()) };
         let client = self.ctx.client().await?;
         let end = follow(self.ctx, &client, job, BatchPosition::SINGLE, true).await?;
-        if is_success(&end) { Ok(()) } else { Err(refusal(job_error_message(end))) }
+        if is_success(&end) { Ok(()) } else { Err(wrong_state(job_error_message(end))) }
     }
 
     /// Submits the repair job. A dry run prints the job instead and returns `None`.
-    async fn begin(
+    async fn submit_repair(
         &mut self,
         name: &str,
-        kind: Kind,
+        kind: RepairKind,
         ops: &[Value],
     ) -> Result<Option<JobId>, CommandError> {
         if self.args.dry_run {
@@ -338,9 +344,9 @@ impl Run<'_, '_> {
             job.push(self.request(op)?);
         }
         // By the time the job starts, the node may be back or another run may have done the repair.
-        if let Some(first) = job.first_mut().filter(|_| kind != Kind::FixStorage) {
-            let instance = name.parse().map_err(refusal)?;
-            let offline = kind != Kind::Migrate;
+        if let Some(first) = job.first_mut().filter(|_| kind != RepairKind::FixStorage) {
+            let instance = name.parse().map_err(wrong_state)?;
+            let offline = kind != RepairKind::Migrate;
             first.common.expected.push(Expected::PrimaryOut { instance, offline });
         }
         if self.args.job_delay > 0.0 {
@@ -351,7 +357,7 @@ impl Run<'_, '_> {
     }
 
     fn request(&self, op: &Value) -> Result<OpRequest, CommandError> {
-        let op = OpRequest::from_ganeti(op).map_err(refusal)?;
+        let op = OpRequest::from_ganeti(op).map_err(wrong_state)?;
         let mut request = self.ctx.request(op, &OpOptions::default());
         let source = "harep".to_owned();
         let text = "automatic repair".to_owned();

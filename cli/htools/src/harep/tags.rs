@@ -6,14 +6,14 @@ pub(super) const PREFIX: &str = "ganeti:watcher:autorepair:";
 
 /// A kind of repair. Allowing one kind also allows those listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum RepairKind {
     FixStorage,
     Migrate,
     Failover,
     Reinstall,
 }
 
-impl Kind {
+impl RepairKind {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::FixStorage => "fix-storage",
@@ -23,7 +23,7 @@ impl Kind {
         }
     }
 
-    fn from_word(word: &str) -> Option<Self> {
+    fn from_name(word: &str) -> Option<Self> {
         let kinds = [Self::FixStorage, Self::Migrate, Self::Failover, Self::Reinstall];
         kinds.into_iter().find(|kind| kind.as_str() == word)
     }
@@ -34,7 +34,7 @@ impl Kind {
 pub(super) enum Policy {
     NotEnabled,
     Suspended,
-    UpTo(Kind),
+    UpTo(RepairKind),
 }
 
 /// Whether a suspension tag has expired; `None` for other tags. A suspension with an invalid time
@@ -60,7 +60,7 @@ pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
         if tags.iter().any(suspends) {
             return Some(Policy::Suspended);
         }
-        let kinds = tags.iter().filter_map(|tag| Kind::from_word(tag.strip_prefix(PREFIX)?));
+        let kinds = tags.iter().filter_map(|tag| RepairKind::from_name(tag.strip_prefix(PREFIX)?));
         kinds.min().map(Policy::UpTo)
     };
     levels.into_iter().find_map(level_policy).unwrap_or(Policy::NotEnabled)
@@ -81,7 +81,7 @@ const RESULTS: [(Stage, &str); 3] =
 /// A `pending` or `result` tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Repair {
-    pub(super) kind: Kind,
+    pub(super) kind: RepairKind,
     pub(super) id: String,
     /// Seconds since the Unix epoch.
     pub(super) at_s: u64,
@@ -90,7 +90,7 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn of_tag(tag: &str) -> Option<Self> {
+    pub(super) fn from_tag(tag: &str) -> Option<Self> {
         let parts: Vec<&str> = tag.strip_prefix(PREFIX)?.split(':').collect();
         let (kind, id, at, stage, jobs) = match parts[..] {
             ["pending", kind, id, at, jobs] => (kind, id, at, Stage::Pending, jobs),
@@ -100,12 +100,12 @@ impl Repair {
             _ => return None,
         };
         let jobs = jobs.split('+').filter(|job| !job.is_empty()).map(|job| job.parse().ok());
-        let kind = Kind::from_word(kind)?;
+        let kind = RepairKind::from_name(kind)?;
         let at_s = at.parse().ok()?;
         Some(Self { kind, id: id.to_owned(), at_s, stage, jobs: jobs.collect::<Option<_>>()? })
     }
 
-    pub(super) fn tag(&self) -> String {
+    pub(super) fn to_tag(&self) -> String {
         let Self { id, at_s, .. } = self;
         let kind = self.kind.as_str();
         let jobs = Vec::from_iter(self.jobs.iter().map(ToString::to_string)).join("+");
@@ -125,8 +125,8 @@ pub(super) struct TwoPendingRepairs;
 ///
 /// # Errors
 /// [`TwoPendingRepairs`] if several are pending, because it is unclear which one to wait for.
-pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
-    let repairs: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
+pub(super) fn current_repair(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
+    let repairs: Vec<Repair> = tags.iter().filter_map(|tag| Repair::from_tag(tag)).collect();
     let is_last = |repair: &&Repair| {
         repairs.iter().all(|other| other.id != repair.id || other.stage <= repair.stage)
     };
@@ -155,12 +155,12 @@ mod tests {
     fn the_nearest_object_and_its_most_restrictive_tag_decide() {
         let cases = [
             (["", "", ""], Policy::NotEnabled),
-            (["", "", "reinstall fix-storage"], Policy::UpTo(Kind::FixStorage)),
-            (["failover", "", "reinstall fix-storage"], Policy::UpTo(Kind::Failover)),
+            (["", "", "reinstall fix-storage"], Policy::UpTo(RepairKind::FixStorage)),
+            (["failover", "", "reinstall fix-storage"], Policy::UpTo(RepairKind::Failover)),
             (["", "suspend", "failover"], Policy::Suspended),
-            (["migrate", "suspend", ""], Policy::UpTo(Kind::Migrate)),
+            (["migrate", "suspend", ""], Policy::UpTo(RepairKind::Migrate)),
             (["failover suspend:101", "", ""], Policy::Suspended),
-            (["suspend:100", "", "failover"], Policy::UpTo(Kind::Failover)),
+            (["suspend:100", "", "failover"], Policy::UpTo(RepairKind::Failover)),
             (["suspend:100 suspend", "", "failover"], Policy::Suspended),
             (["suspend:tomorrow", "", "failover"], Policy::Suspended),
         ];
@@ -182,7 +182,7 @@ mod tests {
         .pending];
         let allowed = tags("failover");
         let cluster = [&merge[..], &allowed].concat();
-        assert_eq!(policy([&[], &[], &cluster], 0), Policy::UpTo(Kind::Failover));
+        assert_eq!(policy([&[], &[], &cluster], 0), Policy::UpTo(RepairKind::Failover));
         assert_eq!(policy([&merge, &[], &allowed], 0), Policy::Suspended);
     }
 
@@ -198,9 +198,9 @@ mod tests {
             (format!("result:reinstall:e:8:enoperm: {success} pending:migrate:c:1:8"), success),
         ];
         for (words, expected) in cases {
-            let repair = current(&tags(&words)).expect("clear").expect("there is one");
-            assert_eq!([repair.tag()], *tags(expected));
+            let repair = current_repair(&tags(&words)).expect("clear").expect("there is one");
+            assert_eq!([repair.to_tag()], *tags(expected));
         }
-        assert!(current(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
+        assert!(current_repair(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
     }
 }

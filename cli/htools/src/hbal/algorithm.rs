@@ -12,16 +12,16 @@ use gantry_placement::cluster::{Cluster, Layout};
 use gantry_placement::plan::{PlanOptions, Schedule, Watcher, plan, schedule};
 use tokio::time::{Instant, sleep_until};
 
-use super::report::Lines;
-use super::{Chosen, Start};
-use crate::arguments::{above_zero, not_negative};
-use crate::outcome::{error, say};
+use super::report::MoveFormatter;
+use super::{InitialState, SelectedGroup};
+use crate::arguments::{parse_non_negative, parse_positive};
+use crate::outcome::{error, print_line};
 
 /// Printed when Ctrl-C ends the search.
 const INTERRUPTED: &str = "Interrupted: these are the best moves so far.";
 
 /// Interval between updates of the progress line.
-const STATUS_EVERY: Duration = Duration::from_millis(250);
+const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How moves are chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -44,7 +44,7 @@ pub(super) struct AlgorithmArgs {
     algorithm: Algorithm,
     /// Continue while the score improves by this much per GiB copied, times the number of nodes,
     /// instead of stopping where hbal does; 0 finds the best score at any cost
-    #[arg(help_heading = HEADING, long, value_name = "WEIGHT", value_parser = not_negative)]
+    #[arg(help_heading = HEADING, long, value_name = "WEIGHT", value_parser = parse_non_negative)]
     cost_weight: Option<f64>,
     /// Stop the search after this time, for example 30s, and use the best moves found so far
     #[arg(help_heading = HEADING, long, value_name = "TIME", value_parser = parse_duration)]
@@ -58,7 +58,7 @@ pub(super) struct AlgorithmArgs {
     /// Copying speed of a node in MiB per second, to estimate how long the moves take
     #[arg(
         help_heading = HEADING,
-        long, value_name = "MIB", default_value_t = 100.0, value_parser = above_zero
+        long, value_name = "MIB", default_value_t = 100.0, value_parser = parse_positive
     )]
     bandwidth: f64,
 }
@@ -70,19 +70,19 @@ pub(super) struct Solution {
     /// Which moves run in parallel. `None` with `--algorithm=hbal`, which uses Ganeti's job sets.
     pub(super) schedule: Option<Schedule>,
     /// Whether Ctrl-C ended the search.
-    pub(super) is_cut: bool,
+    pub(super) was_interrupted: bool,
 }
 
 /// State shared between the search thread and the task that waits for it.
 #[derive(Debug, Default)]
-struct Watched {
-    is_over: AtomicBool,
+struct SearchControl {
+    stop_requested: AtomicBool,
     permille: AtomicUsize,
 }
 
-impl Watcher for Watched {
+impl Watcher for SearchControl {
     fn should_stop(&self) -> bool {
-        self.is_over.load(Ordering::Relaxed)
+        self.stop_requested.load(Ordering::Relaxed)
     }
 
     fn progress(&self, n_visits: usize, n_visits_max: usize, _: f64) {
@@ -106,37 +106,43 @@ impl AlgorithmArgs {
         &self,
         ctx: &mut Context<'_>,
         cluster: &Arc<Cluster>,
-        start: &Start,
-        group: &Chosen,
+        start: &InitialState,
+        group: &SelectedGroup,
         options: &BalanceOptions,
         print_moves: bool,
     ) -> Result<Solution, CommandError> {
-        let lines = Lines::new(cluster, group);
+        let lines = MoveFormatter::new(cluster, group);
         if self.algorithm == Algorithm::Hbal {
             let mut steepest = Steepest::new(cluster, start.layout.clone(), &group.nodes, options);
             let mut steps = Vec::new();
-            let mut is_cut = false;
+            let mut was_interrupted = false;
             while let Some(step) = steepest.step() {
                 steps.push(step);
                 if print_moves {
-                    say(ctx, &lines.line(cluster, &step, steps.len()))?;
+                    print_line(ctx, &lines.format_line(cluster, &step, steps.len()))?;
                 }
-                is_cut = is_interrupted(ctx).await;
-                if is_cut {
+                was_interrupted = is_interrupted(ctx).await;
+                if was_interrupted {
                     ctx.warn(INTERRUPTED)?;
                     break;
                 }
             }
-            return Ok(Solution { steps, layout: steepest.layout, schedule: None, is_cut });
+            return Ok(Solution {
+                steps,
+                layout: steepest.layout,
+                schedule: None,
+                was_interrupted,
+            });
         }
-        let (steps, layout, is_cut) = self.search(ctx, cluster, start, group, options).await?;
+        let (steps, layout, was_interrupted) =
+            self.search(ctx, cluster, start, group, options).await?;
         let nodes = &group.nodes;
         let schedule = schedule(cluster, &start.layout, nodes, &steps, options, self.bandwidth);
         let steps: Vec<Step> = schedule.sets.iter().flatten().copied().collect();
         if print_moves {
-            lines.say_all(ctx, cluster, &steps)?;
+            lines.print_all(ctx, cluster, &steps)?;
         }
-        Ok(Solution { steps, layout, schedule: Some(schedule), is_cut })
+        Ok(Solution { steps, layout, schedule: Some(schedule), was_interrupted })
     }
 
     /// Runs the search on a blocking thread until it finishes, times out or is interrupted.
@@ -144,8 +150,8 @@ impl AlgorithmArgs {
         &self,
         ctx: &mut Context<'_>,
         cluster: &Arc<Cluster>,
-        start: &Start,
-        group: &Chosen,
+        start: &InitialState,
+        group: &SelectedGroup,
         options: &BalanceOptions,
     ) -> Result<(Vec<Step>, Layout, bool), CommandError> {
         let options = PlanOptions {
@@ -154,7 +160,7 @@ impl AlgorithmArgs {
             n_visits_max: self.max_steps,
             seed: self.seed,
         };
-        let control = Arc::new(Watched::default());
+        let control = Arc::new(SearchControl::default());
         let cluster = Arc::clone(cluster);
         let layout = start.layout.clone();
         let nodes = group.nodes.clone();
@@ -164,10 +170,10 @@ impl AlgorithmArgs {
             (plan.steps, plan.layout)
         });
         let mut is_cut = false;
-        let stop = || control.is_over.store(true, Ordering::Relaxed);
+        let stop = || control.stop_requested.store(true, Ordering::Relaxed);
         let deadline = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
         let shows_progress = ctx.io.stderr_is_terminal && !ctx.json();
-        let mut next_update = Instant::now() + STATUS_EVERY;
+        let mut next_update = Instant::now() + STATUS_INTERVAL;
         loop {
             let is_over = control.should_stop();
             tokio::select! {
@@ -188,7 +194,7 @@ impl AlgorithmArgs {
                 () = sleep_until(next_update), if shows_progress => {
                     let percent = control.permille.load(Ordering::Relaxed) / 10;
                     ctx.show_status(&format!("looking for moves: {percent} %"))?;
-                    next_update = Instant::now() + STATUS_EVERY;
+                    next_update = Instant::now() + STATUS_INTERVAL;
                 }
             }
         }

@@ -15,10 +15,10 @@ use gantry_placement::cluster::{Cluster, Move};
 use gantry_placement::index::InstanceIdx;
 
 use super::algorithm::{Solution, is_interrupted};
-use super::report::Lines;
-use super::{Args, Chosen, Start};
+use super::report::MoveFormatter;
+use super::{Args, InitialState, SelectedGroup};
 use crate::commands::Job;
-use crate::outcome::{error, say};
+use crate::outcome::{error, print_line};
 
 /// Maximum number of searches for moves that the cluster accepts. Each search excludes the
 /// instances whose moves were rejected before, so even a second one is rare. A lower limit gives up
@@ -26,8 +26,8 @@ use crate::outcome::{error, say};
 const SEARCHES_MAX: usize = 10;
 
 /// Rejects `-X` for any source other than the local cluster, before the search starts.
-pub(super) fn check(args: &Args) -> Result<(), CommandError> {
-    if args.exec && !args.source.is_own() {
+pub(super) fn check_source(args: &Args) -> Result<(), CommandError> {
+    if args.exec && !args.source.is_local() {
         Err(error("hbal: Execution of commands possible only on LUXI"))
     } else {
         Ok(())
@@ -76,19 +76,19 @@ pub(super) async fn find_moves(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &mut Arc<Cluster>,
-    start: &Start,
-    group: &Chosen,
+    start: &InitialState,
+    group: &SelectedGroup,
     options: &BalanceOptions,
 ) -> Result<Solution, CommandError> {
     for _ in 0..SEARCHES_MAX {
         let solution = args.algorithm.solve(ctx, cluster, start, group, options, false).await?;
-        let rejected = if solution.is_cut {
+        let rejected = if solution.was_interrupted {
             Vec::new()
         } else {
-            refused(ctx, cluster, &solution.steps).await?
+            find_rejected_moves(ctx, cluster, &solution.steps).await?
         };
         if rejected.is_empty() {
-            Lines::new(cluster, group).say_all(ctx, cluster, &solution.steps)?;
+            MoveFormatter::new(cluster, group).print_all(ctx, cluster, &solution.steps)?;
             return Ok(solution);
         }
         for (instance, fault) in rejected {
@@ -102,7 +102,7 @@ pub(super) async fn find_moves(
 
 /// Returns the instances that the cluster would refuse to move now, with the reasons. Only the
 /// first opcode of each instance is checked, because the later ones depend on its result.
-async fn refused(
+async fn find_rejected_moves(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     steps: &[Step],
@@ -136,7 +136,10 @@ pub(super) async fn exec(
             let n_left = sets.len() + 1 - number;
             return ctx.warn(&format!("Interrupted: {n_left} sets of jobs were not carried out."));
         }
-        say(ctx, &format!("Executing jobset {number} of {}, {} jobs", sets.len(), set.len()))?;
+        print_line(
+            ctx,
+            &format!("Executing jobset {number} of {}, {} jobs", sets.len(), set.len()),
+        )?;
         let mut requests = Vec::with_capacity(set.len());
         for job in set {
             let name = cluster.description.instance(job.step.instance).name.clone();

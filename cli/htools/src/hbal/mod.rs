@@ -23,9 +23,9 @@ use serde_json::json;
 use self::algorithm::AlgorithmArgs;
 pub use self::proposal::propose_moves;
 use self::report::report;
-use super::arguments::{EnoughArgs, LimitArgs, MoveArgs, UseArgs, VerbosityArgs};
+use super::arguments::{LimitArgs, MoveArgs, StopArgs, UtilisationArgs, VerbosityArgs};
 use super::monitoring::MonitoringArgs;
-use super::outcome::{error, no_arguments, say, show};
+use super::outcome::{error, print_line, print_text, reject_arguments};
 use super::saved::save;
 use super::source::{SourceArgs, prepare};
 use super::tables::{metrics, show_instances, show_nodes};
@@ -73,7 +73,7 @@ pub struct Args {
     #[command(flatten)]
     verbosity: VerbosityArgs,
     #[command(flatten)]
-    enough: EnoughArgs,
+    enough: StopArgs,
     #[command(flatten)]
     moves: MoveArgs,
     /// Only migrate guests away from offline nodes
@@ -84,7 +84,7 @@ pub struct Args {
     #[command(flatten)]
     limits: LimitArgs,
     #[command(flatten)]
-    uses: UseArgs,
+    uses: UtilisationArgs,
     #[command(flatten)]
     monitoring: MonitoringArgs,
     /// Carry out the moves
@@ -109,15 +109,15 @@ fn parse_priority(text: &str) -> Result<Priority, UnknownPriority> {
 }
 
 /// The node group to balance.
-struct Chosen {
+struct SelectedGroup {
     name: String,
     nodes: Vec<NodeIdx>,
     instances: Vec<InstanceIdx>,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    no_arguments(&args.arguments)?;
-    exec::check(&args)?;
+    reject_arguments(&args.arguments)?;
+    exec::check_source(&args)?;
     let verbosity = args.verbosity.level();
     let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
     let mut preparation = Preparation {
@@ -132,15 +132,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let cluster = prepare(ctx, description, &preparation, verbosity)?;
     let layout = args.source.layout(&cluster);
     if verbosity > 1 {
-        say(ctx, &format!("Loaded cluster tags: {}", cluster.description.tags.join(",")))?;
+        print_line(ctx, &format!("Loaded cluster tags: {}", cluster.description.tags.join(",")))?;
     }
     if cluster.instances().len() == 0 {
         ctx.set_document(json!({"moves": []}));
-        return say(ctx, "Cluster is empty, exiting.");
+        return print_line(ctx, "Cluster is empty, exiting.");
     }
-    say_what_was_read(ctx, &cluster, verbosity)?;
-    if args.source.is_own() {
-        say_what_stays(ctx, &cluster)?;
+    print_input_summary(ctx, &cluster, verbosity)?;
+    if args.source.is_local() {
+        print_pinned_count(ctx, &cluster)?;
     }
     if let Some((description, preparation)) = original {
         let as_read = Cluster::new(description, &preparation).map_err(error)?.description;
@@ -152,7 +152,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     balance(ctx, &args, Arc::new(cluster), layout, &group, &options).await
 }
 
-fn say_what_was_read(
+fn print_input_summary(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     verbosity: i32,
@@ -173,20 +173,20 @@ fn say_what_was_read(
     }
     let n_nodes = description.nodes.len();
     let n_instances = description.instances.len();
-    say(ctx, &format!("Loaded {n_nodes} nodes, {n_instances} instances"))?;
+    print_line(ctx, &format!("Loaded {n_nodes} nodes, {n_instances} instances"))?;
     let suffix = cluster.common_suffix();
     if !suffix.is_empty() && verbosity > 1 {
-        say(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
+        print_line(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
     }
     Ok(())
 }
 
-fn say_what_stays(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), CommandError> {
+fn print_pinned_count(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), CommandError> {
     match cluster.description.instances.iter().filter(|instance| instance.is_pinned).count() {
         0 => Ok(()),
         n => {
             let reason = "they cannot migrate while they run, or their nodes do not answer";
-            say(ctx, &format!("Instances that stay where they are: {n} ({reason})."))
+            print_line(ctx, &format!("Instances that stay where they are: {n} ({reason})."))
         }
     }
 }
@@ -195,7 +195,7 @@ fn choose_group(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     requested: Option<&str>,
-) -> Result<Chosen, CommandError> {
+) -> Result<SelectedGroup, CommandError> {
     let groups = &cluster.description.groups;
     let selected = match requested {
         Some(name) => {
@@ -229,7 +229,7 @@ fn choose_group(
         let primary = cluster.description.instance(*instance).primary;
         cluster.capacity(primary).group == selected
     };
-    Ok(Chosen {
+    Ok(SelectedGroup {
         name: groups[selected.at()].name.clone(),
         nodes: cluster.nodes_of(selected),
         instances: cluster.instances().filter(is_in_group).collect(),
@@ -240,25 +240,25 @@ fn check_group(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     layout: &Layout,
-    group: &Chosen,
+    group: &SelectedGroup,
     options: &BalanceOptions,
     verbosity: i32,
 ) -> Result<(), CommandError> {
     let n_nodes = group.nodes.len();
     let n_instances = group.instances.len();
-    say(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
-    say(ctx, &format!("Selected node group: {}", group.name))?;
+    print_line(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
+    print_line(ctx, &format!("Selected node group: {}", group.name))?;
     let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &group.nodes);
     if verbosity >= 1 {
         let n_nodes = bad_nodes.len();
         let n_instances = bad_instances.len();
-        say(
+        print_line(
             ctx,
             &format!("Initial check done: {n_nodes} bad nodes, {n_instances} bad instances."),
         )?;
     }
     if !bad_nodes.is_empty() {
-        say(
+        print_line(
             ctx,
             "Cluster is not N+1 happy, continuing but no guarantee that the cluster will end N+1 \
              happy.",
@@ -267,8 +267,8 @@ fn check_group(
     let violates = |node: &&NodeIdx| !bad_nodes.contains(node) && cluster.violates(layout, **node);
     let n_violating = group.nodes.iter().filter(violates).count();
     if n_violating > 0 {
-        say(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
-        say(
+        print_line(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
+        print_line(
             ctx,
             if options.ignore_soft_errors {
                 "Continuing, ignoring soft errors."
@@ -282,7 +282,7 @@ fn check_group(
 }
 
 /// The layout and score of the group before any move.
-struct Start {
+struct InitialState {
     layout: Layout,
     score: f64,
 }
@@ -292,10 +292,10 @@ async fn balance(
     args: &Args,
     mut cluster: Arc<Cluster>,
     layout: Layout,
-    group: &Chosen,
+    group: &SelectedGroup,
     options: &BalanceOptions,
 ) -> Result<(), CommandError> {
-    let Chosen { nodes, instances, .. } = group;
+    let SelectedGroup { nodes, instances, .. } = group;
     show_instances(ctx, args.print_instances, "Initial", &cluster, &layout, instances)?;
     let fields = args.print_nodes.as_deref();
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, nodes)?;
@@ -304,9 +304,9 @@ async fn balance(
     let optimum = n1_optimum(&cluster, &layout, nodes);
     if args.verbosity.level() > 2 {
         let metrics = metrics(&balance);
-        show(ctx, &format!("Initial coefficients: overall {}\n{metrics}", fixed(score, 8)))?;
+        print_text(ctx, &format!("Initial coefficients: overall {}\n{metrics}", fixed(score, 8)))?;
     } else {
-        say(ctx, &format!("Initial score: {}", fixed(score, 8)))?;
+        print_line(ctx, &format!("Initial score: {}", fixed(score, 8)))?;
     }
     if score - optimum < options.excess_min {
         ctx.set_document(json!({"initial_score": score, "score": score, "moves": []}));
@@ -317,10 +317,10 @@ async fn balance(
             general(optimum),
             general(options.excess_min),
         );
-        return say(ctx, &text);
+        return print_line(ctx, &text);
     }
-    say(ctx, "Trying to minimize the CV...")?;
-    let start = Start { layout, score };
+    print_line(ctx, "Trying to minimize the CV...")?;
+    let start = InitialState { layout, score };
     let solution = if args.exec {
         exec::find_moves(ctx, args, &mut cluster, &start, group, options).await?
     } else {
@@ -330,7 +330,7 @@ async fn balance(
     if !args.exec {
         return Ok(());
     }
-    if solution.is_cut {
+    if solution.was_interrupted {
         return ctx.warn("Nothing was carried out: the search was interrupted.");
     }
     let priority = args.priority.unwrap_or(Priority::Normal).number();

@@ -20,11 +20,11 @@ use crate::outcome::error;
 use crate::own::describe_with;
 
 /// A client is waiting, so after this time the search returns the best moves so far.
-const SEARCH_TIME: Duration = Duration::from_secs(5);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Until(Instant);
+struct Deadline(Instant);
 
-impl Watcher for Until {
+impl Watcher for Deadline {
     fn should_stop(&self) -> bool {
         Instant::now() >= self.0
     }
@@ -32,7 +32,7 @@ impl Watcher for Until {
     fn progress(&self, _: usize, _: usize, _: f64) {}
 }
 
-fn shown(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
+fn move_to_json(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
     let names = |location: Place| {
         Value::from_iter(location.nodes().map(|node| cluster.description.node(node).name.as_str()))
     };
@@ -62,7 +62,7 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
     let mut steps = Vec::new();
     if !nodes.is_empty() && cluster.instances().len() > 0 {
         initial = Balance::new(&cluster, &layout, &nodes).score();
-        let deadline = Until(Instant::now() + SEARCH_TIME);
+        let deadline = Deadline(Instant::now() + SEARCH_TIMEOUT);
         steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &deadline).steps;
     }
     let cost = Cost::of_all(&cluster, &steps);
@@ -71,7 +71,7 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
         "score": steps.last().map_or(initial, |step| step.score),
         "copied_mib": cost.copied_mib,
         "migrated_mib": cost.migrated_mib,
-        "moves": steps.iter().map(|step| shown(&cluster, step)).collect::<Result<Value, _>>()?,
+        "moves": steps.iter().map(|step| move_to_json(&cluster, step)).collect::<Result<Value, _>>()?,
     }))
 }
 

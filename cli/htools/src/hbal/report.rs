@@ -12,56 +12,56 @@ use gantry_placement::score::{Balance, least_score};
 use serde_json::{Value, json};
 
 use super::algorithm::Solution;
-use super::{Args, Chosen, Start};
-use crate::commands::{Job, job_sets, move_text, script, write_commands};
-use crate::outcome::{say, show};
-use crate::picture::Picture;
+use super::{Args, InitialState, SelectedGroup};
+use crate::commands::{Job, format_move, format_script, job_sets, write_commands};
+use crate::outcome::{print_line, print_text};
+use crate::picture::Chart;
 use crate::saved::save;
 use crate::tables::{metrics, show_instances, show_nodes};
 
 /// Formats moves in aligned columns.
-pub(super) struct Lines {
+pub(super) struct MoveFormatter {
     suffix: String,
     instance_width: usize,
-    place_width: usize,
+    nodes_width: usize,
 }
 
-impl Lines {
-    pub(super) fn new(cluster: &Cluster, group: &Chosen) -> Self {
+impl MoveFormatter {
+    pub(super) fn new(cluster: &Cluster, group: &SelectedGroup) -> Self {
         let suffix = cluster.common_suffix();
         let width = |name: &str| name.strip_suffix(&suffix).unwrap_or(name).chars().count();
         let description = &cluster.description;
         let instances = group.instances.iter().map(|&idx| width(&description.instance(idx).name));
         let nodes = group.nodes.iter().map(|&idx| width(&description.node(idx).name));
         let instance_width = instances.max().unwrap_or_default();
-        let place_width = 2 * nodes.max().unwrap_or_default() + 1;
-        Self { suffix, instance_width, place_width }
+        let nodes_width = 2 * nodes.max().unwrap_or_default() + 1;
+        Self { suffix, instance_width, nodes_width }
     }
 
-    pub(super) fn say_all(
+    pub(super) fn print_all(
         &self,
         ctx: &mut Context<'_>,
         cluster: &Cluster,
         steps: &[Step],
     ) -> Result<(), CommandError> {
         for (step, number) in steps.iter().zip(1..) {
-            say(ctx, &self.line(cluster, step, number))?;
+            print_line(ctx, &self.format_line(cluster, step, number))?;
         }
         Ok(())
     }
 
-    pub(super) fn line(&self, cluster: &Cluster, step: &Step, number: usize) -> String {
+    pub(super) fn format_line(&self, cluster: &Cluster, step: &Step, number: usize) -> String {
         let short = |name: &str| name.strip_suffix(&self.suffix).unwrap_or(name).to_owned();
         let node_names = |location: Place| {
             let names = location.nodes().map(|node| short(&cluster.description.node(node).name));
             names.collect::<Vec<_>>().join(":")
         };
         let name = short(&cluster.description.instance(step.instance).name);
-        let (actions, _) = move_text(cluster, step, &name, &self.suffix);
+        let (actions, _) = format_move(cluster, step, &name, &self.suffix);
         let from = node_names(step.from);
         let to = node_names(step.to);
         let score = fixed(step.score, 8);
-        let Self { instance_width, place_width, .. } = self;
+        let Self { instance_width, nodes_width: place_width, .. } = self;
         format!(
             "  {number:>3}. {name:<instance_width$} {from:<place_width$} => {to:<place_width$} \
              {score:>12} a={actions}"
@@ -74,11 +74,11 @@ pub(super) fn report(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
-    start: &Start,
-    group: &Chosen,
+    start: &InitialState,
+    group: &SelectedGroup,
     solution: &Solution,
 ) -> Result<Vec<Vec<Job>>, CommandError> {
-    let Chosen { nodes, instances, .. } = group;
+    let SelectedGroup { nodes, instances, .. } = group;
     let steps = &solution.steps;
     let layout = &solution.layout;
     let verbosity = args.verbosity.level();
@@ -86,28 +86,28 @@ pub(super) fn report(
     let from = fixed(start.score, 8);
     let to = fixed(end.score(), 8);
     if steps.is_empty() {
-        say(ctx, "No solution found")?;
+        print_line(ctx, "No solution found")?;
     } else if verbosity > 2 {
-        show(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
+        print_text(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
     } else {
-        say(ctx, &format!("Cluster score improved from {from} to {to}"))?;
+        print_line(ctx, &format!("Cluster score improved from {from} to {to}"))?;
     }
     if verbosity >= 1 {
-        say(ctx, &format!("Solution length={}", steps.len()))?;
+        print_line(ctx, &format!("Solution length={}", steps.len()))?;
     }
     let lower_bound = least_score(cluster, &start.layout, nodes);
     if verbosity >= 1 && solution.schedule.is_some() {
-        say(ctx, &format!("Lower bound for the score: {}", fixed(lower_bound, 8)))?;
-        say_cost(ctx, cluster, solution)?;
+        print_line(ctx, &format!("Lower bound for the score: {}", fixed(lower_bound, 8)))?;
+        print_cost(ctx, cluster, solution)?;
     }
-    let sets = sets(args, cluster, solution);
-    ctx.set_document(document(cluster, start.score, end.score(), lower_bound, solution, &sets));
+    let sets = build_job_sets(args, cluster, solution);
+    ctx.set_document(to_json(cluster, start.score, end.score(), lower_bound, solution, &sets));
     let title = if args.first_job_group {
         "First set of jobs:"
     } else {
         "Commands to run to reach the above solution:"
     };
-    write_commands(ctx, args.print_commands.as_deref(), title, &script(&sets))?;
+    write_commands(ctx, args.print_commands.as_deref(), title, &format_script(&sets))?;
     if args.save.is_some() {
         let balanced = cluster.describe(layout, Some(nodes));
         save(ctx, args.save.as_deref(), "balanced", "after balancing", &balanced)?;
@@ -116,7 +116,7 @@ pub(super) fn report(
     let to = fixed(end.score(), 2);
     let title = format!("{}: score {from} to {to}", group.name);
     let states = [("before", &start.layout), ("after", layout)];
-    let chart = Picture { title: &title, cluster, nodes, states: &states, steps };
+    let chart = Chart { title: &title, cluster, nodes, states: &states, steps };
     chart.write(ctx, args.svg.as_deref())?;
     show_instances(ctx, args.print_instances, "Final", cluster, layout, instances)?;
     let fields = args.print_nodes.as_deref();
@@ -124,7 +124,7 @@ pub(super) fn report(
     Ok(sets)
 }
 
-fn say_cost(
+fn print_cost(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
     solution: &Solution,
@@ -136,8 +136,8 @@ fn say_cost(
     let copied = gib(cost.copied_mib);
     let migrated = gib(cost.migrated_mib);
     let n_sets = schedule.sets.len();
-    let time = about(schedule.duration);
-    say(
+    let time = format_duration(schedule.duration);
+    print_line(
         ctx,
         &format!(
             "Copies {copied} GiB of disks and migrates {migrated} GiB of memory, in {n_sets} sets \
@@ -151,7 +151,7 @@ fn gib(mib: i64) -> i64 {
 }
 
 /// Formats a duration, rounded up to minutes or days.
-fn about(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     let minutes = duration.as_secs().div_ceil(60);
     match (minutes / 60, minutes % 60) {
         (0, minutes) => format!("{minutes} min"),
@@ -160,12 +160,12 @@ fn about(duration: Duration) -> String {
     }
 }
 
-fn sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
+fn build_job_sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
     let suffix = cluster.common_suffix();
     let job = |&step: &Step| {
         let name = &cluster.description.instance(step.instance).name;
         let name = name.strip_suffix(&suffix).unwrap_or(name);
-        Job { step, commands: move_text(cluster, &step, name, &suffix).1 }
+        Job { step, commands: format_move(cluster, &step, name, &suffix).1 }
     };
     let mut sets: Vec<Vec<Job>> = match &solution.schedule {
         Some(schedule) => schedule.sets.iter().map(|set| set.iter().map(job).collect()).collect(),
@@ -177,7 +177,7 @@ fn sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
     sets
 }
 
-fn document(
+fn to_json(
     cluster: &Cluster,
     initial: f64,
     score: f64,
@@ -194,7 +194,7 @@ fn document(
     let moves = moves.map(|(job, number)| {
         let Step { instance, from, to, score, .. } = job.step;
         let name = &cluster.description.instance(instance).name;
-        let (actions, commands) = move_text(cluster, &job.step, name, "");
+        let (actions, commands) = format_move(cluster, &job.step, name, "");
         let commands: Vec<String> =
             commands.iter().map(|line| format!("gnt-instance {line}")).collect();
         json!({

@@ -65,10 +65,11 @@ fn cluster(nodes: &[Value], instances: &[Value]) -> Description {
         "disk_template": "sharedfile", "forthcoming": false,
     });
     let nodes = table(&NODE_FIELDS, &node, nodes);
-    described(&info(), &nodes, &table(&INSTANCE_FIELDS, &instance, instances)).expect("complete")
+    build_description(&info(), &nodes, &table(&INSTANCE_FIELDS, &instance, instances))
+        .expect("complete")
 }
 
-fn prepared(description: Description) -> (Prepared, Layout) {
+fn prepare_cluster(description: Description) -> (Prepared, Layout) {
     let cluster = Prepared::new(description, &Preparation::default()).expect("nothing is named");
     let layout = Layout::reported(&cluster, Rules::default());
     (cluster, layout)
@@ -78,7 +79,8 @@ fn prepared(description: Description) -> (Prepared, Layout) {
 fn memory_that_guests_have_not_touched_is_no_inconsistency() {
     let web = |name: &str, status: &str| json!({"name": name, "status": status});
     let instances = [web("web1", "running"), web("web2", "ERROR_down"), web("web3", "ADMIN_down")];
-    let (cluster, layout) = prepared(cluster(&[json!({"name": "n1", "mfree": 5_000})], &instances));
+    let (cluster, layout) =
+        prepare_cluster(cluster(&[json!({"name": "n1", "mfree": 5_000})], &instances));
     assert_eq!(cluster.inconsistencies(), Vec::<String>::new());
     let node = cluster.nodes().next().expect("one");
     let free = layout.load(node).unallocated_memory_mib(cluster.capacity(node));
@@ -87,7 +89,8 @@ fn memory_that_guests_have_not_touched_is_no_inconsistency() {
 
 #[test]
 fn only_instances_count_towards_the_vcpu_ratio() {
-    let (cluster, layout) = prepared(cluster(&[json!({"name": "n1"})], &[json!({"name": "web1"})]));
+    let (cluster, layout) =
+        prepare_cluster(cluster(&[json!({"name": "n1"})], &[json!({"name": "web1"})]));
     let node = cluster.nodes().next().expect("one");
     assert_eq!(layout.load(node).real.n_vcpus, 1);
 }
@@ -102,7 +105,7 @@ fn instances_that_the_cluster_would_not_move_are_pinned() {
         json!({"name": "unknown", "status": null, "live_migration": null}),
         json!({"name": "silent", "pnode": "n2", "status": "ERROR_nodedown"}),
     ];
-    let (cluster, _) = prepared(cluster(&nodes, &instances));
+    let (cluster, _) = prepare_cluster(cluster(&nodes, &instances));
     let can_move = cluster.instances().filter(|instance| cluster.demand(*instance).is_movable);
     let names = can_move.map(|instance| cluster.description.instance(instance).name.as_str());
     assert_eq!(names.collect::<Vec<_>>(), ["moves", "stopped"]);

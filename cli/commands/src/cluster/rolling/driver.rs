@@ -7,7 +7,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_quietly;
 use gantry_framework::target_nodes::{NodesArgs, failure_reason};
-use gantry_htools::Together;
+use gantry_htools::RebootPlanner;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 use serde_json::json;
@@ -216,7 +216,7 @@ async fn plan<T>(
     decide: impl FnOnce(&RoundRules<'_>, Vec<&str>) -> T,
 ) -> Result<T, CommandError> {
     let info = ctx.client().await?.cluster().await?;
-    let groups = if task.n_parallel > 1 { Some(Together::load(ctx).await?) } else { None };
+    let groups = if task.n_parallel > 1 { Some(RebootPlanner::load(ctx).await?) } else { None };
     let local_node = ctx.machine.node_name(&ctx.state_dir());
     let rules = RoundRules {
         raft_members: &info.holders,
@@ -224,7 +224,7 @@ async fn plan<T>(
         local_node: local_node.as_ref().map(|name| name.as_str()),
         n_max: task.n_parallel,
         largest_reboot_group: &|names| {
-            let largest = groups.iter().flat_map(|groups| groups.largest(names));
+            let largest = groups.iter().flat_map(|groups| groups.largest_group(names));
             largest.map(str::to_owned).collect()
         },
     };
