@@ -1,6 +1,6 @@
 //! Conformance tests that every hypervisor must pass.
 //!
-//! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
+//! A backend implements [`Fixture`] and calls [`conformance_tests!`](crate::conformance_tests), which
 //! generates one test per case. Guests are [tiny guests](crate::test_guest) or behave like them.
 
 mod changes;
@@ -26,21 +26,21 @@ pub use self::changes::*;
 use crate::contract::capabilities::ConsoleStream;
 use crate::contract::{Device, GuestChange, GuestIntent, HvEvent, Hypervisor, StoppedBy};
 use crate::error::HvError;
-use crate::shutdown_timeout::Urge;
+use crate::shutdown_timeout::DeadlineHandle;
 use crate::test_guest::TINY_GUEST_UP;
 
 /// Timeout for anything that is expected to happen. Emulated guests need seconds on a busy machine,
 /// and only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Shutdown timeout for a cooperative guest. It only expires if a test fails.
-const STOP_TIME: Duration = Duration::from_secs(180);
+const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Shutdown timeout for a guest that ignores the request: enough to deliver it, but still short.
-const DEAF_STOP_TIME: Duration = Duration::from_millis(400);
+const SHORT_STOP_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Test fixture that provides a hypervisor and guests for it.
-pub trait Bench: Send {
+pub trait Fixture: Send {
     /// The hypervisor under test.
     fn hypervisor(&self) -> Arc<dyn Hypervisor>;
 
@@ -54,12 +54,12 @@ pub trait Bench: Send {
     fn restart(&mut self);
 
     /// Kills a guest without the hypervisor's knowledge. `report` is the guest's latest report.
-    fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()>;
+    fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()>;
 }
 
 /// Generates one test per case: `conformance_tests!(fixture; console reset pause balloon hotplug)`.
 ///
-/// List the capabilities that the hypervisor has. `fixture()` returns a [`Bench`]. If the tests
+/// List the capabilities that the hypervisor has. `fixture()` returns a [`Fixture`]. If the tests
 /// need a tool or a lab, write `fixture, ignore = "needs QEMU"; ...`. The cases for `reset` and
 /// `pause` read the guest's console.
 #[macro_export]
@@ -138,7 +138,7 @@ macro_rules! conformance_cases {
 }
 
 /// A guest that has been started.
-struct Running {
+struct RunningGuest {
     spec: GuestSpec,
     disks: Vec<Device>,
     report: GuestReport,
@@ -146,12 +146,12 @@ struct Running {
     events: broadcast::Receiver<HvEvent>,
 }
 
-impl Running {
+impl RunningGuest {
     fn instance(&self) -> InstanceUuid {
         self.spec.instance
     }
 
-    async fn says(&mut self, text: &str) {
+    async fn expect_output(&mut self, text: &str) {
         read_until(self.console.as_mut().expect("has a console"), text).await;
     }
 
@@ -165,15 +165,15 @@ impl Running {
     }
 }
 
-async fn running(fixture: &mut dyn Bench) -> Running {
+async fn start_guest(fixture: &mut dyn Fixture) -> RunningGuest {
     let (spec, disks) = fixture.guest();
     let hv = fixture.hypervisor();
     let events = hv.events();
     let started = hv.start(&spec, &disks).await.expect("starts");
-    let mut running = Running { spec, disks, report: started.report, console: None, events };
+    let mut running = RunningGuest { spec, disks, report: started.report, console: None, events };
     if let Some(serial) = hv.capabilities().console {
         running.console = Some(serial.console(running.instance()).await.expect("opens"));
-        running.says(&format!("{TINY_GUEST_UP}1")).await;
+        running.expect_output(&format!("{TINY_GUEST_UP}1")).await;
     }
     running
 }
@@ -186,13 +186,13 @@ async fn read_until(console: &mut dyn ConsoleStream, text: &str) {
             output.push(byte);
         }
     };
-    if tokio::time::timeout(PATIENCE, reading).await.is_err() {
+    if tokio::time::timeout(WAIT_TIMEOUT, reading).await.is_err() {
         panic!("no {text:?} but {:?}", String::from_utf8_lossy(&output));
     }
 }
 
 /// Waits for a change of the guest that matches `predicate`, and returns all changes up to it.
-async fn until_change(
+async fn wait_for_change(
     events: &mut broadcast::Receiver<HvEvent>,
     instance: InstanceUuid,
     predicate: impl Fn(&GuestChange) -> bool,
@@ -206,16 +206,16 @@ async fn until_change(
             }
         }
     };
-    let in_time = tokio::time::timeout(PATIENCE, waiting).await.is_ok();
+    let in_time = tokio::time::timeout(WAIT_TIMEOUT, waiting).await.is_ok();
     assert!(in_time, "timed out after these changes: {seen:?}");
     seen
 }
 
-async fn until_exited(
+async fn wait_for_exit(
     events: &mut broadcast::Receiver<HvEvent>,
     instance: InstanceUuid,
 ) -> Vec<GuestChange> {
-    until_change(events, instance, |change| matches!(change, GuestChange::Exited { .. })).await
+    wait_for_change(events, instance, |change| matches!(change, GuestChange::Exited { .. })).await
 }
 
 /// Lists all guests, and asserts that none is unreadable.
@@ -231,13 +231,13 @@ async fn is_gone(hv: &dyn Hypervisor, instance: InstanceUuid) -> bool {
         && listed.iter().all(|report| report.instance != instance)
 }
 
-fn start_of(spec: &GuestSpec, paused: bool) -> InstanceStart {
+fn start_request(spec: &GuestSpec, paused: bool) -> InstanceStart {
     InstanceStart { spec: spec.clone(), paused }
 }
 
 /// A started guest matches its spec in all reports, and a `Started` event is sent.
-pub async fn a_started_guest_runs_and_is_reported(fixture: &mut dyn Bench) {
-    let mut guest = running(fixture).await;
+pub async fn a_started_guest_runs_and_is_reported(fixture: &mut dyn Fixture) {
+    let mut guest = start_guest(fixture).await;
     let hv = fixture.hypervisor();
     let report = &guest.report;
     assert_eq!(report.state, GuestState::Running);
@@ -248,13 +248,13 @@ pub async fn a_started_guest_runs_and_is_reported(fixture: &mut dyn Bench) {
     assert_eq!(hv.query(guest.instance()).await.expect("asks").as_ref(), Some(report));
     assert_eq!(list(&*hv).await, std::slice::from_ref(report));
     let instance = guest.instance();
-    until_change(&mut guest.events, instance, |change| *change == GuestChange::Started).await;
+    wait_for_change(&mut guest.events, instance, |change| *change == GuestChange::Started).await;
     hv.kill(instance).await.expect("killed");
 }
 
 /// Starting the same epoch again succeeds and creates no second guest.
-pub async fn repeating_a_start_changes_nothing(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn repeating_a_start_changes_nothing(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let hv = fixture.hypervisor();
     let again = hv.start(&guest.spec, &guest.disks).await.expect("the same start");
     assert_eq!(again.report, guest.report);
@@ -263,8 +263,8 @@ pub async fn repeating_a_start_changes_nothing(fixture: &mut dyn Bench) {
 }
 
 /// A guest never runs twice: while one epoch runs, older and newer ones are refused.
-pub async fn another_epoch_is_refused_while_one_runs(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn another_epoch_is_refused_while_one_runs(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let hv = fixture.hypervisor();
     for epoch in [RunEpoch(guest.spec.epoch.0 - 1), guest.spec.epoch.next()] {
         let other = GuestSpec { epoch, ..guest.spec.clone() };
@@ -278,8 +278,8 @@ pub async fn another_epoch_is_refused_while_one_runs(fixture: &mut dyn Bench) {
 }
 
 /// Once a newer epoch has run on the node, an older one is refused, even if no guest is running.
-pub async fn an_older_epoch_is_refused_after_a_newer(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn an_older_epoch_is_refused_after_a_newer(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     fixture.hypervisor().kill(guest.instance()).await.expect("killed");
     fixture.crash();
     fixture.restart();
@@ -293,7 +293,7 @@ pub async fn an_older_epoch_is_refused_after_a_newer(fixture: &mut dyn Bench) {
 }
 
 /// Starting the same epoch resumes a guest that was started paused.
-pub async fn starting_a_paused_guest_resumes_it(fixture: &mut dyn Bench) {
+pub async fn starting_a_paused_guest_resumes_it(fixture: &mut dyn Fixture) {
     let (spec, disks) = fixture.guest();
     let hv = fixture.hypervisor();
     let paused = hv.start_paused(&spec, &disks).await.expect("starts");
@@ -305,16 +305,16 @@ pub async fn starting_a_paused_guest_resumes_it(fixture: &mut dyn Bench) {
 }
 
 /// A guest that is started paused executes nothing, and stopping it does not wait for a shutdown.
-pub async fn a_paused_guest_executes_nothing(fixture: &mut dyn Bench) {
+pub async fn a_paused_guest_executes_nothing(fixture: &mut dyn Fixture) {
     let (spec, disks) = fixture.guest();
     let hv = fixture.hypervisor();
     let started = hv.start_paused(&spec, &disks).await.expect("starts");
     assert_eq!(started.report.state, GuestState::Paused);
-    let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, true))).await;
+    let recovered = hv.recover(GuestIntent::Start(&start_request(&spec, true))).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
     let mut console = hv.console(spec.instance).await.expect("has a console");
-    let stopped = hv.stop(spec.instance, PATIENCE.into()).await.expect("stops");
-    assert_eq!(stopped, StoppedBy::KilledUnasked);
+    let stopped = hv.stop(spec.instance, WAIT_TIMEOUT.into()).await.expect("stops");
+    assert_eq!(stopped, StoppedBy::KilledImmediately);
     let mut output = String::new();
     console.read_to_string(&mut output).await.expect("reads");
     assert_eq!(output, "");
@@ -322,13 +322,13 @@ pub async fn a_paused_guest_executes_nothing(fixture: &mut dyn Bench) {
 }
 
 /// If the daemon crashes between creating a guest and resuming it, recovery rolls the start back.
-pub async fn an_interrupted_start_is_rolled_back(fixture: &mut dyn Bench) {
+pub async fn an_interrupted_start_is_rolled_back(fixture: &mut dyn Fixture) {
     let (spec, disks) = fixture.guest();
     fixture.hypervisor().start_paused(&spec, &disks).await.expect("starts");
     fixture.crash();
     fixture.restart();
     let hv = fixture.hypervisor();
-    let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, false))).await;
+    let recovered = hv.recover(GuestIntent::Start(&start_request(&spec, false))).await;
     assert_eq!(recovered, Recovery::NotStarted);
     assert!(is_gone(&*hv, spec.instance).await);
     let started = hv.start(&spec, &disks).await.expect("the start can be repeated");
@@ -337,14 +337,14 @@ pub async fn an_interrupted_start_is_rolled_back(fixture: &mut dyn Bench) {
 }
 
 /// A guest shuts down on request, and the event shows that the shutdown was requested.
-pub async fn a_guest_shuts_down_on_request(fixture: &mut dyn Bench) {
-    let mut guest = running(fixture).await;
+pub async fn a_guest_shuts_down_on_request(fixture: &mut dyn Fixture) {
+    let mut guest = start_guest(fixture).await;
     let instance = guest.instance();
     let hv = fixture.hypervisor();
-    let stopped = hv.stop(instance, STOP_TIME.into()).await.expect("stops");
+    let stopped = hv.stop(instance, STOP_TIMEOUT.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::Guest);
-    guest.says("POWERDOWN").await;
-    let changes = until_exited(&mut guest.events, instance).await;
+    guest.expect_output("POWERDOWN").await;
+    let changes = wait_for_exit(&mut guest.events, instance).await;
     assert!(
         changes.contains(&GuestChange::Shutdown { guest: true, requested: true }),
         "{changes:?}"
@@ -353,39 +353,39 @@ pub async fn a_guest_shuts_down_on_request(fixture: &mut dyn Bench) {
 }
 
 /// A guest that ignores the shutdown request is killed after the timeout.
-pub async fn an_unresponsive_guest_is_killed_after_the_timeout(fixture: &mut dyn Bench) {
-    let guest = deaf(fixture).await;
+pub async fn an_unresponsive_guest_is_killed_after_the_timeout(fixture: &mut dyn Fixture) {
+    let guest = start_unresponsive_guest(fixture).await;
     let hv = fixture.hypervisor();
-    let stopped = hv.stop(guest.instance(), DEAF_STOP_TIME.into()).await.expect("stops");
+    let stopped = hv.stop(guest.instance(), SHORT_STOP_TIMEOUT.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledAfterTimeout);
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
 /// A later request can shorten the timeout of a stop that is in progress.
-pub async fn a_later_request_shortens_the_stop_timeout(fixture: &mut dyn Bench) {
-    let guest = deaf(fixture).await;
+pub async fn a_later_request_shortens_the_stop_timeout(fixture: &mut dyn Fixture) {
+    let guest = start_unresponsive_guest(fixture).await;
     let hv = fixture.hypervisor();
-    let deadline = Urge::default();
-    deadline.hurry(STOP_TIME * 1_000);
-    let stopping = hv.stop(guest.instance(), deadline.patience());
+    let deadline = DeadlineHandle::default();
+    deadline.shorten(STOP_TIMEOUT * 1_000);
+    let stopping = hv.stop(guest.instance(), deadline.deadline());
     let (stopped, ()) = tokio::join!(stopping, async {
         hv.query(guest.instance()).await.expect("asks").expect("still runs during the stop");
-        deadline.hurry(Duration::ZERO);
+        deadline.shorten(Duration::ZERO);
     });
-    assert!(matches!(stopped, Ok(StoppedBy::KilledAfterTimeout | StoppedBy::KilledUnasked)));
+    assert!(matches!(stopped, Ok(StoppedBy::KilledAfterTimeout | StoppedBy::KilledImmediately)));
     assert!(is_gone(&*hv, guest.instance()).await);
 }
 
 /// If a stop is canceled, the guest keeps running and can be stopped later.
-pub async fn a_canceled_stop_leaves_the_guest_running(fixture: &mut dyn Bench) {
-    let guest = deaf(fixture).await;
+pub async fn a_canceled_stop_leaves_the_guest_running(fixture: &mut dyn Fixture) {
+    let guest = start_unresponsive_guest(fixture).await;
     let hv = fixture.hypervisor();
-    let deadline = Urge::default();
-    deadline.hurry(STOP_TIME);
-    let stopping = hv.stop(guest.instance(), deadline.patience());
+    let deadline = DeadlineHandle::default();
+    deadline.shorten(STOP_TIMEOUT);
+    let stopping = hv.stop(guest.instance(), deadline.deadline());
     let (stopped, ()) = tokio::join!(stopping, async {
         hv.query(guest.instance()).await.expect("asks").expect("runs");
-        deadline.give_up();
+        deadline.cancel();
     });
     let error = stopped.expect_err("canceled");
     assert_eq!(error.code(), FaultCode::Canceled, "{error}");
@@ -395,34 +395,34 @@ pub async fn a_canceled_stop_leaves_the_guest_running(fixture: &mut dyn Bench) {
 }
 
 /// Starts a guest that ignores shutdown requests.
-async fn deaf(fixture: &mut dyn Bench) -> Running {
-    let mut guest = running(fixture).await;
+async fn start_unresponsive_guest(fixture: &mut dyn Fixture) -> RunningGuest {
+    let mut guest = start_guest(fixture).await;
     guest.press(b'i').await;
-    guest.says("IGNORE 1").await;
+    guest.expect_output("IGNORE 1").await;
     guest
 }
 
 /// A kill sends no shutdown request, and a later stop reports that the guest is already down.
-pub async fn a_killed_guest_is_gone_and_stays_stopped(fixture: &mut dyn Bench) {
-    let mut guest = running(fixture).await;
+pub async fn a_killed_guest_is_gone_and_stays_stopped(fixture: &mut dyn Fixture) {
+    let mut guest = start_guest(fixture).await;
     let instance = guest.instance();
     let hv = fixture.hypervisor();
-    assert_eq!(hv.kill(instance).await.expect("killed"), StoppedBy::KilledUnasked);
+    assert_eq!(hv.kill(instance).await.expect("killed"), StoppedBy::KilledImmediately);
     assert!(is_gone(&*hv, instance).await);
-    let changes = until_exited(&mut guest.events, instance).await;
+    let changes = wait_for_exit(&mut guest.events, instance).await;
     let by_guest =
         |change: &GuestChange| matches!(change, GuestChange::Shutdown { guest: true, .. });
     assert!(!changes.iter().any(by_guest), "{changes:?}");
-    let again = hv.stop(instance, PATIENCE.into()).await.expect("stops");
+    let again = hv.stop(instance, WAIT_TIMEOUT.into()).await.expect("stops");
     assert_eq!(again, StoppedBy::AlreadyDown);
 }
 
 /// A shutdown that Gantry did not request is reported as a user shutdown.
-pub async fn a_user_shutdown_is_reported_as_unrequested(fixture: &mut dyn Bench) {
-    let mut guest = running(fixture).await;
+pub async fn a_user_shutdown_is_reported_as_unrequested(fixture: &mut dyn Fixture) {
+    let mut guest = start_guest(fixture).await;
     let instance = guest.instance();
     guest.press(b'q').await;
-    let changes = until_exited(&mut guest.events, instance).await;
+    let changes = wait_for_exit(&mut guest.events, instance).await;
     assert!(
         changes.contains(&GuestChange::Shutdown { guest: true, requested: false }),
         "{changes:?}"
@@ -431,20 +431,20 @@ pub async fn a_user_shutdown_is_reported_as_unrequested(fixture: &mut dyn Bench)
 }
 
 /// After a reset, the guest boots again from the same disk in the same process.
-pub async fn a_reboot_resets_and_keeps_the_process(fixture: &mut dyn Bench) {
-    let mut guest = running(fixture).await;
+pub async fn a_reboot_resets_and_keeps_the_process(fixture: &mut dyn Fixture) {
+    let mut guest = start_guest(fixture).await;
     let instance = guest.instance();
     let hv = fixture.hypervisor();
     hv.reset(instance, Uuid::nil()).await.expect("reset");
-    guest.says(&format!("{TINY_GUEST_UP}2")).await;
-    until_change(&mut guest.events, instance, |change| *change == GuestChange::Reset).await;
+    guest.expect_output(&format!("{TINY_GUEST_UP}2")).await;
+    wait_for_change(&mut guest.events, instance, |change| *change == GuestChange::Reset).await;
     let report = hv.query(instance).await.expect("asks").expect("runs");
     assert_eq!(report, guest.report);
     hv.kill(instance).await.expect("killed");
 }
 
 /// A guest that is not running cannot be reset and has no console, but stopping it succeeds.
-pub async fn a_stopped_guest_has_no_reset_or_console(fixture: &mut dyn Bench) {
+pub async fn a_stopped_guest_has_no_reset_or_console(fixture: &mut dyn Fixture) {
     let (spec, _) = fixture.guest();
     let hv = fixture.hypervisor();
     if hv.capabilities().reset.is_some() {
@@ -455,14 +455,14 @@ pub async fn a_stopped_guest_has_no_reset_or_console(fixture: &mut dyn Bench) {
         let error = hv.console(spec.instance).await.err().expect("not running");
         assert!(matches!(error, HvError::NotRunning { .. }), "{error}");
     }
-    let stopped = hv.stop(spec.instance, PATIENCE.into()).await.expect("is stopped");
+    let stopped = hv.stop(spec.instance, WAIT_TIMEOUT.into()).await.expect("is stopped");
     assert_eq!(stopped, StoppedBy::AlreadyDown);
     assert!(is_gone(&*hv, spec.instance).await);
 }
 
 /// A new daemon adopts the guest, can use its console and sees it exit.
-pub async fn guests_outlive_the_daemon(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn guests_outlive_the_daemon(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let instance = guest.instance();
     fixture.crash();
     fixture.restart();
@@ -476,29 +476,29 @@ pub async fn guests_outlive_the_daemon(fixture: &mut dyn Bench) {
         console.write_all(b"r").await.expect("takes a key");
         read_until(&mut *console, &format!("{TINY_GUEST_UP}2")).await;
     }
-    assert_eq!(hv.stop(instance, STOP_TIME.into()).await.expect("stops"), StoppedBy::Guest);
-    let changes = until_exited(&mut events, instance).await;
+    assert_eq!(hv.stop(instance, STOP_TIMEOUT.into()).await.expect("stops"), StoppedBy::Guest);
+    let changes = wait_for_exit(&mut events, instance).await;
     assert_eq!(changes.first(), Some(&GuestChange::Started), "{changes:?}");
 }
 
 /// A guest that exited while no daemon was running is cleaned up and reported once.
-pub async fn an_exit_during_daemon_downtime_is_reported(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn an_exit_during_daemon_downtime_is_reported(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let instance = guest.instance();
     fixture.crash();
-    fixture.kill_behind(&guest.report).await;
+    fixture.kill_externally(&guest.report).await;
     fixture.restart();
     let hv = fixture.hypervisor();
     let mut events = hv.events();
     assert_eq!(list(&*hv).await, []);
-    let changes = until_exited(&mut events, instance).await;
+    let changes = wait_for_exit(&mut events, instance).await;
     assert_eq!(changes.len(), 1, "{changes:?}");
     assert_eq!(list(&*hv).await, []);
     assert!(events.try_recv().is_err(), "reported twice");
 }
 
 /// A start that is refused or fails has no effect.
-pub async fn a_start_without_its_disks_leaves_nothing(fixture: &mut dyn Bench) {
+pub async fn a_start_without_its_disks_leaves_nothing(fixture: &mut dyn Fixture) {
     let (spec, disks) = fixture.guest();
     let hv = fixture.hypervisor();
     let mut events = hv.events();
@@ -511,9 +511,9 @@ pub async fn a_start_without_its_disks_leaves_nothing(fixture: &mut dyn Bench) {
 }
 
 /// Recovery finds the outcome of a start before the guest runs, while it runs and after it exits.
-pub async fn a_lost_start_is_resolved(fixture: &mut dyn Bench) {
+pub async fn a_lost_start_is_resolved(fixture: &mut dyn Fixture) {
     let (spec, disks) = fixture.guest();
-    let start = start_of(&spec, false);
+    let start = start_request(&spec, false);
     let hv = fixture.hypervisor();
     assert_eq!(hv.recover(GuestIntent::Start(&start)).await, Recovery::NotStarted);
     let started = hv.start(&spec, &disks).await.expect("starts");
@@ -524,20 +524,20 @@ pub async fn a_lost_start_is_resolved(fixture: &mut dyn Bench) {
     let recovered = hv.recover(GuestIntent::Start(&start)).await;
     let notes = started.notes;
     assert_eq!(recovered, Recovery::Done(CallOutcome::with_notes(notes)), "it runs");
-    let newer = start_of(&GuestSpec { epoch: spec.epoch.next(), ..spec.clone() }, false);
+    let newer = start_request(&GuestSpec { epoch: spec.epoch.next(), ..spec.clone() }, false);
     let recovered = hv.recover(GuestIntent::Start(&newer)).await;
     assert_eq!(recovered, Recovery::NotStarted, "an older one runs");
     hv.kill(spec.instance).await.expect("killed");
     let recovered = hv.recover(GuestIntent::Start(&start)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "it ran: {recovered:?}");
     let older = GuestSpec { epoch: RunEpoch(spec.epoch.0 - 1), ..spec };
-    let recovered = hv.recover(GuestIntent::Start(&start_of(&older, false))).await;
+    let recovered = hv.recover(GuestIntent::Start(&start_request(&older, false))).await;
     assert!(matches!(recovered, Recovery::Failed(_)), "too late: {recovered:?}");
 }
 
 /// Recovery treats a stop as done once the guest is gone.
-pub async fn a_lost_stop_is_resolved(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn a_lost_stop_is_resolved(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let instance = guest.instance();
     let hypervisor = guest.report.hypervisor;
     let hv = fixture.hypervisor();
@@ -550,8 +550,8 @@ pub async fn a_lost_stop_is_resolved(fixture: &mut dyn Bench) {
 }
 
 /// Recovery recognises a reset by its `mark`.
-pub async fn a_lost_reset_is_resolved(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn a_lost_reset_is_resolved(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let instance = guest.instance();
     let hypervisor = guest.report.hypervisor;
     let hv = fixture.hypervisor();
@@ -569,13 +569,13 @@ pub async fn a_lost_reset_is_resolved(fixture: &mut dyn Bench) {
 }
 
 /// A reader that connects late sees the earlier output, and the stream ends with the guest.
-pub async fn a_late_console_reader_sees_all_output(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn a_late_console_reader_sees_all_output(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let hv = fixture.hypervisor();
     let mut late = hv.console(guest.instance()).await.expect("has a console");
-    hv.stop(guest.instance(), STOP_TIME.into()).await.expect("stops");
+    hv.stop(guest.instance(), STOP_TIMEOUT.into()).await.expect("stops");
     let mut output = String::new();
     let reading = late.read_to_string(&mut output);
-    tokio::time::timeout(PATIENCE, reading).await.expect("ends").expect("reads");
+    tokio::time::timeout(WAIT_TIMEOUT, reading).await.expect("ends").expect("reads");
     assert!(output.starts_with(TINY_GUEST_UP) && output.contains("POWERDOWN"), "{output:?}");
 }

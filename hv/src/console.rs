@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 /// Size of the output buffer for late or slow readers. A smaller one loses the start of a failed
 /// boot; a larger one costs memory for every guest.
-pub const CONSOLE_KEPT_BYTES: usize = 64 * 1024;
+pub const CONSOLE_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Limit of queued input for a guest that is not reading. A pasted screen fits; beyond that, the
 /// writer waits.
@@ -31,12 +31,12 @@ struct Shared {
     output_end: u64,
     input: VecDeque<u8>,
     closed: bool,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 impl Shared {
-    fn wake(&mut self) -> Vec<Waker> {
-        std::mem::take(&mut self.waiting)
+    fn take_wakers(&mut self) -> Vec<Waker> {
+        std::mem::take(&mut self.wakers)
     }
 }
 
@@ -44,7 +44,7 @@ impl Shared {
 #[derive(Default)]
 pub struct ConsoleHub {
     shared: Mutex<Shared>,
-    input_came: Notify,
+    input_ready: Notify,
     handler: Option<InputHandler>,
 }
 
@@ -68,26 +68,26 @@ impl ConsoleHub {
 
     /// Appends the guest's output and wakes the readers.
     pub fn push_output(&self, bytes: &[u8]) {
-        let waiting = self.with(|shared| {
+        let waiting = self.with_shared(|shared| {
             shared.output.extend(bytes);
             shared.output_end += bytes.len() as u64;
-            let excess = shared.output.len().saturating_sub(CONSOLE_KEPT_BYTES);
+            let excess = shared.output.len().saturating_sub(CONSOLE_BUFFER_BYTES);
             shared.output.drain(..excess);
-            shared.wake()
+            shared.take_wakers()
         });
         waiting.into_iter().for_each(Waker::wake);
     }
 
     /// Returns a copy of the buffered output.
-    pub(crate) fn retained(&self) -> Vec<u8> {
-        self.with(|shared| shared.output.iter().copied().collect())
+    pub(crate) fn buffered_output(&self) -> Vec<u8> {
+        self.with_shared(|shared| shared.output.iter().copied().collect())
     }
 
     /// Marks the guest as gone. Readers see end of file after the buffered output.
     pub fn close(&self) {
-        let waiting = self.with(|shared| {
+        let waiting = self.with_shared(|shared| {
             shared.closed = true;
-            shared.wake()
+            shared.take_wakers()
         });
         waiting.into_iter().for_each(Waker::wake);
     }
@@ -95,10 +95,10 @@ impl ConsoleHub {
     /// Waits for input and takes all of it. Cancel-safe.
     pub async fn take_input(&self) -> Vec<u8> {
         loop {
-            let notified = self.input_came.notified();
-            let (input, waiting) = self.with(|shared| {
+            let notified = self.input_ready.notified();
+            let (input, waiting) = self.with_shared(|shared| {
                 let input: Vec<u8> = shared.input.drain(..).collect();
-                let waiting = if input.is_empty() { Vec::new() } else { shared.wake() };
+                let waiting = if input.is_empty() { Vec::new() } else { shared.take_wakers() };
                 (input, waiting)
             });
             waiting.into_iter().for_each(Waker::wake);
@@ -115,7 +115,7 @@ impl ConsoleHub {
         Console { hub: Arc::clone(self), next: 0 }
     }
 
-    fn with<R>(&self, f: impl FnOnce(&mut Shared) -> R) -> R {
+    fn with_shared<R>(&self, f: impl FnOnce(&mut Shared) -> R) -> R {
         f(&mut self.shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -134,7 +134,7 @@ impl AsyncRead for Console {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut next = self.next;
-        let poll = self.hub.with(|shared| {
+        let poll = self.hub.with_shared(|shared| {
             let oldest = shared.output_end - shared.output.len() as u64;
             next = next.max(oldest);
             // The difference is at most the buffer size, so the cast is lossless.
@@ -144,7 +144,7 @@ impl AsyncRead for Console {
                 if start < front.len() { &front[start..] } else { &back[start - front.len()..] };
             let n_bytes = rest.len().min(buffer.remaining());
             if n_bytes == 0 && !shared.closed {
-                shared.waiting.push(cx.waker().clone());
+                shared.wakers.push(cx.waker().clone());
                 return Poll::Pending;
             }
             buffer.put_slice(&rest[..n_bytes]);
@@ -164,26 +164,26 @@ impl AsyncWrite for Console {
     ) -> Poll<io::Result<usize>> {
         let gone = || io::Error::new(io::ErrorKind::BrokenPipe, "the guest is gone");
         if let Some(handler) = &self.hub.handler {
-            if self.hub.with(|shared| shared.closed) {
+            if self.hub.with_shared(|shared| shared.closed) {
                 return Poll::Ready(Err(gone()));
             }
             handler(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
-        let poll = self.hub.with(|shared| {
+        let poll = self.hub.with_shared(|shared| {
             if shared.closed {
                 return Poll::Ready(Err(gone()));
             }
             let n_bytes = bytes.len().min(INPUT_BYTES_MAX.saturating_sub(shared.input.len()));
             if n_bytes == 0 && !bytes.is_empty() {
-                shared.waiting.push(cx.waker().clone());
+                shared.wakers.push(cx.waker().clone());
                 return Poll::Pending;
             }
             shared.input.extend(&bytes[..n_bytes]);
             Poll::Ready(Ok(n_bytes))
         });
         if poll.is_ready() {
-            self.hub.input_came.notify_one();
+            self.hub.input_ready.notify_one();
         }
         poll
     }
@@ -236,11 +236,11 @@ mod tests {
         let hub = ConsoleHub::new();
         let mut console = hub.open();
         hub.push_output(b"lost");
-        hub.push_output(&vec![b'x'; CONSOLE_KEPT_BYTES]);
+        hub.push_output(&vec![b'x'; CONSOLE_BUFFER_BYTES]);
         hub.close();
         let mut bytes = Vec::new();
         console.read_to_end(&mut bytes).await.expect("reads");
-        assert_eq!(bytes, vec![b'x'; CONSOLE_KEPT_BYTES]);
+        assert_eq!(bytes, vec![b'x'; CONSOLE_BUFFER_BYTES]);
     }
 
     #[tokio::test]

@@ -31,12 +31,12 @@ use tokio::sync::broadcast;
 use crate::contract::capabilities::Capabilities;
 use crate::error::HvError;
 use crate::resources::{KernelView, Resources};
-use crate::shutdown_timeout::Patience;
+use crate::shutdown_timeout::ShutdownDeadline;
 
 /// Capacity of the event channel. A start or stop causes three to five events, so this covers
 /// several hundred guests at once. With less, slow receivers must list the guests again after such
 /// a burst; each slot costs about 64 bytes.
-pub const EVENTS_KEPT: usize = 4096;
+pub const EVENT_CAPACITY: usize = 4096;
 
 /// The current status of a hypervisor on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub enum StoppedBy {
     /// The guest shut down on request.
     Guest,
     /// The guest was killed without a shutdown request (no ACPI, zero timeout, or paused).
-    KilledUnasked,
+    KilledImmediately,
     /// The guest was killed because it did not shut down in time.
     KilledAfterTimeout,
 }
@@ -194,12 +194,12 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// kills it immediately. Returns when the guest is gone.
     ///
     /// # Errors
-    /// [`HvError::StillRuns`] if the stop was canceled, and other variants if the guest could not
+    /// [`HvError::StopCanceled`] if the stop was canceled, and other variants if the guest could not
     /// be killed. The guest is still running then.
     fn stop(
         &self,
         instance: InstanceUuid,
-        timeout: Patience,
+        timeout: ShutdownDeadline,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>>;
 
     /// The guest's current state, or `None` if the guest does not exist.
@@ -230,7 +230,7 @@ pub trait Hypervisor: Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the restart cannot be recorded.
-    fn start_again(
+    fn record_restart(
         &self,
         _instance: InstanceUuid,
         _epoch: RunEpoch,

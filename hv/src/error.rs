@@ -51,10 +51,10 @@ pub enum HvError {
         what: &'static str,
     },
     /// The devices of this guest cannot change while it runs.
-    #[error("hotplug is not possible {why}")]
+    #[error("hotplug is not possible {reason}")]
     NoHotplug {
         /// Such as `with disk_type=ide`.
-        why: String,
+        reason: String,
     },
     /// The guest did not release a device on request.
     #[error(
@@ -66,19 +66,19 @@ pub enum HvError {
     #[error("instance {instance} is not running here")]
     NotRunning { instance: InstanceUuid },
     /// Another epoch of the instance is running, and a guest must never run twice.
-    #[error("start of epoch {asked} refused: instance {instance} runs in epoch {running}")]
-    OtherEpochRuns { instance: InstanceUuid, asked: RunEpoch, running: RunEpoch },
+    #[error("start of epoch {requested} refused: instance {instance} runs in epoch {running}")]
+    OtherEpochRuns { instance: InstanceUuid, requested: RunEpoch, running: RunEpoch },
     /// A newer epoch of the instance has already run on this node.
-    #[error("start of epoch {asked} refused: instance {instance} was here in epoch {seen}")]
+    #[error("start of epoch {requested} refused: instance {instance} was here in epoch {seen}")]
     StaleEpoch {
         instance: InstanceUuid,
-        asked: RunEpoch,
+        requested: RunEpoch,
         /// The newest epoch seen on this node.
         seen: RunEpoch,
     },
     /// The stop was canceled before the guest exited.
     #[error("{}", stop_canceled_message(*asked))]
-    StillRuns {
+    StopCanceled {
         /// Whether a shutdown request had already been sent.
         asked: bool,
     },
@@ -105,29 +105,29 @@ pub enum HvError {
     )]
     Changed { instance: InstanceUuid },
     /// An incoming guest cannot execute.
-    #[error("instance {instance} did not arrive: {why}")]
+    #[error("instance {instance} did not arrive: {reason}")]
     NotArrived {
         instance: InstanceUuid,
         /// The hypervisor's message.
-        why: String,
+        reason: String,
     },
     /// The migration was canceled before the guest had left.
     #[error("the migration was canceled; instance {instance} stays on its node")]
-    Stays { instance: InstanceUuid },
+    MigrationCanceled { instance: InstanceUuid },
     /// The hypervisor could not send a guest.
-    #[error("could not send instance {instance} to another node: {why}")]
+    #[error("could not send instance {instance} to another node: {reason}")]
     NotSent {
         instance: InstanceUuid,
         /// The hypervisor's message.
-        why: String,
+        reason: String,
     },
     /// After the switch to post-copy, this node cannot send the guest's remaining memory.
     #[error(
-        "the guest waits for a part of its memory that is still on its old node ({why}); when both \
+        "the guest waits for a part of its memory that is still on its old node ({reason}); when both \
          nodes reach each other, run `gnt-instance migrate --cleanup`. If one has crashed, shut \
          the instance down and start it again"
     )]
-    RestNotSent { why: String },
+    RestNotSent { reason: String },
     /// An outgoing guest has disappeared without a record of whether it migrated.
     #[error(
         "instance {instance} was being moved from here and is gone: it either runs on the other \
@@ -221,17 +221,17 @@ pub enum HvError {
         bytes: u64,
     },
     /// A live copy failed. The guest keeps its current disks.
-    #[error("{why}")]
-    NotCopied { why: String },
+    #[error("{reason}")]
+    NotCopied { reason: String },
     /// The guest is paused, and the configuration may already refer to the copies of its disks.
     #[error("a conversion of the disks was interrupted; shut the instance down and start it again")]
     Switching,
     /// The agent in a guest has not thawed its file systems.
     #[error(
-        "the file systems of the guest may still be frozen ({why}); run `fsfreeze --unfreeze` in \
+        "the file systems of the guest may still be frozen ({reason}); run `fsfreeze --unfreeze` in \
          it, or reboot it"
     )]
-    NotThawed { why: String },
+    NotThawed { reason: String },
     /// The guest has no console.
     #[error("instance {instance} has no serial console: its parameter serial_console is off")]
     NoConsole { instance: InstanceUuid },
@@ -239,8 +239,8 @@ pub enum HvError {
     #[error("the guest was started without {what}; reboot it with the type hard or full")]
     StartedWithout { what: &'static str },
     /// A request to the guest agent failed.
-    #[error("{why}")]
-    Agent { why: String },
+    #[error("{reason}")]
+    Agent { reason: String },
     /// The guest did not reach the balloon's target size.
     #[error(
         "the guest uses {has} instead of {wanted} after {seconds} s; it needs a balloon \
@@ -255,8 +255,8 @@ pub enum HvError {
         source: Box<CommandError>,
     },
     /// The hypervisor or the guest misbehaved, although no program has failed.
-    #[error("{why}")]
-    Unexpected { why: String },
+    #[error("{reason}")]
+    Unexpected { reason: String },
     /// A file operation failed.
     #[error("could not {attempt} {path}")]
     Io {
@@ -292,7 +292,7 @@ impl HvError {
     pub fn code(&self) -> FaultCode {
         match self {
             Self::Invalid { .. } | Self::Unsupported { .. } => FaultCode::WrongInput,
-            Self::StillRuns { .. } | Self::Stays { .. } => FaultCode::Canceled,
+            Self::StopCanceled { .. } | Self::MigrationCanceled { .. } => FaultCode::Canceled,
             Self::NotRunning { .. }
             | Self::Switching
             | Self::NoHotplug { .. }
@@ -367,7 +367,7 @@ pub enum QmpError {
     },
     /// QEMU sent something that is not valid QMP.
     #[error("not valid QMP: {reason}")]
-    Garbage {
+    Protocol {
         /// What is wrong with the message.
         reason: String,
     },

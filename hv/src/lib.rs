@@ -33,24 +33,25 @@ mod socket_reader;
 pub mod test_guest;
 pub mod xen;
 
-pub use console::{CONSOLE_KEPT_BYTES, Console, ConsoleHub};
+pub use console::{CONSOLE_BUFFER_BYTES, Console, ConsoleHub};
 pub use contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
     GuestAgent, Hotplug, NewDevice, Pause, Reset, SerialConsole,
 };
-pub use contract::fleecing::{OpenViews, ViewRequest, ViewedDisk, Views};
-pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
+pub use contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
+pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, LiveCopy, Quiesce, QuiesceReason};
 pub use contract::migration::{
-    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
+    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration, PostCopy,
+    Progress,
 };
 pub use contract::overlays::Overlays;
 pub use contract::{
-    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
-    StoppedBy,
+    Device, EVENT_CAPACITY, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing,
+    Started, StoppedBy,
 };
 pub use error::{HvError, QmpError};
 pub use managed::{Managed, ManagedConfig};
 pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};
-pub use shutdown_timeout::{Left, Patience, Urge};
-pub use socket_reader::read_quietly;
+pub use shutdown_timeout::{DeadlineHandle, DeadlineState, ShutdownDeadline};
+pub use socket_reader::read_chunk;

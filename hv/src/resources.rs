@@ -16,7 +16,7 @@ use gantry_model::units::MiB;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuestMemory {
     instance: InstanceUuid,
-    may_use: MiB,
+    limit: MiB,
     occupied: MiB,
 }
 
@@ -27,8 +27,8 @@ impl GuestMemory {
     pub fn new(guest: &GuestReport, occupied: MiB) -> Self {
         let occupied = occupied.min(guest.memory);
         // A guest that has shut down touches no more pages.
-        let may_use = if guest.state == GuestState::Shutdown { occupied } else { guest.memory };
-        Self { instance: guest.instance, may_use, occupied }
+        let limit = if guest.state == GuestState::Shutdown { occupied } else { guest.memory };
+        Self { instance: guest.instance, limit, occupied }
     }
 }
 
@@ -68,13 +68,13 @@ impl KernelView {
         let total = MiB::whole(machine.memory_total_bytes);
         let available = MiB::whole(machine.memory_available_bytes);
         let sum = |field: fn(&GuestMemory) -> u64| guests.iter().map(field).sum::<u64>();
-        let untouched = sum(|guest| guest.may_use.0 - guest.occupied.0);
+        let untouched = sum(|guest| guest.limit.0 - guest.occupied.0);
         let used = total.0.saturating_sub(available.0);
         Resources {
             memory_total: total,
             memory_free: MiB(available.0.saturating_sub(untouched)),
             memory_node: MiB(used.saturating_sub(sum(|guest| guest.occupied.0))),
-            memory_guests: guests.iter().map(|guest| (guest.instance, guest.may_use)).collect(),
+            memory_guests: guests.iter().map(|guest| (guest.instance, guest.limit)).collect(),
             cpus: machine.cpus,
             cpu_sockets: machine.cpu_sockets,
             numa_nodes: machine.numa_nodes,
@@ -111,7 +111,7 @@ mod tests {
     }
 
     /// Returns the free memory, the node's own memory and the guests' memory, in MiB.
-    fn divided(available: u64, guests: &[GuestMemory]) -> (u64, u64, u64) {
+    fn memory_split(available: u64, guests: &[GuestMemory]) -> (u64, u64, u64) {
         let machine = NodeResources {
             memory_total_bytes: MiB(24_000).bytes(),
             memory_available_bytes: MiB(available).bytes(),
@@ -127,26 +127,29 @@ mod tests {
 
     #[test]
     fn untouched_guest_memory_is_not_free() {
-        assert_eq!(divided(23_000, &[]), (23_000, 1_000, 0));
+        assert_eq!(memory_split(23_000, &[]), (23_000, 1_000, 0));
         let untouched = [guest(1, 9_000, 200), guest(2, 9_000, 100)];
-        assert_eq!(divided(22_700, &untouched), (5_000, 1_000, 18_000));
+        assert_eq!(memory_split(22_700, &untouched), (5_000, 1_000, 18_000));
         let touched = [guest(1, 9_000, 9_000), guest(2, 9_000, 9_000)];
-        assert_eq!(divided(5_000, &touched), (5_000, 1_000, 18_000));
+        assert_eq!(memory_split(5_000, &touched), (5_000, 1_000, 18_000));
     }
 
     #[test]
     fn emulator_overhead_counts_as_node_memory() {
-        assert_eq!(divided(18_800, &[guest(1, 4_000, 4_200)]), (18_800, 1_200, 4_000));
+        assert_eq!(memory_split(18_800, &[guest(1, 4_000, 4_200)]), (18_800, 1_200, 4_000));
     }
 
     #[test]
     fn a_guest_that_has_shut_down_has_only_what_it_still_occupies() {
         let ended = report(1, 9_000, GuestState::Shutdown);
-        assert_eq!(divided(22_500, &[GuestMemory::new(&ended, MiB(500))]), (22_500, 1_000, 500));
+        assert_eq!(
+            memory_split(22_500, &[GuestMemory::new(&ended, MiB(500))]),
+            (22_500, 1_000, 500)
+        );
     }
 
     #[test]
     fn an_overcommitted_node_has_no_free_memory() {
-        assert_eq!(divided(22_800, &[guest(1, 30_000, 200)]), (0, 1_000, 30_000));
+        assert_eq!(memory_split(22_800, &[guest(1, 30_000, 200)]), (0, 1_000, 30_000));
     }
 }

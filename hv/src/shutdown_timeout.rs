@@ -1,6 +1,6 @@
 //! A deadline for a guest's shutdown that can be moved up while the shutdown is in progress.
 //!
-//! The hypervisor that stops a guest holds the [`Patience`]. The caller holds the [`Urge`] and uses
+//! The hypervisor that stops a guest holds the [`ShutdownDeadline`]. The caller holds the [`DeadlineHandle`] and uses
 //! it to shorten the wait, or to cancel it if the guest should no longer be stopped.
 
 use std::time::Duration;
@@ -12,43 +12,43 @@ use tokio::time::Instant;
 enum Limit {
     None,
     Until(Instant),
-    GivenUp,
+    Canceled,
 }
 
-/// The current state of a [`Patience`].
+/// The current state of a [`ShutdownDeadline`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Left {
+pub enum DeadlineState {
     /// The guest has this much time left.
-    Time(Duration),
+    Remaining(Duration),
     /// The deadline has passed; the guest must be killed.
-    Nothing,
+    Expired,
     /// The wait was canceled; the guest must be left as it is.
-    GivenUp,
+    Canceled,
 }
 
 /// The time by which a guest must have shut down. After that it is killed.
 #[derive(Clone, Debug)]
-pub struct Patience(watch::Receiver<Limit>);
+pub struct ShutdownDeadline(watch::Receiver<Limit>);
 
-/// Shortens or cancels a [`Patience`].
+/// Shortens or cancels a [`ShutdownDeadline`].
 #[derive(Debug)]
-pub struct Urge(watch::Sender<Limit>);
+pub struct DeadlineHandle(watch::Sender<Limit>);
 
-impl Default for Urge {
+impl Default for DeadlineHandle {
     fn default() -> Self {
         Self(watch::Sender::new(Limit::None))
     }
 }
 
-impl Urge {
+impl DeadlineHandle {
     /// Moves the deadline to `timeout` from now, unless it is already earlier or was canceled.
-    pub fn hurry(&self, timeout: Duration) {
+    pub fn shorten(&self, timeout: Duration) {
         let until = Instant::now() + timeout;
         self.0.send_if_modified(|limit| {
             let is_sooner = match limit {
                 Limit::None => true,
                 Limit::Until(current) => until < *current,
-                Limit::GivenUp => false,
+                Limit::Canceled => false,
             };
             if is_sooner {
                 *limit = Limit::Until(until);
@@ -58,41 +58,41 @@ impl Urge {
     }
 
     /// Cancels the wait without killing the guest.
-    pub fn give_up(&self) {
-        self.0.send_replace(Limit::GivenUp);
+    pub fn cancel(&self) {
+        self.0.send_replace(Limit::Canceled);
     }
 
     /// Returns a deadline that this handle controls.
     #[must_use]
-    pub fn patience(&self) -> Patience {
-        Patience(self.0.subscribe())
+    pub fn deadline(&self) -> ShutdownDeadline {
+        ShutdownDeadline(self.0.subscribe())
     }
 }
 
-impl From<Duration> for Patience {
+impl From<Duration> for ShutdownDeadline {
     fn from(timeout: Duration) -> Self {
-        let handle = Urge::default();
-        handle.hurry(timeout);
-        handle.patience()
+        let handle = DeadlineHandle::default();
+        handle.shorten(timeout);
+        handle.deadline()
     }
 }
 
-impl Patience {
+impl ShutdownDeadline {
     /// Returns the current state of the deadline.
-    pub fn left(&mut self) -> Left {
+    pub fn state(&mut self) -> DeadlineState {
         match *self.0.borrow_and_update() {
-            Limit::None => Left::Time(Duration::MAX),
+            Limit::None => DeadlineState::Remaining(Duration::MAX),
             Limit::Until(until) => match until.saturating_duration_since(Instant::now()) {
-                Duration::ZERO => Left::Nothing,
-                left => Left::Time(left),
+                Duration::ZERO => DeadlineState::Expired,
+                left => DeadlineState::Remaining(left),
             },
-            Limit::GivenUp => Left::GivenUp,
+            Limit::Canceled => DeadlineState::Canceled,
         }
     }
 
     /// Waits until `done` completes, `interval` has passed, or the deadline expires or changes.
     pub async fn wait(&mut self, interval: Duration, done: impl Future) {
-        let Left::Time(left) = self.left() else { return };
+        let DeadlineState::Remaining(left) = self.state() else { return };
         let limit = &mut self.0;
         let shortened = async {
             if limit.changed().await.is_err() {
@@ -118,45 +118,46 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_later_request_shortens_and_never_extends() {
-        let handle = Urge::default();
-        handle.hurry(SHORT);
-        handle.hurry(LONG);
-        let mut deadline = handle.patience();
-        assert_eq!(deadline.left(), Left::Time(SHORT));
-        handle.hurry(Duration::ZERO);
-        assert_eq!(deadline.left(), Left::Nothing);
+        let handle = DeadlineHandle::default();
+        handle.shorten(SHORT);
+        handle.shorten(LONG);
+        let mut deadline = handle.deadline();
+        assert_eq!(deadline.state(), DeadlineState::Remaining(SHORT));
+        handle.shorten(Duration::ZERO);
+        assert_eq!(deadline.state(), DeadlineState::Expired);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_waiter_wakes_up_when_the_deadline_changes() {
-        let shortenings: [fn(&Urge); 2] = [|handle| handle.hurry(Duration::ZERO), Urge::give_up];
+        let shortenings: [fn(&DeadlineHandle); 2] =
+            [|handle| handle.shorten(Duration::ZERO), DeadlineHandle::cancel];
         for shorten in shortenings {
-            let handle = Urge::default();
+            let handle = DeadlineHandle::default();
             let start = Instant::now();
-            handle.hurry(LONG);
-            let mut deadline = handle.patience();
+            handle.shorten(LONG);
+            let mut deadline = handle.deadline();
             tokio::join!(deadline.wait(LONG, std::future::pending::<()>()), async {
                 tokio::time::sleep(SHORT).await;
                 shorten(&handle);
             });
             assert_eq!(start.elapsed(), SHORT);
-            assert!(!matches!(deadline.left(), Left::Time(_)));
+            assert!(!matches!(deadline.state(), DeadlineState::Remaining(_)));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_fixed_deadline_expires_on_time() {
-        let mut deadline = Patience::from(SHORT);
+        let mut deadline = ShutdownDeadline::from(SHORT);
         let start = Instant::now();
         deadline.wait(LONG, std::future::pending::<()>()).await;
-        assert_eq!((start.elapsed(), deadline.left()), (SHORT, Left::Nothing));
+        assert_eq!((start.elapsed(), deadline.state()), (SHORT, DeadlineState::Expired));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_canceled_deadline_never_expires() {
-        let handle = Urge::default();
-        handle.give_up();
-        handle.hurry(Duration::ZERO);
-        assert_eq!(handle.patience().left(), Left::GivenUp);
+        let handle = DeadlineHandle::default();
+        handle.cancel();
+        handle.shorten(Duration::ZERO);
+        assert_eq!(handle.deadline().state(), DeadlineState::Canceled);
     }
 }

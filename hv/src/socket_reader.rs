@@ -14,7 +14,7 @@ pub(crate) const READ_BYTES: usize = 4096;
 ///
 /// # Errors
 /// The I/O error of the underlying read.
-pub async fn read_quietly(
+pub async fn read_chunk(
     reader: &mut (impl AsyncRead + Unpin),
     mut consume: impl FnMut(&[u8]),
 ) -> io::Result<bool> {

@@ -1,7 +1,7 @@
 //! Repairs the instances that faults have left inconsistent, as an administrator would.
 
 use gantry_engine::state::ClusterState;
-use gantry_hv::fake::FakeRunning;
+use gantry_hv::fake::FakeGuestInfo;
 use gantry_model::config::{AdminState, Disk, Instance, MirrorRole};
 use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, JobStatus, OpCode};
 use gantry_sim::world_name;
@@ -32,12 +32,12 @@ fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -
 
 /// A snapshot of the fake hypervisor's guests and the fake storage's disks.
 struct Worlds {
-    running: Vec<FakeRunning>,
+    running: Vec<FakeGuestInfo>,
     disks: Vec<FakeDisk>,
 }
 
 impl Worlds {
-    fn guests_of(&self, instance: &Instance) -> impl Iterator<Item = &FakeRunning> {
+    fn guests_of(&self, instance: &Instance) -> impl Iterator<Item = &FakeGuestInfo> {
         self.running.iter().filter(|guest| guest.instance == instance.uuid)
     }
 }

@@ -6,12 +6,12 @@ use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-use super::{Bench, running};
+use super::{Fixture, start_guest};
 use crate::contract::capabilities::{DeviceId, NewDevice};
 
 /// The guest's report shows each new memory size, and sizes out of range are refused.
-pub async fn memory_shrinks_and_grows_up_to_its_initial_size(fixture: &mut dyn Bench) {
-    let guest = running(fixture).await;
+pub async fn memory_shrinks_and_grows_up_to_its_initial_size(fixture: &mut dyn Fixture) {
+    let guest = start_guest(fixture).await;
     let hv = fixture.hypervisor();
     let instance = guest.instance();
     let initial = guest.spec.memory;
@@ -28,8 +28,8 @@ pub async fn memory_shrinks_and_grows_up_to_its_initial_size(fixture: &mut dyn B
 }
 
 /// Adding or removing a device twice has no further effect, and other devices are untouched.
-pub async fn hotplug_is_idempotent(fixture: &mut dyn Bench) {
-    let instance = running(fixture).await.instance();
+pub async fn hotplug_is_idempotent(fixture: &mut dyn Fixture) {
+    let instance = start_guest(fixture).await.instance();
     let (mut other, mut attached) = fixture.guest();
     let id = Uuid::from_u128(0x407 << 96);
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };

@@ -10,14 +10,14 @@ use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 
 use super::sandbox;
-use super::sandbox::{cgroup, entrance, on_cgroup, start_failed};
+use super::sandbox::{cgroup, main_cgroup, on_cgroup, start_failed};
 use crate::blocking::on_path;
 use crate::error::HvError;
-use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, until};
-use crate::nic::refuse_vlans;
+use crate::managed::{Driver, DriverFeatures, DriverState, Guest, ManagedConfig, poll_until};
+use crate::nic::reject_vlans;
 
 /// Timeout for the guest's init script.
-const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 
 const CHROOT: &str = "/usr/sbin/chroot";
 
@@ -43,9 +43,9 @@ impl Chroot {
         sandbox::launch(&self.config, guest, start).await?;
         let poll = || {
             let guest = guest.clone();
-            on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&guest)))
+            on_path("read", guest.dir.clone(), move |_| Ok(sandbox::exit_code(&guest)))
         };
-        let reason = match until(SCRIPT_TIME_MAX, poll).await? {
+        let reason = match poll_until(SCRIPT_TIMEOUT, poll).await? {
             Some(0) => return Ok(()),
             Some(code) => {
                 format!("mounting the disk or `{script} start` has failed with code {code}")
@@ -59,17 +59,17 @@ impl Chroot {
 
     /// Runs the init script with `stop`, then sends SIGTERM to the remaining processes.
     async fn stop(&self, guest: &Guest) -> Result<(), HvError> {
-        let pids = || on_cgroup("read", entrance(guest), |cgroup| cgroup.pids());
+        let pids = || on_cgroup("read", main_cgroup(guest), |cgroup| cgroup.pids());
         let Some(pid) = pids().await?.first().copied() else { return Ok(()) };
         // Run the script in the guest's cgroup, so that it is killed with the guest if it hangs.
         let join = r#"echo $$ >"$0/cgroup.procs" && exec nsenter --mount --target "$@""#;
         let stop = Command::new(crate::managed::SHELL)
             .args(["-c", join])
-            .arg(entrance(guest).path())
+            .arg(main_cgroup(guest).path())
             .args([&pid.to_string(), CHROOT])
             .arg(guest.dir.join("root"))
             .args([init_script(guest), "stop"])
-            .timeout(SCRIPT_TIME_MAX);
+            .timeout(SCRIPT_TIMEOUT);
         let stopped = self.config.run("run the guest's script", stop).await;
         for pid in pids().await? {
             if let Ok(Some(process)) = ProcessIdentity::from_pid(pid) {
@@ -86,8 +86,8 @@ impl Driver for Chroot {
     }
 
     /// No console: a shell in a chroot is a root shell on the node.
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities { console: false, pause: false, mover: None }
+    fn features(&self) -> DriverFeatures<'_> {
+        DriverFeatures { console: false, pause: false, migrator: None }
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
@@ -111,7 +111,7 @@ impl Driver for Chroot {
             "a chroot uses the network of its node; its interfaces only reserve addresses";
         Box::pin(async {
             for nic in &spec.nics {
-                refuse_vlans(nic, "a chroot uses the network of its node")?;
+                reject_vlans(nic, "a chroot uses the network of its node")?;
             }
             Ok(spec.nics.first().map(|_| warning.to_owned()).into_iter().collect())
         })
@@ -128,11 +128,11 @@ impl Driver for Chroot {
     fn observe<'a>(
         &'a self,
         guests: &'a [Arc<Guest>],
-    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
-        Box::pin(sandbox::observe(guests, |_| Seen::Absent))
+    ) -> BoxFuture<'a, Result<Vec<DriverState>, HvError>> {
+        Box::pin(sandbox::observe(guests, |_| DriverState::Absent))
     }
 
-    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+    fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(self.stop(guest))
     }
 

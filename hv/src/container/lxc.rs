@@ -24,10 +24,11 @@ use crate::blocking::on_path;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
-    Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, until,
+    BASE_POLL_INTERVAL, ConsolePump, Driver, DriverFeatures, DriverState, Guest, ManagedConfig,
+    SHELL, poll_until,
 };
-use crate::nic::{program, tag_uplinks, vlans_of};
-use crate::socket_reader::read_quietly;
+use crate::nic::{find_program, tag_uplinks, vlans_of};
+use crate::socket_reader::read_chunk;
 
 /// The first version in which the cgroups of a container and of its monitor are configurable.
 const VERSION_MIN: u32 = 4;
@@ -42,7 +43,7 @@ const POWERED_OFF: u8 = 128 + 2;
 const ESCAPE: u8 = 1;
 
 /// Delay before `lxc-console` is restarted.
-const CONSOLE_PAUSE: Duration = Duration::from_millis(500);
+const CONSOLE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct Lxc {
     config: ManagedConfig,
@@ -128,8 +129,9 @@ impl Lxc {
     }
 
     async fn installed_version(&self) -> Result<String, HvError> {
-        let command = Command::new(program(&*self.config.runner, &["/usr/bin/lxc-start"], "lxc")?)
-            .arg("--version");
+        let command =
+            Command::new(find_program(&*self.config.runner, &["/usr/bin/lxc-start"], "lxc")?)
+                .arg("--version");
         let version = self.config.run("ask LXC for its version", command).await?.text();
         let version = version.trim();
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
@@ -143,7 +145,7 @@ impl Lxc {
             let Some(mode) = nic.nicparams.mode else {
                 return Err(invalid("mode", "", "bridged, routed or openvswitch"));
             };
-            self.veths.wiring().check_link(index, nic, mode).await?;
+            self.veths.nic_setup().check_link(index, nic, mode).await?;
         }
         let available = Cgroup::controllers();
         let mut required = LxcParams::items(&params(spec)?.extra_cgroups);
@@ -162,7 +164,7 @@ impl Lxc {
         let poll = || async {
             let owned_guest = guest.clone();
             let status =
-                on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&owned_guest)));
+                on_path("read", guest.dir.clone(), move |_| Ok(sandbox::exit_code(&owned_guest)));
             if status.await?.is_some() {
                 return Ok(Some(false));
             }
@@ -171,7 +173,7 @@ impl Lxc {
             let state = self.config.runner.run(state.timeout(startup_timeout)).await;
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
         };
-        let reason = match until(startup_timeout, poll).await? {
+        let reason = match poll_until(startup_timeout, poll).await? {
             Some(true) => return self.veths.connect(guest).await,
             Some(false) => {
                 "the disk could not be mounted, or the container has ended at once".into()
@@ -184,23 +186,27 @@ impl Lxc {
 
 /// Feeds the console hub. Output comes from LXC's log, which also covers the time when no daemon
 /// was running. `lxc-console` carries the input and signals new output.
-async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
-    let mut log = Log { path: guest.dir.join("console"), offset: 0 };
+async fn pump_console(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
+    let mut log = ConsoleLog { path: guest.dir.join("console"), offset: 0 };
     loop {
         let is_gone = on_cgroup("read", cgroup(&guest), |cgroup| Ok(!cgroup.path().exists())).await;
-        log.pass_on(&hub).await;
+        log.forward_output(&hub).await;
         if is_gone.unwrap_or(true) {
             return;
         }
-        if let Err(error) = converse(&guest, &hub, &mut log).await {
+        if let Err(error) = run_lxc_console(&guest, &hub, &mut log).await {
             tracing::debug!(instance = %guest.spec.name, %error, "lxc-console has ended");
         }
-        log.pass_on(&hub).await;
-        tokio::time::sleep(CONSOLE_PAUSE).await;
+        log.forward_output(&hub).await;
+        tokio::time::sleep(CONSOLE_RETRY_DELAY).await;
     }
 }
 
-async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Result<()> {
+async fn run_lxc_console(
+    guest: &Guest,
+    hub: &ConsoleHub,
+    log: &mut ConsoleLog,
+) -> std::io::Result<()> {
     // Use a socket: on a terminal, `lxc-console` discards input that arrives during its setup.
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
@@ -211,15 +217,15 @@ async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Re
     let _ends_with_its_socket = SocketChild::start(&command, theirs.into(), Path::new("/dev/null"))
         .map_err(std::io::Error::other)?;
     let reading = async {
-        let mut delay = LOOK_PAUSE;
+        let mut delay = BASE_POLL_INTERVAL;
         loop {
             // LXC writes its log after signalling output, so reread it with exponential backoff.
-            delay = match tokio::time::timeout(delay, read_quietly(&mut output, |_| {})).await {
-                Ok(Ok(true)) => LOOK_PAUSE / 10,
+            delay = match tokio::time::timeout(delay, read_chunk(&mut output, |_| {})).await {
+                Ok(Ok(true)) => BASE_POLL_INTERVAL / 10,
                 Ok(ended) => return ended.map(drop),
-                Err(_) => (delay * 2).min(CONSOLE_PAUSE * 10),
+                Err(_) => (delay * 2).min(CONSOLE_RETRY_DELAY * 10),
             };
-            log.pass_on(hub).await;
+            log.forward_output(hub).await;
         }
     };
     let writing = async {
@@ -236,13 +242,13 @@ async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Re
     }
 }
 
-struct Log {
+struct ConsoleLog {
     path: PathBuf,
     offset: u64,
 }
 
-impl Log {
-    async fn pass_on(&mut self, hub: &ConsoleHub) {
+impl ConsoleLog {
+    async fn forward_output(&mut self, hub: &ConsoleHub) {
         let offset = self.offset;
         let read = on_path("read", self.path.clone(), move |path| {
             let mut file = std::fs::File::open(path)?;
@@ -264,8 +270,8 @@ impl Driver for Lxc {
         HypervisorKind::Lxc
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities { console: true, pause: false, mover: None }
+    fn features(&self) -> DriverFeatures<'_> {
+        DriverFeatures { console: true, pause: false, migrator: None }
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
@@ -314,7 +320,7 @@ impl Driver for Lxc {
     fn observe<'a>(
         &'a self,
         guests: &'a [Arc<Guest>],
-    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
+    ) -> BoxFuture<'a, Result<Vec<DriverState>, HvError>> {
         Box::pin(async move {
             for guest in guests {
                 if let Err(error) = self.veths.connect(guest).await {
@@ -323,14 +329,14 @@ impl Driver for Lxc {
                 }
             }
             let classify_exit = |status| match status {
-                0 | POWERED_OFF => Seen::PoweredOff,
-                _ => Seen::Crashed,
+                0 | POWERED_OFF => DriverState::PoweredOff,
+                _ => DriverState::Crashed,
             };
             sandbox::observe(guests, classify_exit).await
         })
     }
 
-    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+    fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         let stop = lxc("lxc-stop", guest).args(["--nokill", "--nowait"]);
         Box::pin(async { self.config.run("ask a container to shut down", stop).await.map(drop) })
     }
@@ -350,8 +356,8 @@ impl Driver for Lxc {
         &'a self,
         guest: &'a Arc<Guest>,
         hub: Arc<ConsoleHub>,
-    ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
-        Box::pin(async { Ok(Some(Box::pin(pump(Arc::clone(guest), hub)) as Pump)) })
+    ) -> BoxFuture<'a, Result<Option<ConsolePump>, HvError>> {
+        Box::pin(async { Ok(Some(Box::pin(pump_console(Arc::clone(guest), hub)) as ConsolePump)) })
     }
 }
 
@@ -382,11 +388,15 @@ mod replay {
         session.check_file(&config);
         lxc.run(guest).await.expect("runs");
         session.check_file(&guest.dir.join("enter"));
-        lxc.ask_to_stop(guest).await.expect("asked");
+        lxc.request_shutdown(guest).await.expect("asked");
         if session.is_recording() {
-            let is_off =
-                || async { Ok((lxc.observe(&guests).await? == [Seen::PoweredOff]).then_some(())) };
-            until(Duration::from_secs(60), is_off).await.expect("seen").expect("it shuts down");
+            let is_off = || async {
+                Ok((lxc.observe(&guests).await? == [DriverState::PoweredOff]).then_some(()))
+            };
+            poll_until(Duration::from_secs(60), is_off)
+                .await
+                .expect("seen")
+                .expect("it shuts down");
             lxc.destroy(guest).await.expect("destroyed");
         }
         session.finish();

@@ -13,18 +13,18 @@ use gantry_model::units::MiB;
 
 use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
-use crate::managed::{Guest, ManagedConfig, SHELL, Seen, until};
+use crate::managed::{DriverState, Guest, ManagedConfig, SHELL, poll_until};
 
 const CONTROLLERS: [&str; 3] = ["cpu", "cpuset", "memory"];
 
 /// Period of the CPU quota in microseconds; the kernel's default.
-const CPU_PERIOD: u64 = 100_000;
+const CPU_PERIOD_US: u64 = 100_000;
 
 /// Timeout for killed processes to exit, and for their file system to be written back.
-const END_TIME_MAX: Duration = Duration::from_secs(120);
+const DESTROY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Marker file in the guest's directory. It exists from mounting the disk until the disk is free.
-const MOUNTED: &str = "mounted";
+const MOUNTED_MARKER: &str = "mounted";
 
 /// The path of the guest's cgroup, relative to the cgroup root.
 pub(super) fn cgroup_name(guest: &Guest) -> String {
@@ -36,7 +36,7 @@ pub(super) fn cgroup(guest: &Guest) -> Cgroup {
 }
 
 /// The leaf cgroup for the program of [`launch`]. A cgroup with children cannot hold processes.
-pub(super) fn entrance(guest: &Guest) -> Cgroup {
+pub(super) fn main_cgroup(guest: &Guest) -> Cgroup {
     Cgroup::new(format!("{}/main", cgroup_name(guest)))
 }
 
@@ -63,7 +63,7 @@ pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
     } else {
         return Ok(());
     };
-    Err(HvError::Unexpected { why: reason.to_owned() })
+    Err(HvError::Unexpected { reason: reason.to_owned() })
 }
 
 /// Clears the files of the previous run, and creates the cgroup with its limits.
@@ -75,9 +75,9 @@ pub(super) async fn create(guest: &Guest, extra_controllers: Vec<String>) -> Res
         std::fs::create_dir_all(dir.join("root"))
     })
     .await?;
-    let leaf = entrance(guest);
+    let leaf = main_cgroup(guest);
     let memory = guest.memory.bytes().to_string();
-    let cpu = format!("{} {CPU_PERIOD}", u64::from(guest.spec.vcpus) * CPU_PERIOD);
+    let cpu = format!("{} {CPU_PERIOD_US}", u64::from(guest.spec.vcpus) * CPU_PERIOD_US);
     on_cgroup("create", cgroup(guest), move |cgroup| {
         leaf.create(&[&CONTROLLERS.map(str::to_owned)[..], &extra_controllers].concat())?;
         cgroup.set("memory.max", &memory)?;
@@ -116,7 +116,7 @@ pub(super) async fn launch(
         .await?;
     let command = command
         .args(["--fork", "/usr/bin/unshare", "--mount", "--propagation=slave", SHELL])
-        .args([script.as_path(), &guest.dir, entrance(guest).path(), path])
+        .args([script.as_path(), &guest.dir, main_cgroup(guest).path(), path])
         .arg(if disk.mode == DiskMode::Ro { "ro" } else { "rw" })
         .arg(program.program())
         .args(program.arguments());
@@ -124,7 +124,7 @@ pub(super) async fn launch(
 }
 
 /// The exit code of the program of [`launch`], once it has ended.
-pub(super) fn status(guest: &Guest) -> Option<u8> {
+pub(super) fn exit_code(guest: &Guest) -> Option<u8> {
     std::fs::read_to_string(guest.dir.join("status")).ok()?.trim().parse().ok()
 }
 
@@ -132,14 +132,14 @@ pub(super) fn status(guest: &Guest) -> Option<u8> {
 /// the exit code of the program of [`launch`].
 pub(super) async fn observe(
     guests: &[Arc<Guest>],
-    classify_exit: fn(u8) -> Seen,
-) -> Result<Vec<Seen>, HvError> {
+    classify_exit: fn(u8) -> DriverState,
+) -> Result<Vec<DriverState>, HvError> {
     let guests = guests.to_vec();
     let observe_one = move |guest: &Arc<Guest>| match cgroup(guest) {
-        cgroup if cgroup.is_populated()? => Ok(Seen::Running),
-        cgroup if !cgroup.path().exists() => Ok(Seen::Absent),
-        _ if !guest.dir.join(MOUNTED).exists() => Ok(Seen::NeverRan),
-        _ => Ok(status(guest).map_or(Seen::Absent, classify_exit)),
+        cgroup if cgroup.is_populated()? => Ok(DriverState::Running),
+        cgroup if !cgroup.path().exists() => Ok(DriverState::Absent),
+        _ if !guest.dir.join(MOUNTED_MARKER).exists() => Ok(DriverState::NeverRan),
+        _ => Ok(exit_code(guest).map_or(DriverState::Absent, classify_exit)),
     };
     on_cgroup("read", Cgroup::new("gantry"), move |_| guests.iter().map(observe_one).collect())
         .await
@@ -149,7 +149,7 @@ pub(super) async fn observe(
 pub(super) async fn start_failed(guest: &Guest, reason: &str) -> HvError {
     let log = on_path("read", guest.dir.join("log"), |path| std::fs::read(path)).await;
     HvError::Unexpected {
-        why: format!("{reason}; its log ends: {:?}", tail(&log.unwrap_or_default())),
+        reason: format!("{reason}; its log ends: {:?}", tail(&log.unwrap_or_default())),
     }
 }
 
@@ -157,25 +157,25 @@ pub(super) async fn start_failed(guest: &Guest, reason: &str) -> HvError {
 pub(super) async fn destroy(guest: &Guest) -> Result<(), HvError> {
     let name = &guest.spec.name;
     let disk = &guest.disks[0];
-    let marker = guest.dir.join(MOUNTED);
+    let marker = guest.dir.join(MOUNTED_MARKER);
     let is_gone =
         || on_cgroup("remove", cgroup(guest), |cgroup| Ok(cgroup.kill_and_remove()?.then_some(())));
     let reason = format!("processes of instance {name} are still there after they were killed");
-    until(END_TIME_MAX, is_gone).await?.ok_or(HvError::Unexpected { why: reason })?;
+    poll_until(DESTROY_TIMEOUT, is_gone).await?.ok_or(HvError::Unexpected { reason })?;
     if !on_path("look for", marker.clone(), Path::try_exists).await? {
         return Ok(());
     }
-    let is_free = || on_path("open", disk.clone(), |disk| Ok((!is_held(disk)).then_some(())));
+    let is_free = || on_path("open", disk.clone(), |disk| Ok((!is_in_use(disk)).then_some(())));
     let reason = format!(
         "the disk of instance {name} is still mounted; end the programs that have entered it from \
          the node"
     );
-    until(END_TIME_MAX, is_free).await?.ok_or(HvError::Unexpected { why: reason })?;
+    poll_until(DESTROY_TIMEOUT, is_free).await?.ok_or(HvError::Unexpected { reason })?;
     on_path("remove", marker, durable::remove).await
 }
 
 /// Whether the disk is still mounted. The kernel unmounts it asynchronously after the last exit.
-fn is_held(disk: &Path) -> bool {
+fn is_in_use(disk: &Path) -> bool {
     let opened = std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(disk);
     opened.is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy) || has_loop_device(disk)
 }

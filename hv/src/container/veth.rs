@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use crate::blocking::on_path;
 use crate::error::HvError;
 use crate::managed::Guest;
-use crate::nic::{Wiring, refused};
+use crate::nic::{NicSetup, netlink_error};
 
 /// The name of the NIC's veth device on the node. `None` for bridged NICs, which LXC names.
 pub(super) fn name(nic: &Nic) -> Option<String> {
@@ -31,8 +31,8 @@ impl Veths {
         Self { runner, connecting: Mutex::new(()) }
     }
 
-    pub(super) fn wiring(&self) -> Wiring<'_> {
-        Wiring { runner: &*self.runner, script: None }
+    pub(super) fn nic_setup(&self) -> NicSetup<'_> {
+        NicSetup { runner: &*self.runner, script: None }
     }
 
     /// Connects new interfaces. LXC recreates them when a container reboots, so a file in the
@@ -47,7 +47,7 @@ impl Veths {
                 continue;
             };
             if on_path("read", record.clone(), durable::read).await?.as_ref() != Some(&current) {
-                self.wiring().connect(&name, &guest.spec, index, nic).await?;
+                self.nic_setup().connect(&name, &guest.spec, index, nic).await?;
                 on_path("write", record, |path| std::fs::write(path, current)).await?;
             }
         }
@@ -59,8 +59,8 @@ impl Veths {
         for nic in &guest.spec.nics {
             let Some(name) = name(nic) else { continue };
             let _guard = self.connecting.lock().await;
-            delete(&name).await.map_err(refused("remove", &name))?;
-            self.wiring().forget(&name, nic).await?;
+            delete(&name).await.map_err(netlink_error("remove", &name))?;
+            self.nic_setup().disconnect(&name, nic).await?;
             on_path("remove", guest.dir.join(&name), durable::remove).await?;
         }
         Ok(())

@@ -12,8 +12,8 @@ use gantry_model::units::MiB;
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
-use crate::contract::fleecing::Views;
-use crate::contract::live_copy::{Hold, LiveCopy};
+use crate::contract::fleecing::Fleecing;
+use crate::contract::live_copy::{LiveCopy, Quiesce};
 use crate::contract::migration::LiveMigration;
 use crate::contract::{Device, Hypervisor, Started};
 use crate::error::HvError;
@@ -36,11 +36,11 @@ pub struct Capabilities<'a> {
     /// A running guest can migrate to another node.
     pub live_migration: Option<&'a dyn LiveMigration>,
     /// A running guest can be quiesced, so that it briefly stops writing.
-    pub hold: Option<&'a dyn Hold>,
+    pub quiesce: Option<&'a dyn Quiesce>,
     /// The disks of a running guest can be copied.
     pub live_copy: Option<&'a dyn LiveCopy>,
     /// A point-in-time image of a running guest's disks can be exported.
-    pub views: Option<&'a dyn Views>,
+    pub fleecing: Option<&'a dyn Fleecing>,
     /// A guest can run while its disks are still being restored.
     pub overlays: Option<&'a dyn crate::Overlays>,
     /// A running guest can get more CPUs and memory than it was started with.
@@ -55,12 +55,12 @@ pub struct Capabilities<'a> {
 impl dyn Hypervisor {
     /// See [`SerialConsole::console`].
     pub async fn console(&self, instance: InstanceUuid) -> Result<Box<dyn ConsoleStream>, HvError> {
-        self.needs(self.capabilities().console, "open a serial console")?.console(instance).await
+        self.require(self.capabilities().console, "open a serial console")?.console(instance).await
     }
 
     /// See [`Reset::reset`].
     pub async fn reset(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
-        self.needs(self.capabilities().reset, "reset guests")?.reset(instance, mark).await
+        self.require(self.capabilities().reset, "reset guests")?.reset(instance, mark).await
     }
 
     /// See [`Pause::start_paused`].
@@ -69,59 +69,62 @@ impl dyn Hypervisor {
         spec: &GuestSpec,
         disks: &[Device],
     ) -> Result<Started, HvError> {
-        self.needs(self.capabilities().pause, "pause guests")?.start_paused(spec, disks).await
+        self.require(self.capabilities().pause, "pause guests")?.start_paused(spec, disks).await
     }
 
-    /// See [`Hold`].
-    pub fn holds(&self) -> Result<&dyn Hold, HvError> {
-        self.needs(self.capabilities().hold, "pause a running guest; shut the instance down first")
+    /// See [`Quiesce`].
+    pub fn quiescer(&self) -> Result<&dyn Quiesce, HvError> {
+        self.require(
+            self.capabilities().quiesce,
+            "pause a running guest; shut the instance down first",
+        )
     }
 
     /// See [`LiveCopy`].
-    pub fn copies(&self) -> Result<&dyn LiveCopy, HvError> {
+    pub fn live_copy(&self) -> Result<&dyn LiveCopy, HvError> {
         let what = "copy the disks of a running guest; shut the instance down first";
-        self.needs(self.capabilities().live_copy, what)
+        self.require(self.capabilities().live_copy, what)
     }
 
-    /// See [`Views`].
-    pub fn views(&self) -> Result<&dyn Views, HvError> {
-        self.needs(
-            self.capabilities().views,
+    /// See [`Fleecing`].
+    pub fn fleecing(&self) -> Result<&dyn Fleecing, HvError> {
+        self.require(
+            self.capabilities().fleecing,
             "back up a running guest; shut the instance down first",
         )
     }
 
     /// See [`Overlays`](crate::Overlays).
     pub fn overlays(&self) -> Result<&dyn crate::Overlays, HvError> {
-        self.needs(self.capabilities().overlays, "start a guest during its restore")
+        self.require(self.capabilities().overlays, "start a guest during its restore")
     }
 
     /// See [`Hotplug`].
     pub fn hotplug(&self) -> Result<&dyn Hotplug, HvError> {
-        self.needs(self.capabilities().hotplug, "hotplug")
+        self.require(self.capabilities().hotplug, "hotplug")
     }
 
     /// See [`Balloon`].
     pub fn balloon(&self) -> Result<&dyn Balloon, HvError> {
-        self.needs(self.capabilities().balloon, "change the memory of a running guest")
+        self.require(self.capabilities().balloon, "change the memory of a running guest")
     }
 
     /// See [`Enlarge`].
     pub fn enlarge(&self) -> Result<&dyn Enlarge, HvError> {
-        self.needs(self.capabilities().enlarge, "add CPUs or memory to a running guest")
+        self.require(self.capabilities().enlarge, "add CPUs or memory to a running guest")
     }
 
     /// See [`GraphicalConsole`].
     pub fn display(&self) -> Result<&dyn GraphicalConsole, HvError> {
-        self.needs(self.capabilities().display, "make passwords for displays")
+        self.require(self.capabilities().display, "make passwords for displays")
     }
 
     /// See [`GuestAgent`].
     pub fn agent(&self) -> Result<&dyn GuestAgent, HvError> {
-        self.needs(self.capabilities().agent, "talk to guest agents")
+        self.require(self.capabilities().agent, "talk to guest agents")
     }
 
-    fn needs<T>(&self, capability: Option<T>, what: &'static str) -> Result<T, HvError> {
+    fn require<T>(&self, capability: Option<T>, what: &'static str) -> Result<T, HvError> {
         capability.ok_or(HvError::Unsupported { kind: self.kind(), what })
     }
 }

@@ -8,18 +8,21 @@ use crate::error::HvError;
 
 /// Number of ended guests whose directories are kept, to detect stale starts and to recover
 /// interrupted ones. Each costs a few KiB.
-pub(crate) const ENDED_KEPT: usize = 1024;
+pub(crate) const ENDED_GUESTS_MAX: usize = 1024;
 
 /// The recovery result if the guest's state could not be queried.
-pub(crate) fn unknown(error: &HvError, attempted: &str) -> Recovery {
+pub(crate) fn unknown_outcome(error: &HvError, attempted: &str) -> Recovery {
     Recovery::Unknown(Fault::from_error(error.code(), attempted, error).one_line())
 }
 
 /// The outcome of a start if no guest exists. `ended` holds the epoch of the last guest, and
 /// whether that guest may have executed.
-pub(crate) fn without_guest(requested: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
+pub(crate) fn outcome_without_guest(
+    requested: RunEpoch,
+    ended: Option<(RunEpoch, bool)>,
+) -> Recovery {
     match ended {
-        Some((epoch, _)) if epoch > requested => other_epoch(requested, epoch),
+        Some((epoch, _)) if epoch > requested => outcome_for_other_epoch(requested, epoch),
         Some((epoch, true)) if epoch == requested => {
             let notes = vec!["the guest was started and has ended since".to_owned()];
             Recovery::Done(CallOutcome::with_notes(notes))
@@ -30,7 +33,7 @@ pub(crate) fn without_guest(requested: RunEpoch, ended: Option<(RunEpoch, bool)>
 
 /// The outcome of a start if another epoch was found. If that epoch is older, the start can still
 /// happen; if it is newer, the start is stale.
-pub(crate) fn other_epoch(requested: RunEpoch, seen: RunEpoch) -> Recovery {
+pub(crate) fn outcome_for_other_epoch(requested: RunEpoch, seen: RunEpoch) -> Recovery {
     if seen < requested {
         return Recovery::NotStarted;
     }

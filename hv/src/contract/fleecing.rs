@@ -12,19 +12,19 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 use crate::error::HvError;
 
 /// Which disks to export, and which checkpoints to use.
-pub struct ViewRequest<'a> {
+pub struct FleecingRequest<'a> {
     /// The series that owns the checkpoints. Its older checkpoints are deleted unless in `since`.
     pub series: &'a str,
     /// The name of the new checkpoint.
-    pub mark: &'a str,
+    pub checkpoint: &'a str,
     /// An empty scratch file, which the hypervisor may replace and remove.
     pub scratch: &'a Path,
     /// Disks that the guest uses, excluding the firmware's disk.
-    pub disks: &'a [ViewedDisk],
+    pub disks: &'a [FleecingDisk],
 }
 
 /// One disk to export.
-pub struct ViewedDisk {
+pub struct FleecingDisk {
     /// The disk's UUID, which is also the name of its NBD export.
     pub disk: DiskUuid,
     /// For an incremental backup: the base checkpoint, and the disk's length in bytes at that time.
@@ -32,7 +32,7 @@ pub struct ViewedDisk {
 }
 
 /// The NBD exports of the fleecing images.
-pub struct OpenViews {
+pub struct FleecingExports {
     /// Where the NBD server listens.
     pub socket: PathBuf,
     /// For each disk, the dirty bitmap of its changes, if they are known. With a bitmap, only the
@@ -43,13 +43,13 @@ pub struct OpenViews {
 }
 
 /// Exports point-in-time images of disks that are in use.
-pub trait Views: Send + Sync {
+pub trait Fleecing: Send + Sync {
     /// Opens the exports. The guest must be quiesced and have none open. Call `close` on failure.
     fn open<'a>(
         &'a self,
         instance: InstanceUuid,
-        request: &'a ViewRequest<'a>,
-    ) -> BoxFuture<'a, Result<OpenViews, HvError>>;
+        request: &'a FleecingRequest<'a>,
+    ) -> BoxFuture<'a, Result<FleecingExports, HvError>>;
 
     /// Closes any open exports and keeps the checkpoints. Succeeds if the guest is not running.
     fn close(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>>;

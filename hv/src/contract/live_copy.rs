@@ -15,10 +15,10 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 use uuid::Uuid;
 
 use crate::contract::Device;
-use crate::contract::migration::{Endpoint, Passage, Progress};
+use crate::contract::migration::{Endpoint, MigrationChannel, Progress};
 use crate::error::HvError;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+type HvFuture<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
 /// One disk to copy.
 pub struct DiskCopy<'a> {
@@ -37,38 +37,42 @@ pub enum CopyTarget<'a> {
     /// An empty file, which stays sparse.
     File(PathBuf),
     /// The disk with the copy's id, exported by [`LiveCopy::export`] on another node.
-    Remote(&'a dyn Passage),
+    Remote(&'a dyn MigrationChannel),
 }
 
 /// Copies disks that are in use. All methods are idempotent.
 pub trait LiveCopy: Send + Sync {
     /// Starts these copies, and abandons any others.
-    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a>;
+    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> HvFuture<'a>;
 
     /// Returns `None` once all copies have caught up. Fails if a copy has failed or none exists.
-    fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>>;
+    fn progress(&self, instance: InstanceUuid) -> HvFuture<'_, Option<Progress>>;
 
     /// The size of a disk as the guest sees it, in bytes. Only this much is copied.
-    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64>;
+    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> HvFuture<'_, u64>;
 
     /// Finishes the copies of a quiesced guest. On success, they are complete and flushed.
-    fn finish(&self, instance: InstanceUuid) -> Done<'_>;
+    fn finish(&self, instance: InstanceUuid) -> HvFuture<'_>;
 
     /// Replaces the disks of a quiesced guest with their copies, and closes the old disks.
-    fn switch<'a>(&'a self, instance: InstanceUuid, disks: &'a [(DiskUuid, Volume)]) -> Done<'a>;
+    fn switch<'a>(
+        &'a self,
+        instance: InstanceUuid,
+        disks: &'a [(DiskUuid, Volume)],
+    ) -> HvFuture<'a>;
 
     /// Cancels and closes all copies. Succeeds if the guest is not running.
     ///
     /// If the guest was quiesced for a switch, the configuration may already refer to the copies,
     /// so the guest must not write to its old disks. Such copies are canceled only if they are
     /// listed in `unwanted`.
-    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a>;
+    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> HvFuture<'a>;
 
     /// Exports the disks of an incoming guest, so that the source node can write to them.
-    fn export(&self, instance: InstanceUuid) -> Done<'_, Endpoint>;
+    fn export(&self, instance: InstanceUuid) -> HvFuture<'_, Endpoint>;
 
     /// Ends the export. Fails unless the guest's memory has arrived, so that it can be resumed.
-    fn end_export(&self, instance: InstanceUuid) -> Done<'_>;
+    fn end_export(&self, instance: InstanceUuid) -> HvFuture<'_>;
 }
 
 /// The result of freezing the file systems of a quiesced guest.
@@ -84,7 +88,7 @@ pub enum Freeze {
 
 /// Why a guest is quiesced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HeldFor {
+pub enum QuiesceReason {
     /// For a snapshot. The guest agent, if there is one, freezes the file systems first.
     Snapshot,
     /// To compare the disks with their copies. Fails unless the copies are complete.
@@ -94,12 +98,12 @@ pub enum HeldFor {
 }
 
 /// Briefly stops guests from writing.
-pub trait Hold: Send + Sync {
+pub trait Quiesce: Send + Sync {
     /// Pauses a guest and waits until all its writes have reached its disks. The guest stays
     /// quiesced across daemon restarts.
-    fn hold(&self, instance: InstanceUuid, reason: HeldFor) -> Done<'_, Freeze>;
+    fn quiesce(&self, instance: InstanceUuid, reason: QuiesceReason) -> HvFuture<'_, Freeze>;
 
     /// Ends the quiescing. A guest that was paused before stays paused. Succeeds if the guest is
     /// not quiesced or not running.
-    fn release(&self, instance: InstanceUuid) -> Done<'_>;
+    fn release(&self, instance: InstanceUuid) -> HvFuture<'_>;
 }

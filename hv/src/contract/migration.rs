@@ -2,7 +2,7 @@
 //!
 //! 1. The target node accepts a guest with a higher epoch. The guest exists there but does not
 //!    execute. The result is the [`Endpoint`] that receives its memory.
-//! 2. The source node sends its guest through a [`Passage`] to that endpoint. Afterwards the guest
+//! 2. The source node sends its guest through a [`MigrationChannel`] to that endpoint. Afterwards the guest
 //!    is stopped on the source and has not started on the target.
 //! 3. The target node resumes the guest. Only the target's result counts, because the source may
 //!    report success even though the target could not use the data.
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use crate::contract::Device;
 use crate::error::HvError;
-use crate::shutdown_timeout::Patience;
+use crate::shutdown_timeout::ShutdownDeadline;
 
 /// A migration intent whose result was not recorded.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ pub enum Endpoint {
 }
 
 /// The source node's route to the endpoint: direct, or through the link between nodes.
-pub trait Passage: Send + Sync {
+pub trait MigrationChannel: Send + Sync {
     /// Connects to the endpoint. A hypervisor calls this once, and only if it has data to send.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ pub trait Passage: Send + Sync {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>>;
 }
 
-impl Passage for Endpoint {
+impl MigrationChannel for Endpoint {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         Box::pin(async move {
             let path = match self {
@@ -76,12 +76,12 @@ pub struct Progress {
     /// Size of the memory or disks in bytes; 0 until it is known.
     pub total_bytes: u64,
     /// Whether to [switch](PostCopy::switch) to post-copy now. Set only if the limits allow it.
-    pub is_behind: bool,
+    pub should_switch: bool,
 }
 
 /// Parameters of an outgoing migration.
 #[derive(Debug)]
-pub struct Departure {
+pub struct OutgoingMigration {
     /// The instance to migrate.
     pub instance: InstanceUuid,
     /// The epoch in which the target node has accepted the guest.
@@ -93,7 +93,7 @@ pub struct Departure {
     /// Limits such as bandwidth and downtime.
     pub limits: MigrationLimits,
     /// Canceling this aborts the migration, and the guest stays on this node.
-    pub patience: Patience,
+    pub timeout: ShutdownDeadline,
     /// Receives progress updates.
     pub progress: watch::Sender<Progress>,
 }
@@ -128,12 +128,12 @@ pub trait LiveMigration: Send + Sync {
     /// future is dropped, the guest stays here.
     ///
     /// # Errors
-    /// [`HvError::Stays`] if canceled, or another variant such as [`HvError::NotSent`]. The guest
+    /// [`HvError::MigrationCanceled`] if canceled, or another variant such as [`HvError::NotSent`]. The guest
     /// is then still executing here, or does so after [`LiveMigration::resume`].
     fn migrate<'a>(
         &'a self,
-        migration: Departure,
-        channel: &'a dyn Passage,
+        migration: OutgoingMigration,
+        channel: &'a dyn MigrationChannel,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Resumes the guest of this epoch: an incoming guest that has arrived, or an outgoing guest
@@ -155,7 +155,7 @@ pub trait LiveMigration: Send + Sync {
 }
 
 /// Post-copy migration: the guest starts on the target and fetches its remaining memory from the
-/// source. The [`Passage`] must be bidirectional and outlive the calls.
+/// source. The [`MigrationChannel`] must be bidirectional and outlive the calls.
 ///
 /// From the switch until all memory is sent, the guest needs both hypervisors. It blocks while they
 /// are disconnected, and is lost if either of them exits.
@@ -175,8 +175,8 @@ pub trait PostCopy: Send + Sync {
     /// [`HvError::RestNotSent`] if nothing could be sent for minutes. A later call continues.
     fn send_rest<'a>(
         &'a self,
-        migration: Departure,
-        channel: &'a dyn Passage,
+        migration: OutgoingMigration,
+        channel: &'a dyn MigrationChannel,
     ) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// On the target: whether the guest still lacks memory. The source may never learn that the

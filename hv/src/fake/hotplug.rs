@@ -10,18 +10,18 @@ use crate::contract::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 
 impl FakeHypervisor {
-    async fn running(&self, instance: InstanceUuid) -> Result<FakeGuest, HvError> {
-        self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })
+    async fn running_guest(&self, instance: InstanceUuid) -> Result<FakeGuest, HvError> {
+        self.lookup(instance).await?.guest.ok_or(HvError::NotRunning { instance })
     }
 
-    async fn change(
+    async fn update_guest(
         &self,
         instance: InstanceUuid,
         change: impl FnOnce(&mut FakeGuest) + Send + 'static,
     ) -> Result<(), HvError> {
-        self.running(instance).await?;
-        self.effect(FakeEffect::Change, instance, move |view, node| {
-            view.change(node, instance, change).map(drop)
+        self.running_guest(instance).await?;
+        self.apply_effect(FakeEffect::Change, instance, move |view, node| {
+            view.update_guest(node, instance, change).map(drop)
         })
         .await
     }
@@ -34,7 +34,7 @@ impl Balloon for FakeHypervisor {
         memory: MiB,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            let memory_max = self.running(instance).await?.spec.memory;
+            let memory_max = self.running_guest(instance).await?.spec.memory;
             if memory.0 == 0 || memory > memory_max {
                 let reason = format!("it must be 1 MiB to {memory_max}");
                 return Err(HvError::Invalid {
@@ -43,7 +43,7 @@ impl Balloon for FakeHypervisor {
                     reason,
                 });
             }
-            self.change(instance, move |guest| guest.balloon = Some(memory)).await
+            self.update_guest(instance, move |guest| guest.balloon = Some(memory)).await
         })
     }
 }
@@ -54,7 +54,7 @@ impl Hotplug for FakeHypervisor {
         instance: InstanceUuid,
         device: NewDevice,
     ) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.change(instance, |FakeGuest { spec, .. }| match device {
+        Box::pin(self.update_guest(instance, |FakeGuest { spec, .. }| match device {
             NewDevice::Disk(disk, _)
                 if spec.disks.iter().all(|existing| existing.uuid != disk.uuid) =>
             {
@@ -74,7 +74,7 @@ impl Hotplug for FakeHypervisor {
         instance: InstanceUuid,
         device: DeviceId,
     ) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.change(instance, move |guest| match device {
+        Box::pin(self.update_guest(instance, move |guest| match device {
             DeviceId::Disk(id) => guest.spec.disks.retain(|disk| disk.uuid != id),
             DeviceId::Nic(id) => guest.spec.nics.retain(|nic| nic.uuid != id),
         }))
@@ -82,7 +82,7 @@ impl Hotplug for FakeHypervisor {
 
     fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>> {
         Box::pin(async move {
-            let spec = self.running(instance).await?.spec;
+            let spec = self.running_guest(instance).await?.spec;
             let disks = spec.disks.iter().map(|disk| DeviceId::Disk(disk.uuid));
             Ok(disks.chain(spec.nics.iter().map(|nic| DeviceId::Nic(nic.uuid))).collect())
         })

@@ -14,15 +14,17 @@ use tokio::sync::broadcast;
 use uuid::Uuid;
 
 use crate::contract::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
-use crate::contract::epoch::{other_epoch, unknown};
+use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::{
-    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
-    StoppedBy,
+    Device, EVENT_CAPACITY, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing,
+    Started, StoppedBy,
 };
 use crate::error::HvError;
-use crate::fake::world::{FakeEffect, FakeEnd, FakeGuest, FakeWorld, Shutdown, View, Watch};
+use crate::fake::world::{
+    FakeEffect, FakeExit, FakeGuest, FakeWorld, LockedWorld, Shutdown, Subscription,
+};
 use crate::resources::{KernelView, Resources};
-use crate::shutdown_timeout::{Left, Patience};
+use crate::shutdown_timeout::{DeadlineState, ShutdownDeadline};
 
 /// The accelerator that fake guests report.
 const ACCELERATOR: &str = "fake";
@@ -34,13 +36,13 @@ pub(super) const VERSION: &str = "fake hypervisor: guests are records";
 pub struct FakeHypervisor {
     pub(super) world: FakeWorld,
     node: String,
-    pub(super) watch: Arc<Watch>,
+    pub(super) watch: Arc<Subscription>,
 }
 
 /// The world's records of one instance on this node.
-pub(super) struct Here {
+pub(super) struct LocalRecords {
     pub(super) guest: Option<FakeGuest>,
-    pub(super) end: Option<FakeEnd>,
+    pub(super) last_exit: Option<FakeExit>,
 }
 
 impl FakeHypervisor {
@@ -50,54 +52,54 @@ impl FakeHypervisor {
     pub fn new(world: &FakeWorld, node: &str) -> Self {
         let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
         let node: String = node.chars().map(sanitize).collect();
-        let (events, _) = broadcast::channel(EVENTS_KEPT);
-        let watch = Arc::new(Watch { events, attached: Mutex::default() });
-        world.watch(&node, &watch);
+        let (events, _) = broadcast::channel(EVENT_CAPACITY);
+        let watch = Arc::new(Subscription { events, attached: Mutex::default() });
+        world.subscribe(&node, &watch);
         Self { world: world.clone(), node, watch }
     }
 
     /// Reads the records of an instance. Starts watching its guest if there is one, and otherwise
     /// reports an exit that has not been reported yet.
-    pub(super) async fn look(&self, instance: InstanceUuid) -> Result<Here, HvError> {
+    pub(super) async fn lookup(&self, instance: InstanceUuid) -> Result<LocalRecords, HvError> {
         let node = self.node.clone();
         let watch = Arc::clone(&self.watch);
         let local = self
             .world
-            .work(move |view| {
+            .with_lock(move |view| {
                 let guest = view.guest(&node, instance)?;
                 if guest.as_ref().is_some_and(|guest| guest.unreadable) {
                     return Ok(None);
                 }
-                let end = view.last_end(&node, instance)?;
+                let last_exit = view.last_exit(&node, instance)?;
                 if let Some(guest) = &guest {
-                    if watch.attach(instance) && guest.began {
+                    if watch.attach(instance) && guest.started {
                         watch.push(instance, guest.spec.epoch, GuestChange::Started);
                     }
-                } else if let Some(end) = end.filter(|end| !end.told) {
-                    view.mark_told(&node, instance)?;
+                } else if let Some(end) = last_exit.filter(|end| !end.reported) {
+                    view.mark_exit_reported(&node, instance)?;
                     if end.executed {
                         let change = GuestChange::Exited { detail: String::new(), signal: None };
                         watch.push(instance, end.epoch, change);
                     }
                 }
-                Ok(Some(Here { guest, end }))
+                Ok(Some(LocalRecords { guest, last_exit }))
             })
             .await?;
         local.ok_or(HvError::Injected { attempt: "reading the record", instance })
     }
 
     /// Applies one effect to the world, subject to fault injection.
-    pub(super) async fn effect(
+    pub(super) async fn apply_effect(
         &self,
         effect: FakeEffect,
         instance: InstanceUuid,
-        action: impl FnOnce(&mut View<'_, '_>, &str) -> io::Result<()> + Send + 'static,
+        action: impl FnOnce(&mut LockedWorld<'_, '_>, &str) -> io::Result<()> + Send + 'static,
     ) -> Result<(), HvError> {
         if self.world.injector().before(effect).await {
-            return Err(HvError::Injected { attempt: attempt(effect), instance });
+            return Err(HvError::Injected { attempt: describe_effect(effect), instance });
         }
         let node = self.node.clone();
-        self.world.work(move |view| action(view, &node)).await?;
+        self.world.with_lock(move |view| action(view, &node)).await?;
         self.world.injector().after(effect).await;
         Ok(())
     }
@@ -108,42 +110,43 @@ impl FakeHypervisor {
         disks: &[Device],
         paused: bool,
     ) -> Result<Started, HvError> {
-        check(spec)?;
+        check_spec(spec)?;
         check_disks(spec, disks)?;
         let instance = spec.instance;
-        let asked = spec.epoch;
-        let local = self.look(instance).await?;
-        match (&local.guest, local.end) {
-            (Some(guest), _) if guest.spec.epoch != asked => {
+        let requested = spec.epoch;
+        let local = self.lookup(instance).await?;
+        match (&local.guest, local.last_exit) {
+            (Some(guest), _) if guest.spec.epoch != requested => {
                 let running = guest.spec.epoch;
-                return Err(HvError::OtherEpochRuns { instance, asked, running });
+                return Err(HvError::OtherEpochRuns { instance, requested, running });
             }
-            (None, Some(end)) if end.epoch > asked => {
-                return Err(HvError::StaleEpoch { instance, asked, seen: end.epoch });
+            (None, Some(end)) if end.epoch > requested => {
+                return Err(HvError::StaleEpoch { instance, requested, seen: end.epoch });
             }
             (Some(guest), _) if guest.incoming => return Err(HvError::Incoming { instance }),
             (Some(_), _) => {}
             (None, _) => self.create(spec).await?,
         }
-        let began = local.guest.is_some_and(|guest| guest.began);
+        let began = local.guest.is_some_and(|guest| guest.started);
         if !began && !paused {
-            let begin = self
-                .effect(FakeEffect::Begin, instance, move |view, node| view.begin(node, instance));
+            let begin = self.apply_effect(FakeEffect::Begin, instance, move |view, node| {
+                view.begin(node, instance)
+            });
             if let Err(error) = begin.await {
                 // As with a real hypervisor, a failed start leaves nothing behind.
                 self.kill_guest(instance).await?;
                 return Err(error);
             }
         }
-        let guest = self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
-        Ok(Started { report: report(&guest), notes: Vec::new() })
+        let guest = self.lookup(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
+        Ok(Started { report: guest_report(&guest), notes: Vec::new() })
     }
 
     async fn create(&self, spec: &GuestSpec) -> Result<(), HvError> {
         let instance = spec.instance;
         let spec = spec.clone();
         let watch = Arc::clone(&self.watch);
-        self.effect(FakeEffect::Create, instance, move |view, node| {
+        self.apply_effect(FakeEffect::Create, instance, move |view, node| {
             view.create(node, &spec)?;
             watch.attach(instance);
             Ok(())
@@ -154,53 +157,53 @@ impl FakeHypervisor {
     async fn stop_guest(
         &self,
         instance: InstanceUuid,
-        mut timeout: Patience,
+        mut timeout: ShutdownDeadline,
     ) -> Result<StoppedBy, HvError> {
-        let Some(guest) = self.look(instance).await?.guest else {
+        let Some(guest) = self.lookup(instance).await?.guest else {
             return Ok(StoppedBy::AlreadyDown);
         };
-        match timeout.left() {
-            Left::GivenUp => return Err(HvError::StillRuns { asked: false }),
-            Left::Time(_) if guest.executes() => {}
-            Left::Time(_) | Left::Nothing => {
+        match timeout.state() {
+            DeadlineState::Canceled => return Err(HvError::StopCanceled { asked: false }),
+            DeadlineState::Remaining(_) if guest.is_executing() => {}
+            DeadlineState::Remaining(_) | DeadlineState::Expired => {
                 self.kill_guest(instance).await?;
-                return Ok(StoppedBy::KilledUnasked);
+                return Ok(StoppedBy::KilledImmediately);
             }
         }
         let mut events = self.watch.events.subscribe();
-        self.effect(FakeEffect::PowerButton, instance, move |view, node| {
-            view.power_button(node, instance)
+        self.apply_effect(FakeEffect::PowerButton, instance, move |view, node| {
+            view.press_power_button(node, instance)
         })
         .await?;
-        while self.look(instance).await?.guest.is_some() {
-            match timeout.left() {
+        while self.lookup(instance).await?.guest.is_some() {
+            match timeout.state() {
                 // Check again after any event, and also after missed events.
-                Left::Time(left) => timeout.wait(left, events.recv()).await,
-                Left::Nothing => {
+                DeadlineState::Remaining(left) => timeout.wait(left, events.recv()).await,
+                DeadlineState::Expired => {
                     self.kill_guest(instance).await?;
                     return Ok(StoppedBy::KilledAfterTimeout);
                 }
-                Left::GivenUp => return Err(HvError::StillRuns { asked: true }),
+                DeadlineState::Canceled => return Err(HvError::StopCanceled { asked: true }),
             }
         }
         Ok(StoppedBy::Guest)
     }
 
     pub(super) async fn kill_guest(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.effect(FakeEffect::Kill, instance, move |view, node| {
-            view.change(node, instance, |guest| guest.asked = true)?;
-            view.end(node, instance, Some(Shutdown::ByHypervisor))
+        self.apply_effect(FakeEffect::Kill, instance, move |view, node| {
+            view.update_guest(node, instance, |guest| guest.stop_requested = true)?;
+            view.terminate(node, instance, Some(Shutdown::ByHypervisor))
         })
         .await
     }
 
     async fn list_all(&self) -> Result<Listing, HvError> {
         let node = self.node.clone();
-        let instances = self.world.work(move |view| view.guests_of(&node)).await?;
+        let instances = self.world.with_lock(move |view| view.instances_on(&node)).await?;
         let mut listing = Listing::default();
         for instance in instances {
-            match self.look(instance).await {
-                Ok(local) => listing.guests.extend(local.guest.as_ref().map(report)),
+            match self.lookup(instance).await {
+                Ok(local) => listing.guests.extend(local.guest.as_ref().map(guest_report)),
                 Err(error @ HvError::Injected { .. }) => {
                     listing.unreadable.insert(instance, error);
                 }
@@ -214,17 +217,19 @@ impl FakeHypervisor {
         let instance = start.spec.instance;
         let requested = start.spec.epoch;
         let done = |notes| Recovery::Done(CallOutcome::with_notes(notes));
-        let local = self.look(instance).await?;
-        Ok(match (local.guest, local.end) {
+        let local = self.lookup(instance).await?;
+        Ok(match (local.guest, local.last_exit) {
             (Some(guest), _) if guest.spec.epoch != requested => {
-                other_epoch(requested, guest.spec.epoch)
+                outcome_for_other_epoch(requested, guest.spec.epoch)
             }
-            (Some(guest), _) if guest.began || start.paused => done(Vec::new()),
+            (Some(guest), _) if guest.started || start.paused => done(Vec::new()),
             (Some(_), _) => {
                 self.kill_guest(instance).await?;
                 Recovery::NotStarted
             }
-            (None, Some(end)) if end.epoch > requested => other_epoch(requested, end.epoch),
+            (None, Some(end)) if end.epoch > requested => {
+                outcome_for_other_epoch(requested, end.epoch)
+            }
             (None, Some(end)) if end.epoch == requested && end.executed => {
                 done(vec!["the guest was started and has ended since".to_owned()])
             }
@@ -235,13 +240,13 @@ impl FakeHypervisor {
     async fn recover_intent(&self, intent: GuestIntent<'_>) -> Result<Recovery, HvError> {
         match intent {
             GuestIntent::Start(start) => self.recover_start(start).await,
-            GuestIntent::Stop(stop) => match self.look(stop.instance).await?.guest {
+            GuestIntent::Stop(stop) => match self.lookup(stop.instance).await?.guest {
                 Some(_) => Ok(Recovery::NotStarted),
                 None => Ok(Recovery::Done(CallOutcome::default())),
             },
             GuestIntent::Reboot(reboot) => {
                 let instance = reboot.instance;
-                if let Some(guest) = self.look(instance).await?.guest {
+                if let Some(guest) = self.lookup(instance).await?.guest {
                     return Ok(if guest.reset_mark == Some(reboot.mark) {
                         Recovery::Done(CallOutcome::default())
                     } else {
@@ -255,7 +260,7 @@ impl FakeHypervisor {
     }
 }
 
-fn attempt(effect: FakeEffect) -> &'static str {
+fn describe_effect(effect: FakeEffect) -> &'static str {
     match effect {
         FakeEffect::Create => "creation",
         FakeEffect::Begin => "beginning",
@@ -281,7 +286,7 @@ pub(super) fn check_disks(spec: &GuestSpec, disks: &[Device]) -> Result<(), HvEr
     })
 }
 
-pub(super) fn check(spec: &GuestSpec) -> Result<(), HvError> {
+pub(super) fn check_spec(spec: &GuestSpec) -> Result<(), HvError> {
     let invalid = |field, value: String, accepted: &str| {
         Err(HvError::Invalid { field, value, reason: format!("it must be {accepted}") })
     };
@@ -297,14 +302,14 @@ pub(super) fn check(spec: &GuestSpec) -> Result<(), HvError> {
     Ok(())
 }
 
-pub(super) fn report(guest: &FakeGuest) -> GuestReport {
+pub(super) fn guest_report(guest: &FakeGuest) -> GuestReport {
     GuestReport {
         instance: guest.spec.instance,
         name: guest.spec.name.clone(),
         hypervisor: HypervisorKind::Fake,
-        state: if guest.executes() {
+        state: if guest.is_executing() {
             GuestState::Running
-        } else if guest.moved {
+        } else if guest.migrated_away {
             GuestState::Moved
         } else if guest.incoming {
             GuestState::Arriving
@@ -350,7 +355,7 @@ impl Hypervisor for FakeHypervisor {
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
-        Box::pin(async { check(spec).map(|()| Vec::new()) })
+        Box::pin(async { check_spec(spec).map(|()| Vec::new()) })
     }
 
     fn resources<'a>(
@@ -371,22 +376,22 @@ impl Hypervisor for FakeHypervisor {
     fn stop(
         &self,
         instance: InstanceUuid,
-        timeout: Patience,
+        timeout: ShutdownDeadline,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.stop_guest(instance, timeout))
     }
 
-    fn start_again(
+    fn record_restart(
         &self,
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         let node = self.node.clone();
-        Box::pin(self.world.work(move |view| view.forgive_start(&node, instance, epoch)))
+        Box::pin(self.world.with_lock(move |view| view.allow_restart(&node, instance, epoch)))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
-        Box::pin(async move { Ok(self.look(instance).await?.guest.as_ref().map(report)) })
+        Box::pin(async move { Ok(self.lookup(instance).await?.guest.as_ref().map(guest_report)) })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Listing, HvError>> {
@@ -400,7 +405,7 @@ impl Hypervisor for FakeHypervisor {
     fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_intent(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+            recovered.unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a guest"))
         })
     }
 }
@@ -411,7 +416,7 @@ impl SerialConsole for FakeHypervisor {
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
         Box::pin(async move {
-            if self.look(instance).await?.guest.is_none() {
+            if self.lookup(instance).await?.guest.is_none() {
                 return Err(HvError::NotRunning { instance });
             }
             let console = self.world.console(&self.node, instance).open();
@@ -423,10 +428,10 @@ impl SerialConsole for FakeHypervisor {
 impl Reset for FakeHypervisor {
     fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            if self.look(instance).await?.guest.is_none() {
+            if self.lookup(instance).await?.guest.is_none() {
                 return Err(HvError::NotRunning { instance });
             }
-            self.effect(FakeEffect::Reset, instance, move |view, node| {
+            self.apply_effect(FakeEffect::Reset, instance, move |view, node| {
                 view.reset(node, instance, Some(mark))
             })
             .await

@@ -9,35 +9,37 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{CallOutcome, Recovery};
 use gantry_model::rpc::facts::{FittingVersions, MovableGuest};
 
-use super::hypervisor::{FakeHypervisor, VERSION, check, check_disks, report};
-use super::world::{FakeEffect, FakeGuest, View};
-use crate::contract::epoch::{other_epoch, unknown};
-use crate::contract::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
+use super::hypervisor::{FakeHypervisor, VERSION, check_disks, check_spec, guest_report};
+use super::world::{FakeEffect, FakeGuest, LockedWorld};
+use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
+use crate::contract::migration::{
+    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
+};
 use crate::contract::{Device, GuestChange};
 use crate::error::HvError;
-use crate::shutdown_timeout::Left;
+use crate::shutdown_timeout::DeadlineState;
 
 impl FakeHypervisor {
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
-        check(spec)?;
+        check_spec(spec)?;
         check_disks(spec, disks)?;
         let instance = spec.instance;
-        let asked = spec.epoch;
-        let local = self.look(instance).await?;
-        match (&local.guest, local.end) {
-            (Some(guest), _) if guest.spec.epoch != asked => {
+        let requested = spec.epoch;
+        let local = self.lookup(instance).await?;
+        match (&local.guest, local.last_exit) {
+            (Some(guest), _) if guest.spec.epoch != requested => {
                 let running = guest.spec.epoch;
-                return Err(HvError::OtherEpochRuns { instance, asked, running });
+                return Err(HvError::OtherEpochRuns { instance, requested, running });
             }
-            (None, Some(end)) if end.epoch > asked => {
-                return Err(HvError::StaleEpoch { instance, asked, seen: end.epoch });
+            (None, Some(end)) if end.epoch > requested => {
+                return Err(HvError::StaleEpoch { instance, requested, seen: end.epoch });
             }
             (Some(_), _) => return Ok(Endpoint::SharedWorld),
             (None, _) => {}
         }
         let spec = spec.clone();
         let watch = Arc::clone(&self.watch);
-        self.effect(FakeEffect::Accept, instance, move |view, node| {
+        self.apply_effect(FakeEffect::Accept, instance, move |view, node| {
             view.accept(node, &spec)?;
             watch.attach(instance);
             Ok(())
@@ -46,41 +48,44 @@ impl FakeHypervisor {
         Ok(Endpoint::SharedWorld)
     }
 
-    async fn migrate_guest(&self, mut migration: Departure) -> Result<(), HvError> {
-        let Departure { instance, epoch, .. } = migration;
-        let guest = self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
-        if guest.moved {
+    async fn migrate_guest(&self, mut migration: OutgoingMigration) -> Result<(), HvError> {
+        let OutgoingMigration { instance, epoch, .. } = migration;
+        let guest = self.lookup(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
+        if guest.migrated_away {
             return Ok(());
         }
-        if migration.patience.left() == Left::GivenUp {
-            return Err(HvError::Stays { instance });
+        if migration.timeout.state() == DeadlineState::Canceled {
+            return Err(HvError::MigrationCanceled { instance });
         }
-        let accepted = self.world.work(move |view| view.accepted(instance, epoch)).await?;
+        let accepted =
+            self.world.with_lock(move |view| view.migration_target(instance, epoch)).await?;
         if accepted.is_none() {
             return Err(HvError::NotAccepted { instance, epoch });
         }
-        self.effect(FakeEffect::Transfer, instance, move |view, node| {
+        self.apply_effect(FakeEffect::Transfer, instance, move |view, node| {
             view.transfer(node, instance, epoch)
         })
         .await
     }
 
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let local = self.look(instance).await?;
+        let local = self.lookup(instance).await?;
         let Some(guest) = local.guest.filter(|guest| guest.spec.epoch == epoch) else {
-            let has_ended = local.end.is_some_and(|end| end.epoch == epoch && end.executed);
+            let has_ended = local.last_exit.is_some_and(|end| end.epoch == epoch && end.executed);
             return if has_ended { Ok(()) } else { Err(HvError::NotRunning { instance }) };
         };
-        if guest.executes() {
+        if guest.is_executing() {
             return Ok(());
         }
-        if guest.incoming && !guest.arrived {
+        if guest.incoming && !guest.memory_received {
             self.kill_guest(instance).await?;
-            let why = "its memory was not sent".to_owned();
-            return Err(HvError::NotArrived { instance, why });
+            let reason = "its memory was not sent".to_owned();
+            return Err(HvError::NotArrived { instance, reason });
         }
         let resumed = self
-            .effect(FakeEffect::Resume, instance, move |view, node| view.resume(node, instance))
+            .apply_effect(FakeEffect::Resume, instance, move |view, node| {
+                view.resume(node, instance)
+            })
             .await;
         if resumed.is_err() && guest.incoming {
             self.kill_guest(instance).await?;
@@ -93,18 +98,20 @@ impl FakeHypervisor {
         match intent {
             MigrationIntent::Accept(accept) => {
                 let requested = accept.spec.epoch;
-                let local = self.look(accept.spec.instance).await?;
-                Ok(match (local.guest, local.end) {
+                let local = self.lookup(accept.spec.instance).await?;
+                Ok(match (local.guest, local.last_exit) {
                     (Some(guest), _) if guest.spec.epoch == requested => done(),
-                    (Some(guest), _) => other_epoch(requested, guest.spec.epoch),
-                    (None, Some(end)) if end.epoch > requested => other_epoch(requested, end.epoch),
+                    (Some(guest), _) => outcome_for_other_epoch(requested, guest.spec.epoch),
+                    (None, Some(end)) if end.epoch > requested => {
+                        outcome_for_other_epoch(requested, end.epoch)
+                    }
                     (None, _) => Recovery::NotStarted,
                 })
             }
             MigrationIntent::Migrate(migrate) => {
                 let instance = migrate.instance;
-                Ok(match self.look(instance).await?.guest {
-                    Some(guest) if guest.moved => done(),
+                Ok(match self.lookup(instance).await?.guest {
+                    Some(guest) if guest.migrated_away => done(),
                     Some(_) => Recovery::NotStarted,
                     // The guest may have exited either before or after the handover.
                     None => Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()),
@@ -120,7 +127,7 @@ impl LiveMigration for FakeHypervisor {
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {
         Box::pin(async move {
-            let guest = self.look(configured.instance).await?.guest;
+            let guest = self.lookup(configured.instance).await?.guest;
             let is_same = |guest: &FakeGuest| guest.spec.vcpus == configured.vcpus;
             if guest.as_ref().is_some_and(|guest| !is_same(guest)) {
                 return Err(HvError::Changed { instance: configured.instance });
@@ -130,7 +137,7 @@ impl LiveMigration for FakeHypervisor {
                 not_live: None,
                 places: Default::default(),
                 dimms: Vec::new(),
-                report: report(&guest),
+                report: guest_report(&guest),
                 machine: None,
                 version: VERSION.to_owned(),
                 fits: FittingVersions::Same,
@@ -149,8 +156,8 @@ impl LiveMigration for FakeHypervisor {
     /// Nothing is sent: both nodes see the same world.
     fn migrate<'a>(
         &'a self,
-        migration: Departure,
-        _channel: &'a dyn Passage,
+        migration: OutgoingMigration,
+        _channel: &'a dyn MigrationChannel,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(self.migrate_guest(migration))
     }
@@ -166,12 +173,13 @@ impl LiveMigration for FakeHypervisor {
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_migration(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a migration"))
+            recovered
+                .unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a migration"))
         })
     }
 }
 
-impl View<'_, '_> {
+impl LockedWorld<'_, '_> {
     /// Creates a guest that waits for an incoming migration. If a guest with the same or a newer
     /// epoch exists, records a violation and proceeds.
     fn accept(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
@@ -180,7 +188,7 @@ impl View<'_, '_> {
         for other in self.nodes_with(instance)? {
             let other_epoch = self.guest(&other, instance)?.map(|guest| guest.spec.epoch);
             if other_epoch.is_some_and(|other_epoch| other_epoch >= epoch) {
-                self.violate(&format!(
+                self.record_violation(&format!(
                     "guest {instance} (epoch {epoch}) accepted on {node} while a newer one exists \
                      on {other}"
                 ))?;
@@ -190,7 +198,11 @@ impl View<'_, '_> {
     }
 
     /// Returns the node on which a guest of this epoch waits for an incoming migration.
-    fn accepted(&self, instance: InstanceUuid, epoch: RunEpoch) -> io::Result<Option<String>> {
+    fn migration_target(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> io::Result<Option<String>> {
         for node in self.nodes_with(instance)? {
             let guest = self.guest(&node, instance)?;
             if guest.is_some_and(|guest| guest.incoming && guest.spec.epoch == epoch) {
@@ -202,11 +214,13 @@ impl View<'_, '_> {
 
     /// Stops the guest on `node` and hands its memory to the target.
     fn transfer(&mut self, node: &str, instance: InstanceUuid, epoch: RunEpoch) -> io::Result<()> {
-        let Some(target) = self.accepted(instance, epoch)? else { return Ok(()) };
-        if let Some(source) = self.change(node, instance, |guest| guest.moved = true)? {
-            self.tell(node, instance, source.spec.epoch, GuestChange::Stopped);
+        let Some(target) = self.migration_target(instance, epoch)? else { return Ok(()) };
+        if let Some(source) =
+            self.update_guest(node, instance, |guest| guest.migrated_away = true)?
+        {
+            self.send_event(node, instance, source.spec.epoch, GuestChange::Stopped);
         }
-        self.change(&target, instance, |guest| guest.arrived = true)?;
+        self.update_guest(&target, instance, |guest| guest.memory_received = true)?;
         Ok(())
     }
 
@@ -216,25 +230,25 @@ impl View<'_, '_> {
         let Some(guest) = self.guest(node, instance)? else { return Ok(()) };
         let epoch = guest.spec.epoch;
         for other in self.nodes_with(instance)?.iter().filter(|other| *other != node) {
-            if self.guest(other, instance)?.is_some_and(|guest| guest.executes()) {
-                self.violate(&format!(
+            if self.guest(other, instance)?.is_some_and(|guest| guest.is_executing()) {
+                self.record_violation(&format!(
                     "guest {instance} (epoch {epoch}) resumed on {node} while it executes on \
                      {other}"
                 ))?;
             }
         }
-        self.change(node, instance, |guest| {
+        self.update_guest(node, instance, |guest| {
             guest.incoming = false;
-            guest.moved = false;
-            guest.began = true;
+            guest.migrated_away = false;
+            guest.started = true;
         })?;
-        if guest.began {
+        if guest.started {
             // The same run continues, which is a violation if a later one has begun elsewhere.
             self.check_newest(node, instance, epoch)?;
-            self.tell(node, instance, epoch, GuestChange::Resumed);
+            self.send_event(node, instance, epoch, GuestChange::Resumed);
         } else {
-            self.note_begun(node, instance, epoch)?;
-            self.tell(node, instance, epoch, GuestChange::Started);
+            self.record_start(node, instance, epoch)?;
+            self.send_event(node, instance, epoch, GuestChange::Started);
         }
         Ok(())
     }

@@ -14,4 +14,4 @@ mod steering;
 mod world;
 
 pub use hypervisor::FakeHypervisor;
-pub use world::{FakeEffect, FakeRunning, FakeWorld};
+pub use world::{FakeEffect, FakeGuestInfo, FakeWorld};

@@ -18,15 +18,16 @@ impl DiskResize for FakeHypervisor {
         Box::pin(async move {
             let instance = disk.instance;
             let disk = disk.uuid;
-            let guest = self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
+            let guest =
+                self.lookup(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
             let known = guest.spec.disks.iter().find(|known| known.uuid == disk);
             let seen_bytes = known.ok_or(HvError::NoSuchDisk { instance, disk })?.size.bytes();
             if size_bytes < seen_bytes {
                 let bytes = size_bytes;
                 return Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes });
             }
-            self.effect(FakeEffect::ResizeDisk, instance, move |view, node| {
-                let changed = view.change(node, instance, |guest| {
+            self.apply_effect(FakeEffect::ResizeDisk, instance, move |view, node| {
+                let changed = view.update_guest(node, instance, |guest| {
                     for volume in guest.spec.disks.iter_mut().filter(|known| known.uuid == disk) {
                         volume.size = MiB::whole(size_bytes);
                     }

@@ -11,10 +11,10 @@ impl FakeWorld {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
-    pub async fn die(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.work(move |view| {
+    pub async fn crash_guest(&self, instance: InstanceUuid) -> Result<(), HvError> {
+        self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
-                view.end(&node, instance, None)?;
+                view.terminate(&node, instance, None)?;
             }
             Ok(())
         })
@@ -26,9 +26,9 @@ impl FakeWorld {
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn user_shutdown(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.work(move |view| {
+        self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
-                view.end(&node, instance, Some(Shutdown::ByGuest))?;
+                view.terminate(&node, instance, Some(Shutdown::ByGuest))?;
             }
             Ok(())
         })
@@ -41,10 +41,10 @@ impl FakeWorld {
     /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn power_cut(&self, node: &str) -> Result<(), HvError> {
         let node = node.to_owned();
-        self.forget_watcher(&node);
-        self.work(move |view| {
-            for instance in view.guests_of(&node)? {
-                view.end(&node, instance, None)?;
+        self.unsubscribe(&node);
+        self.with_lock(move |view| {
+            for instance in view.instances_on(&node)? {
+                view.terminate(&node, instance, None)?;
             }
             Ok(())
         })
@@ -55,10 +55,14 @@ impl FakeWorld {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
-    pub async fn set_deaf(&self, instance: InstanceUuid, ignore: bool) -> Result<(), HvError> {
-        self.work(move |view| {
+    pub async fn set_ignores_power_button(
+        &self,
+        instance: InstanceUuid,
+        ignore: bool,
+    ) -> Result<(), HvError> {
+        self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
-                view.change(&node, instance, |guest| guest.deaf = ignore)?;
+                view.update_guest(&node, instance, |guest| guest.ignores_power_button = ignore)?;
             }
             Ok(())
         })
@@ -75,9 +79,9 @@ impl FakeWorld {
         instance: InstanceUuid,
         unreadable: bool,
     ) -> Result<(), HvError> {
-        self.work(move |view| {
+        self.with_lock(move |view| {
             for node in view.nodes_with(instance)? {
-                view.change(&node, instance, |guest| guest.unreadable = unreadable)?;
+                view.update_guest(&node, instance, |guest| guest.unreadable = unreadable)?;
             }
             Ok(())
         })

@@ -46,7 +46,7 @@ pub enum FakeEffect {
 
 /// A guest that exists on a node of the world.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FakeRunning {
+pub struct FakeGuestInfo {
     /// The name of the node that has the guest.
     pub node: String,
     /// The instance that the guest belongs to.
@@ -65,11 +65,11 @@ pub struct FakeRunning {
 pub(super) struct FakeGuest {
     pub(super) spec: GuestSpec,
     /// The guest has executed its first instruction.
-    pub(super) began: bool,
+    pub(super) started: bool,
     /// Ignores its power button.
-    pub(super) deaf: bool,
+    pub(super) ignores_power_button: bool,
     /// The power button was pressed, or the hypervisor is killing the guest.
-    pub(super) asked: bool,
+    pub(super) stop_requested: bool,
     /// The marker of the last reset that had one.
     pub(super) reset_mark: Option<Uuid>,
     /// The guest exists, but every attempt to read its state fails.
@@ -77,9 +77,9 @@ pub(super) struct FakeGuest {
     /// The guest is the target of a migration and has not been resumed yet.
     pub(super) incoming: bool,
     /// The memory of the incoming migration has been received.
-    pub(super) arrived: bool,
+    pub(super) memory_received: bool,
     /// The guest is stopped, and another node has received its memory.
-    pub(super) moved: bool,
+    pub(super) migrated_away: bool,
     /// The current memory size, if the balloon has changed it.
     pub(super) balloon: Option<MiB>,
 }
@@ -88,47 +88,47 @@ impl FakeGuest {
     pub(super) fn new(spec: &GuestSpec) -> Self {
         Self {
             spec: spec.clone(),
-            began: false,
-            deaf: false,
-            asked: false,
+            started: false,
+            ignores_power_button: false,
+            stop_requested: false,
             balloon: spec.balloon,
             reset_mark: None,
             unreadable: false,
             incoming: false,
-            arrived: false,
-            moved: false,
+            memory_received: false,
+            migrated_away: false,
         }
     }
 
-    pub(super) fn executes(&self) -> bool {
-        self.began && !self.moved
+    pub(super) fn is_executing(&self) -> bool {
+        self.started && !self.migrated_away
     }
 }
 
 /// How the last guest of an instance exited on a node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct FakeEnd {
+pub(super) struct FakeExit {
     pub(super) epoch: RunEpoch,
     /// The guest had begun to execute.
     pub(super) executed: bool,
     /// The exit has been reported to the node's hypervisor.
-    pub(super) told: bool,
+    pub(super) reported: bool,
 }
 
 /// The newest start of an instance that has executed anywhere.
 #[derive(Serialize, Deserialize)]
-struct Begun {
+struct LatestStart {
     epoch: RunEpoch,
     node: String,
 }
 
 /// A hypervisor's subscription to guest events. It is dropped with the node agent.
-pub(super) struct Watch {
+pub(super) struct Subscription {
     pub(super) events: broadcast::Sender<HvEvent>,
     pub(super) attached: Mutex<BTreeSet<InstanceUuid>>,
 }
 
-impl Watch {
+impl Subscription {
     pub(super) fn attach(&self, instance: InstanceUuid) -> bool {
         self.attached.lock().unwrap_or_else(PoisonError::into_inner).insert(instance)
     }
@@ -151,7 +151,7 @@ struct Inner {
     store: RecordStore,
     blocking: Arc<dyn Blocking>,
     injector: Injector<FakeEffect>,
-    watches: Mutex<BTreeMap<String, Weak<Watch>>>,
+    watches: Mutex<BTreeMap<String, Weak<Subscription>>>,
     consoles: Mutex<BTreeMap<(String, InstanceUuid), Arc<ConsoleHub>>>,
 }
 
@@ -165,7 +165,7 @@ impl FakeWorld {
     /// Creates a world in memory, for nodes that run in one process.
     #[must_use]
     pub fn in_memory() -> Self {
-        Self::over(RecordStore::in_memory(), Arc::new(Inline))
+        Self::with_store(RecordStore::in_memory(), Arc::new(Inline))
     }
 
     /// Opens a world in a directory, for daemons that share a machine. Blocks. Changes by another
@@ -179,10 +179,10 @@ impl FakeWorld {
             path: path.to_owned(),
             source,
         })?;
-        Ok(Self::over(store, blocking))
+        Ok(Self::with_store(store, blocking))
     }
 
-    fn over(store: RecordStore, blocking: Arc<dyn Blocking>) -> Self {
+    fn with_store(store: RecordStore, blocking: Arc<dyn Blocking>) -> Self {
         let inner = Inner {
             store,
             blocking,
@@ -204,7 +204,7 @@ impl FakeWorld {
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
     pub async fn violations(&self) -> Result<Vec<String>, HvError> {
-        self.work(|view| {
+        self.with_lock(|view| {
             let names = view.records.names("violation.")?;
             names.iter().map(|name| Ok(view.get(name)?.unwrap_or_default())).collect()
         })
@@ -215,19 +215,19 @@ impl FakeWorld {
     ///
     /// # Errors
     /// `Io` or `NoThread` if the world's records cannot be accessed.
-    pub async fn running(&self) -> Result<Vec<FakeRunning>, HvError> {
-        self.work(|view| {
+    pub async fn running(&self) -> Result<Vec<FakeGuestInfo>, HvError> {
+        self.with_lock(|view| {
             let names = view.records.names("guest.")?;
             let running = names.iter().filter_map(|name| {
-                let (instance, node) = split_guest_name(name)?;
+                let (instance, node) = parse_guest_key(name)?;
                 let guest: io::Result<Option<FakeGuest>> = view.get(name);
                 Some(guest.map(|guest| {
-                    let executes = guest.as_ref().is_some_and(FakeGuest::executes);
+                    let executes = guest.as_ref().is_some_and(FakeGuest::is_executing);
                     let spec = guest.map(|guest| guest.spec);
                     let epoch = spec.as_ref().map(|spec| spec.epoch).unwrap_or_default();
                     let disks = spec.into_iter().flat_map(|spec| spec.disks);
                     let (disk_sizes, disks) = disks.map(|disk| (disk.size, disk.uuid)).unzip();
-                    FakeRunning {
+                    FakeGuestInfo {
                         node: node.to_owned(),
                         instance,
                         epoch,
@@ -242,17 +242,17 @@ impl FakeWorld {
         .await
     }
 
-    pub(super) fn watch(&self, node: &str, watch: &Arc<Watch>) {
+    pub(super) fn subscribe(&self, node: &str, watch: &Arc<Subscription>) {
         let mut watches = self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner);
         watches.insert(node.to_owned(), Arc::downgrade(watch));
     }
 
     /// Stops sending events to a node, because its agent is gone.
-    pub(super) fn forget_watcher(&self, node: &str) {
+    pub(super) fn unsubscribe(&self, node: &str) {
         self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
     }
 
-    fn watcher(&self, node: &str) -> Option<Arc<Watch>> {
+    fn subscription(&self, node: &str) -> Option<Arc<Subscription>> {
         let watches = self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner);
         watches.get(node)?.upgrade()
     }
@@ -276,8 +276,8 @@ impl FakeWorld {
 
     fn press_keys(&self, node: &str, instance: InstanceUuid, keys: &[u8]) {
         let pressed = self.inner.store.exclusive(|records| {
-            let mut view = View { world: self, records };
-            keys.iter().try_for_each(|key| view.press(node, instance, *key))
+            let mut view = LockedWorld { world: self, records };
+            keys.iter().try_for_each(|key| view.press_key(node, instance, *key))
         });
         if let Err(error) = pressed {
             tracing::warn!(%instance, %error, "a key did not reach a fake guest");
@@ -285,13 +285,13 @@ impl FakeWorld {
     }
 
     /// Runs `work` with exclusive access to the world.
-    pub(super) async fn work<T: Send + 'static>(
+    pub(super) async fn with_lock<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut View<'_, '_>) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut LockedWorld<'_, '_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, HvError> {
         let world = self.clone();
         run_blocking(&*self.inner.blocking, move || {
-            world.inner.store.exclusive(|records| work(&mut View { world: &world, records }))
+            world.inner.store.exclusive(|records| work(&mut LockedWorld { world: &world, records }))
         })
         .await
         .map_err(|source| HvError::NoThread { source })?
@@ -311,12 +311,12 @@ pub(super) enum Shutdown {
 }
 
 /// Exclusive access to the world.
-pub(super) struct View<'w, 'r> {
+pub(super) struct LockedWorld<'w, 'r> {
     world: &'w FakeWorld,
     records: &'w mut Records<'r>,
 }
 
-impl View<'_, '_> {
+impl LockedWorld<'_, '_> {
     fn get<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let Some(bytes) = self.records.get(name)? else { return Ok(None) };
         gantry_wire::decode(&bytes).map(Some).map_err(io::Error::other)
@@ -332,15 +332,15 @@ impl View<'_, '_> {
         node: &str,
         instance: InstanceUuid,
     ) -> io::Result<Option<FakeGuest>> {
-        self.get(&guest_name(node, instance))
+        self.get(&guest_key(node, instance))
     }
 
-    pub(super) fn guests_of(&self, node: &str) -> io::Result<Vec<InstanceUuid>> {
+    pub(super) fn instances_on(&self, node: &str) -> io::Result<Vec<InstanceUuid>> {
         let mut instances = BTreeSet::new();
         for prefix in ["guest.", "end."] {
             for name in self.records.names(prefix)? {
                 let name = name.replacen(prefix, "guest.", 1);
-                let on_node = split_guest_name(&name).filter(|(_, guest_node)| *guest_node == node);
+                let on_node = parse_guest_key(&name).filter(|(_, guest_node)| *guest_node == node);
                 instances.extend(on_node.map(|(instance, _)| instance));
             }
         }
@@ -349,11 +349,11 @@ impl View<'_, '_> {
 
     pub(super) fn nodes_with(&self, instance: InstanceUuid) -> io::Result<Vec<String>> {
         let names = self.records.names(&format!("guest.{instance}."))?;
-        let nodes = names.iter().filter_map(|name| split_guest_name(name));
+        let nodes = names.iter().filter_map(|name| parse_guest_key(name));
         Ok(nodes.map(|(_, node)| node.to_owned()).collect())
     }
 
-    pub(super) fn change(
+    pub(super) fn update_guest(
         &mut self,
         node: &str,
         instance: InstanceUuid,
@@ -361,25 +361,29 @@ impl View<'_, '_> {
     ) -> io::Result<Option<FakeGuest>> {
         let Some(mut guest) = self.guest(node, instance)? else { return Ok(None) };
         change(&mut guest);
-        self.put(&guest_name(node, instance), &guest)?;
+        self.put(&guest_key(node, instance), &guest)?;
         Ok(Some(guest))
     }
 
-    pub(super) fn last_end(
+    pub(super) fn last_exit(
         &self,
         node: &str,
         instance: InstanceUuid,
-    ) -> io::Result<Option<FakeEnd>> {
-        self.get(&end_name(node, instance))
+    ) -> io::Result<Option<FakeExit>> {
+        self.get(&exit_key(node, instance))
     }
 
     /// Records that the last exit has been reported.
-    pub(super) fn mark_told(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
-        let Some(end) = self.last_end(node, instance)? else { return Ok(()) };
-        self.put(&end_name(node, instance), &FakeEnd { told: true, ..end })
+    pub(super) fn mark_exit_reported(
+        &mut self,
+        node: &str,
+        instance: InstanceUuid,
+    ) -> io::Result<()> {
+        let Some(end) = self.last_exit(node, instance)? else { return Ok(()) };
+        self.put(&exit_key(node, instance), &FakeExit { reported: true, ..end })
     }
 
-    pub(super) fn violate(&mut self, text: &str) -> io::Result<()> {
+    pub(super) fn record_violation(&mut self, text: &str) -> io::Result<()> {
         let number = self.records.names("violation.")?.len();
         tracing::error!(text, "a violation in the fake world");
         self.put(&format!("violation.{number:08}"), &text.to_owned())
@@ -390,7 +394,7 @@ impl View<'_, '_> {
         let instance = spec.instance;
         for other in self.nodes_with(instance)? {
             let epoch = spec.epoch;
-            self.violate(&format!(
+            self.record_violation(&format!(
                 "guest {instance} (epoch {epoch}) made on {node} while it exists on {other}"
             ))?;
         }
@@ -399,7 +403,7 @@ impl View<'_, '_> {
 
     pub(super) fn put_guest(&mut self, node: &str, guest: FakeGuest) -> io::Result<()> {
         let instance = guest.spec.instance;
-        self.put(&guest_name(node, instance), &guest)?;
+        self.put(&guest_key(node, instance), &guest)?;
         let mut consoles = self.world.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
         consoles.remove(&(node.to_owned(), instance));
         Ok(())
@@ -407,14 +411,14 @@ impl View<'_, '_> {
 
     /// Allows this epoch to start once more on this node without a violation. Does nothing unless
     /// the latest start had this epoch and this node.
-    pub(super) fn forgive_start(
+    pub(super) fn allow_restart(
         &mut self,
         node: &str,
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> io::Result<()> {
         let begun_name = format!("begun.{instance}");
-        let latest: Option<Begun> = self.get(&begun_name)?;
+        let latest: Option<LatestStart> = self.get(&begun_name)?;
         if latest.is_some_and(|latest| latest.epoch == epoch && latest.node == node) {
             self.records.remove(&begun_name)?;
         }
@@ -423,35 +427,35 @@ impl View<'_, '_> {
 
     /// Lets a guest execute its first instruction.
     pub(super) fn begin(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
-        let Some(guest) = self.change(node, instance, |guest| guest.began = true)? else {
+        let Some(guest) = self.update_guest(node, instance, |guest| guest.started = true)? else {
             return Ok(());
         };
         let epoch = guest.spec.epoch;
-        self.note_begun(node, instance, epoch)?;
-        self.tell(node, instance, epoch, GuestChange::Started);
+        self.record_start(node, instance, epoch)?;
+        self.send_event(node, instance, epoch, GuestChange::Started);
         self.boot(node, instance)
     }
 
     /// Records the latest start of an instance. A start whose epoch is not higher than all earlier
     /// ones is a violation.
-    pub(super) fn note_begun(
+    pub(super) fn record_start(
         &mut self,
         node: &str,
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> io::Result<()> {
         let begun_name = format!("begun.{instance}");
-        let latest: Option<Begun> = self.get(&begun_name)?;
+        let latest: Option<LatestStart> = self.get(&begun_name)?;
         if let Some(latest) = latest.as_ref().filter(|latest| latest.epoch >= epoch) {
             let old_node = &latest.node;
             let old_epoch = latest.epoch;
-            self.violate(&format!(
+            self.record_violation(&format!(
                 "guest {instance} began epoch {epoch} on {node} after epoch {old_epoch} on \
                  {old_node}"
             ))?;
         }
         if latest.is_none_or(|latest| latest.epoch < epoch) {
-            self.put(&begun_name, &Begun { epoch, node: node.to_owned() })?;
+            self.put(&begun_name, &LatestStart { epoch, node: node.to_owned() })?;
         }
         Ok(())
     }
@@ -463,11 +467,11 @@ impl View<'_, '_> {
         instance: InstanceUuid,
         epoch: RunEpoch,
     ) -> io::Result<()> {
-        let newest: Option<Begun> = self.get(&format!("begun.{instance}"))?;
+        let newest: Option<LatestStart> = self.get(&format!("begun.{instance}"))?;
         if let Some(newest) = newest.filter(|newest| newest.epoch > epoch) {
             let other = newest.node;
             let later = newest.epoch;
-            self.violate(&format!(
+            self.record_violation(&format!(
                 "guest {instance} goes on with epoch {epoch} on {node} after epoch {later} on \
                  {other}"
             ))?;
@@ -479,11 +483,11 @@ impl View<'_, '_> {
         let name = format!("boots.{instance}");
         let boots = self.get::<u64>(&name)?.unwrap_or(0) + 1;
         self.put(&name, &boots)?;
-        self.say(node, instance, &format!("{TINY_GUEST_UP}{boots}"));
+        self.print_to_console(node, instance, &format!("{TINY_GUEST_UP}{boots}"));
         Ok(())
     }
 
-    fn say(&self, node: &str, instance: InstanceUuid, line: &str) {
+    fn print_to_console(&self, node: &str, instance: InstanceUuid, line: &str) {
         self.world.console(node, instance).push_output(format!("{line}\r\n").as_bytes());
     }
 
@@ -495,34 +499,46 @@ impl View<'_, '_> {
     ) -> io::Result<()> {
         let last_mark = self.guest(node, instance)?.and_then(|guest| guest.reset_mark);
         if mark.is_some() && mark == last_mark {
-            self.violate(&format!("guest {instance} was reset twice on {node} for one reboot"))?;
+            self.record_violation(&format!(
+                "guest {instance} was reset twice on {node} for one reboot"
+            ))?;
         }
-        let marked = self.change(node, instance, |guest| {
+        let marked = self.update_guest(node, instance, |guest| {
             guest.reset_mark = mark.or(guest.reset_mark);
         })?;
         let Some(guest) = marked else { return Ok(()) };
-        self.tell(node, instance, guest.spec.epoch, GuestChange::Reset);
+        self.send_event(node, instance, guest.spec.epoch, GuestChange::Reset);
         self.boot(node, instance)
     }
 
-    pub(super) fn power_button(&mut self, node: &str, instance: InstanceUuid) -> io::Result<()> {
-        match self.change(node, instance, |guest| guest.asked = true)? {
-            Some(guest) if guest.began && !guest.deaf => {
-                self.say(node, instance, "POWERDOWN");
-                self.end(node, instance, Some(Shutdown::ByGuest))
+    pub(super) fn press_power_button(
+        &mut self,
+        node: &str,
+        instance: InstanceUuid,
+    ) -> io::Result<()> {
+        match self.update_guest(node, instance, |guest| guest.stop_requested = true)? {
+            Some(guest) if guest.started && !guest.ignores_power_button => {
+                self.print_to_console(node, instance, "POWERDOWN");
+                self.terminate(node, instance, Some(Shutdown::ByGuest))
             }
             _ => Ok(()),
         }
     }
 
-    fn press(&mut self, node: &str, instance: InstanceUuid, key: u8) -> io::Result<()> {
+    fn press_key(&mut self, node: &str, instance: InstanceUuid, key: u8) -> io::Result<()> {
         match key {
-            b'q' => self.end(node, instance, Some(Shutdown::ByGuest)),
+            b'q' => self.terminate(node, instance, Some(Shutdown::ByGuest)),
             b'r' => self.reset(node, instance, None),
             b'i' => {
-                let changed = self.change(node, instance, |guest| guest.deaf = !guest.deaf)?;
+                let changed = self.update_guest(node, instance, |guest| {
+                    guest.ignores_power_button = !guest.ignores_power_button
+                })?;
                 if let Some(guest) = changed {
-                    self.say(node, instance, &format!("IGNORE {}", u8::from(guest.deaf)));
+                    self.print_to_console(
+                        node,
+                        instance,
+                        &format!("IGNORE {}", u8::from(guest.ignores_power_button)),
+                    );
                 }
                 Ok(())
             }
@@ -531,7 +547,7 @@ impl View<'_, '_> {
     }
 
     /// Removes the guest, records its exit and sends the events. `shutdown` is `None` for a crash.
-    pub(super) fn end(
+    pub(super) fn terminate(
         &mut self,
         node: &str,
         instance: InstanceUuid,
@@ -539,18 +555,18 @@ impl View<'_, '_> {
     ) -> io::Result<()> {
         let Some(guest) = self.guest(node, instance)? else { return Ok(()) };
         let epoch = guest.spec.epoch;
-        let executed = guest.began;
-        let watcher = self.world.watcher(node);
-        let told = watcher.as_ref().is_some_and(|watch| watch.is_attached(instance));
-        self.put(&end_name(node, instance), &FakeEnd { epoch, executed, told })?;
-        self.records.remove(&guest_name(node, instance))?;
+        let executed = guest.started;
+        let watcher = self.world.subscription(node);
+        let reported = watcher.as_ref().is_some_and(|watch| watch.is_attached(instance));
+        self.put(&exit_key(node, instance), &FakeExit { epoch, executed, reported })?;
+        self.records.remove(&guest_key(node, instance))?;
         if let Some(shutdown) = shutdown.filter(|_| executed) {
             let by_guest = shutdown == Shutdown::ByGuest;
-            let change = GuestChange::Shutdown { guest: by_guest, requested: guest.asked };
-            self.tell(node, instance, epoch, change);
+            let change = GuestChange::Shutdown { guest: by_guest, requested: guest.stop_requested };
+            self.send_event(node, instance, epoch, change);
         }
         if executed {
-            self.tell(
+            self.send_event(
                 node,
                 instance,
                 epoch,
@@ -567,28 +583,30 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    pub(super) fn tell(
+    pub(super) fn send_event(
         &self,
         node: &str,
         instance: InstanceUuid,
         epoch: RunEpoch,
         change: GuestChange,
     ) {
-        if let Some(watch) = self.world.watcher(node).filter(|watch| watch.is_attached(instance)) {
+        if let Some(watch) =
+            self.world.subscription(node).filter(|watch| watch.is_attached(instance))
+        {
             watch.push(instance, epoch, change);
         }
     }
 }
 
-fn guest_name(node: &str, instance: InstanceUuid) -> String {
+fn guest_key(node: &str, instance: InstanceUuid) -> String {
     format!("guest.{instance}.{node}")
 }
 
-fn end_name(node: &str, instance: InstanceUuid) -> String {
+fn exit_key(node: &str, instance: InstanceUuid) -> String {
     format!("end.{instance}.{node}")
 }
 
-fn split_guest_name(name: &str) -> Option<(InstanceUuid, &str)> {
+fn parse_guest_key(name: &str) -> Option<(InstanceUuid, &str)> {
     let (instance, node) = name.strip_prefix("guest.")?.split_once('.')?;
     Some((instance.parse().ok()?, node))
 }

@@ -17,14 +17,14 @@ use uuid::Uuid;
 
 use super::cmdline::kvm_params;
 use super::hypervisor::KvmHypervisor;
-use super::lifecycle::watch::Attached;
+use super::lifecycle::watch::AttachedGuest;
 use super::qmp::{QmpCommand, commands};
 use crate::contract::capabilities::GuestAgent;
 use crate::error::HvError;
 
 /// Timeout for a best-effort query. The query blocks other clients of the agent, so this must stay
-/// well below [`GREETING_TIME_MAX`].
-const QUESTION_TIME_MAX: Duration = Duration::from_secs(2);
+/// well below [`HANDSHAKE_TIMEOUT`].
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The clock drift that is tolerated after a pause. Smaller drift is left to the guest's own time
 /// service, because stepping the clock disturbs programs.
@@ -35,16 +35,16 @@ const ADDRESSES_MAX: usize = 32;
 
 /// Timeout for the handshake. A higher value delays every snapshot of a guest without an agent; a
 /// lower value misses the agent of a busy guest.
-const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a command. It is long because a freeze flushes the guest's whole cache.
-const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limit on the bytes read per connection, including replies that earlier clients left unread.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// Limit on how much of the agent's error text a message quotes.
-const SAID_CHARS_MAX: usize = 200;
+const ERROR_CHARS_MAX: usize = 200;
 
 /// This byte never occurs in JSON. It resets the agent's parser and precedes its handshake reply.
 const SEPARATOR: u8 = 0xff;
@@ -123,7 +123,7 @@ impl Agent {
             while agent.receive().await?["return"] != id {}
             Ok(agent)
         };
-        within(GREETING_TIME_MAX, handshake).await
+        with_timeout(HANDSHAKE_TIMEOUT, handshake).await
     }
 
     pub(super) async fn execute<C: QmpCommand>(
@@ -134,13 +134,13 @@ impl Agent {
             self.send(command).await?;
             self.receive().await
         };
-        let reply = within(COMMAND_TIME_MAX, request).await?;
+        let reply = with_timeout(COMMAND_TIMEOUT, request).await?;
         if let Some(returned) = reply.get("return") {
             return C::parse(returned.clone()).map_err(|_| AgentError::Malformed(C::NAME));
         }
         let description = reply["error"]["desc"].as_str().unwrap_or("no reason").chars();
         let description: String =
-            description.filter(|c| !c.is_control()).take(SAID_CHARS_MAX).collect();
+            description.filter(|c| !c.is_control()).take(ERROR_CHARS_MAX).collect();
         Err(AgentError::Refused(description))
     }
 
@@ -163,12 +163,12 @@ impl Agent {
     }
 }
 
-async fn briefly<T>(
+async fn quick_query<T>(
     socket: &Path,
     query: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, AgentError> {
     let query = async { query(Agent::connect(socket).await?).await };
-    within(QUESTION_TIME_MAX, async { Ok(query.await) }).await?
+    with_timeout(QUERY_TIMEOUT, async { Ok(query.await) }).await?
 }
 
 /// Sets the guest's clock to the node's, if they differ.
@@ -186,13 +186,13 @@ pub(super) async fn correct_clock(socket: PathBuf) {
         let time = u64::try_from(node_time.as_nanos()).unwrap_or_default();
         agent.execute(GuestSetTime { time }).await
     };
-    if let Err(error) = briefly(&socket, correct).await {
+    if let Err(error) = quick_query(&socket, correct).await {
         tracing::info!(%error, socket = %socket.display(), "the clock of a guest may be behind");
     }
 }
 
 /// Extracts the externally reachable addresses from a `guest-network-get-interfaces` reply.
-fn addresses_in(interfaces: &[Value]) -> Vec<IpAddr> {
+fn reachable_addresses(interfaces: &[Value]) -> Vec<IpAddr> {
     let interfaces =
         interfaces.iter().filter_map(|value| GuestNetworkInterface::deserialize(value).ok());
     let addresses = interfaces.flat_map(|interface| interface.ip_addresses);
@@ -208,8 +208,8 @@ impl KvmHypervisor {
     /// Whether the guest was started with a channel for an agent.
     pub(super) async fn has_agent(&self, instance: InstanceUuid) -> Result<bool, HvError> {
         let uses_agent =
-            async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
-        self.on_guest(instance, uses_agent).await
+            async |guest: &AttachedGuest| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
+        self.with_guest(instance, uses_agent).await
     }
 }
 
@@ -220,15 +220,15 @@ impl GuestAgent for KvmHypervisor {
                 return Err(HvError::StartedWithout { what: "use_guest_agent" });
             }
             let query = async |mut agent: Agent| agent.execute(GuestNetworkGetInterfaces).await;
-            let reply = briefly(&self.dir(instance).guest_agent(), query).await;
+            let reply = quick_query(&self.run_dir(instance).guest_agent_socket(), query).await;
             reply
-                .map(|interfaces| addresses_in(&interfaces))
-                .map_err(|error| HvError::Agent { why: error.to_string() })
+                .map(|interfaces| reachable_addresses(&interfaces))
+                .map_err(|error| HvError::Agent { reason: error.to_string() })
         })
     }
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     future: impl Future<Output = std::io::Result<T>>,
 ) -> Result<T, AgentError> {
@@ -276,7 +276,7 @@ mod tests {
             ["127.0.0.1", "192.0.2.7", "fe80::1", "\u{1b}[2J", "2001:db8::7", "169.254.0.1"];
         let ip_addresses = reported.map(|address| json!({ "ip-address": address }));
         let answer = json!([{ "ip-addresses": ip_addresses }, 7]);
-        let found: Vec<_> = addresses_in(answer.as_array().expect("a list"))
+        let found: Vec<_> = reachable_addresses(answer.as_array().expect("a list"))
             .iter()
             .map(IpAddr::to_string)
             .collect();

@@ -13,7 +13,7 @@ use gantry_model::params::{
     SecurityModel,
 };
 use memory::with_memory;
-use netdev::{Cable, with_nics};
+use netdev::{NetdevBackend, with_nics};
 use serde::{Deserialize, Serialize};
 
 pub(super) use crate::error::invalid;
@@ -62,7 +62,7 @@ pub struct LaunchPlan<'a> {
     /// The location of each disk, in the order of `spec.disks`.
     pub disks: &'a [DiskPath],
     /// The netdev backend of each NIC, in the order of `spec.nics`.
-    pub cables: &'a [Cable],
+    pub netdevs: &'a [NetdevBackend],
     /// Where the VNC or SPICE server listens.
     pub display: &'a Display,
     /// The guest's run directory.
@@ -130,7 +130,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     }
     devices::check(&spec.disks, params)?;
     netdev::check(&spec.nics, spec.disks.len(), params)?;
-    display::wanted(params, spec.name.as_str(), spec.network_port)?;
+    display::parse_bind(params, spec.name.as_str(), spec.network_port)?;
     if !params.acpi {
         warnings.push("acpi is off: the guest cannot be asked to shut down".to_owned());
     }
@@ -149,19 +149,19 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .args(["-name", spec.name.as_str()])
         .args(["-uuid", &spec.instance.to_string()])
         .args(["-no-user-config", "-nodefaults"])
-        .args(["-machine", &machine(params)])
+        .args(["-machine", &machine_option(params)])
         .args(["-accel", plan.accelerator.as_str()])
         .args(["-smp", &smp(spec, params)])
         .args(["-rtc", rtc])
         .args(["-display", "none"])
         .args(["-action", &format!("reboot={reboot},shutdown=poweroff"), "-S", "-daemonize"])
         .arg("-pidfile")
-        .arg(dir.pid())
+        .arg(dir.pid_file())
         // A daemonized QEMU writes fatal errors to the log only if some logging is enabled. System
         // emulation never emits `strace` messages, so the log contains nothing but those errors.
         .args(["-d", "strace", "-D"])
-        .arg(dir.log())
-        .args(["-chardev", &socket("monitor0", &dir.qmp())])
+        .arg(dir.log_file())
+        .args(["-chardev", &socket_chardev("monitor0", &dir.qmp_socket())])
         .args(["-mon", "chardev=monitor0,mode=control"]);
     if let Some(model) = cpu::model(spec, params) {
         command = command.args(["-cpu", &model]);
@@ -169,7 +169,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
 
     if params.serial_console {
         command = command
-            .args(["-chardev", &socket("serial0", &dir.serial())])
+            .args(["-chardev", &socket_chardev("serial0", &dir.serial_socket())])
             .args(["-device", "isa-serial,chardev=serial0"]);
     }
     if params.use_localtime {
@@ -178,11 +178,11 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     }
     command = with_firmware(with_memory(command, plan), plan);
     command = tpm::with_tpm(command, params, dir);
-    command = with_display(boot(command, params), plan);
+    command = with_display(with_kernel(command, params), plan);
     command = with_nics(with_devices(command, plan), plan);
     if params.use_guest_agent {
         command = command
-            .args(["-chardev", &socket("qga0", &dir.guest_agent())])
+            .args(["-chardev", &socket_chardev("qga0", &dir.guest_agent_socket())])
             .args(["-device", "virtio-serial-pci,id=serial-bus0"])
             .arg("-device")
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
@@ -193,23 +193,23 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 
-pub(super) fn machine(params: &KvmParams) -> String {
+pub(super) fn machine_option(params: &KvmParams) -> String {
     // This is a machine property because newer versions have removed `-no-acpi`.
     let acpi = if params.acpi { "acpi=on" } else { "acpi=off" };
     format!("type={},{acpi}", machine_type(params))
 }
 
 /// Returns the `-chardev` value for a listening Unix socket.
-fn socket(id: &str, path: &Path) -> String {
-    format!("socket,id={id},path={},server=on,wait=off", escaped(&path.to_string_lossy()))
+fn socket_chardev(id: &str, path: &Path) -> String {
+    format!("socket,id={id},path={},server=on,wait=off", escape_commas(&path.to_string_lossy()))
 }
 
 /// Escapes a value in a comma-separated QEMU option by doubling its commas.
-pub(super) fn escaped(value: &str) -> String {
+pub(super) fn escape_commas(value: &str) -> String {
     value.replace(',', ",,")
 }
 
-fn boot(mut command: Command, params: &KvmParams) -> Command {
+fn with_kernel(mut command: Command, params: &KvmParams) -> Command {
     if params.kernel_path.is_empty() {
         return command;
     }

@@ -18,35 +18,35 @@ use uuid::Uuid;
 
 use super::qmp::machine::{RunState, SystemReset};
 use crate::contract::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
-use crate::contract::epoch::ENDED_KEPT;
+use crate::contract::epoch::ENDED_GUESTS_MAX;
 use crate::contract::{
-    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
-    StoppedBy,
+    Device, EVENT_CAPACITY, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing,
+    Started, StoppedBy,
 };
 use crate::error::{HvError, io_error};
-use crate::kvm::lifecycle::probe::{AcceleratorChoice, Probed, Program, probe, version};
+use crate::kvm::lifecycle::probe::{AcceleratorChoice, ProbeResult, Program, probe, version};
 use crate::kvm::lifecycle::records::ResetRecord;
 use crate::kvm::lifecycle::taps;
-use crate::kvm::lifecycle::watch::{Attached, signal_in};
+use crate::kvm::lifecycle::watch::{AttachedGuest, parse_exit_signal};
 use crate::kvm::run_dir::RunDir;
-use crate::kvm::sandbox::run_as::Reserved;
-use crate::kvm::sandbox::scope::{GuestScopes, remove_around};
-use crate::nic::Wiring;
+use crate::kvm::sandbox::run_as::ReservedUids;
+use crate::kvm::sandbox::scope::{GuestScopes, clean_up_after_exit};
+use crate::nic::NicSetup;
 use crate::resources::{KernelView, Resources};
-use crate::shutdown_timeout::Patience;
+use crate::shutdown_timeout::ShutdownDeadline;
 
 /// Timeout for a QMP command. With a lower value, a guest on a swapping machine is reported without
 /// its state; with a higher value, one hung QEMU delays every query for that long.
-pub(super) const MONITOR_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const MONITOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for one guest while all guests are listed. A monitor normally answers in a millisecond.
 /// With a lower value, guests on a swapping machine are listed without their state. With a higher
 /// value, one hung QEMU delays the start of the daemon, which lists its guests first.
-const LISTED_TIME_MAX: Duration = Duration::from_secs(2);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many guests are queried concurrently for a list: enough to hide a few slow ones, but not so
 /// many that hundreds of files are open at once.
-const ASKED_AT_ONCE: usize = 32;
+const CONCURRENT_QUERIES_MAX: usize = 32;
 
 /// The file in the node's state directory that lists the programs allowed to run guests.
 const PROGRAMS_FILE: &str = "guest-programs";
@@ -82,15 +82,15 @@ impl KvmConfig {
             images: ImagePaths::for_node(&base),
             base,
             accelerator: AcceleratorChoice::Probe,
-            scopes: GuestScopes::of_this_machine(),
+            scopes: GuestScopes::detect(),
             runner: Arc::new(RealRunner),
             blocking: Arc::new(Pool),
-            network_script: taps::script(),
+            network_script: taps::find_network_script(),
         }
     }
 }
 
-type Slot = Arc<AsyncMutex<Option<Attached>>>;
+type Slot = Arc<AsyncMutex<Option<AttachedGuest>>>;
 
 /// The path and modification time of a program.
 type ProgramFile = (PathBuf, Option<SystemTime>);
@@ -102,39 +102,48 @@ pub struct KvmHypervisor {
     /// One lock per guest: starts, stops and adoptions of the same guest do not overlap.
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
     /// User ids reserved for guests that are still starting.
-    pub(super) reserved_uids: Reserved,
+    pub(super) reserved_uids: ReservedUids,
     /// Probe results by program, with its mtime: an upgrade may replace QEMU while the daemon runs.
-    probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
+    probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, ProbeResult)>>,
     /// The cached version of the first allowed program.
     version: AsyncMutex<Option<(ProgramFile, String)>>,
     /// The command lines of the machine checks that have succeeded.
-    pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
+    pub(super) checked_machines: AsyncMutex<BTreeSet<String>>,
     /// The guests that had a process when the process table was scanned, which happens once.
     /// Guests started later have a run directory or are attached.
-    found_at_work: OnceCell<BTreeSet<InstanceUuid>>,
+    scanned_instances: OnceCell<BTreeSet<InstanceUuid>>,
 }
 
 impl KvmHypervisor {
     /// Creates the hypervisor without any I/O. [`Hypervisor::list`] adopts running guests.
     #[must_use]
     pub fn new(config: KvmConfig) -> Self {
-        let (events, _) = broadcast::channel(EVENTS_KEPT);
+        let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let slots = Mutex::new(BTreeMap::new());
         let probed = AsyncMutex::new(BTreeMap::new());
         let version = AsyncMutex::default();
-        let good_machines = AsyncMutex::default();
-        let reserved_uids = Reserved::default();
-        let found_at_work = OnceCell::new();
-        Self { config, events, slots, reserved_uids, probed, version, good_machines, found_at_work }
+        let checked_machines = AsyncMutex::default();
+        let reserved_uids = ReservedUids::default();
+        let scanned_instances = OnceCell::new();
+        Self {
+            config,
+            events,
+            slots,
+            reserved_uids,
+            probed,
+            version,
+            checked_machines,
+            scanned_instances,
+        }
     }
 
-    pub(super) fn dir(&self, instance: InstanceUuid) -> RunDir {
+    pub(super) fn run_dir(&self, instance: InstanceUuid) -> RunDir {
         RunDir::new(&self.config.base, instance)
     }
 
     /// Returns the helper that creates and connects tap interfaces.
-    pub(super) fn taps(&self) -> Wiring<'_> {
-        Wiring { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
+    pub(super) fn taps(&self) -> NicSetup<'_> {
+        NicSetup { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
     }
 
     pub(super) fn slot(&self, instance: InstanceUuid) -> Slot {
@@ -151,15 +160,15 @@ impl KvmHypervisor {
     }
 
     /// Runs blocking `work` on a run directory in the blocking pool.
-    pub(super) async fn on_disk<T: Send + 'static>(
+    pub(super) async fn in_run_dir<T: Send + 'static>(
         &self,
         dir: &RunDir,
         work: impl FnOnce(&RunDir) -> Result<T, HvError> + Send + 'static,
     ) -> Result<T, HvError> {
-        on_disk(&*self.config.blocking, dir, work).await
+        in_run_dir(&*self.config.blocking, dir, work).await
     }
 
-    pub(super) fn push(&self, event: HvEvent) {
+    pub(super) fn send_event(&self, event: HvEvent) {
         // Sending fails only if nobody is subscribed.
         let _no_receiver = self.events.send(event);
     }
@@ -169,7 +178,7 @@ impl KvmHypervisor {
         Program::named(&params.kvm_path, &self.config.programs)
     }
 
-    pub(super) async fn probed(&self, program: &Program) -> Result<Probed, HvError> {
+    pub(super) async fn probed(&self, program: &Program) -> Result<ProbeResult, HvError> {
         let program = program.path();
         // The lock is held during the probe, so that it runs only once.
         let mut probed = self.probed.lock().await;
@@ -183,23 +192,23 @@ impl KvmHypervisor {
         let choice = self.config.accelerator;
         let result = probe(&*self.config.runner, program, choice, &scratch).await?;
         probed.insert(program.to_owned(), (modified, result.clone()));
-        self.good_machines.lock().await.clear();
+        self.checked_machines.lock().await.clear();
         Ok(result)
     }
 
     /// Returns the running guest after checking its actual state. Attaches to a live process that
     /// is not attached yet, and records the exit of a guest that died unnoticed.
-    pub(super) async fn current<'slot>(
+    pub(super) async fn refresh_slot<'slot>(
         &self,
         dir: &RunDir,
-        slot: &'slot mut Option<Attached>,
-    ) -> Result<Option<&'slot Attached>, HvError> {
+        slot: &'slot mut Option<AttachedGuest>,
+    ) -> Result<Option<&'slot AttachedGuest>, HvError> {
         if let Some(attached) = slot {
             if attached.is_alive()? {
                 return Ok(slot.as_ref());
             }
             // The guest's task must be the one that records and reports the exit.
-            if attached.wait_ended().await {
+            if attached.wait_for_exit().await {
                 *slot = None;
                 return Ok(None);
             }
@@ -212,21 +221,22 @@ impl KvmHypervisor {
         if !self.may_exist(dir).await? {
             return Ok(None);
         }
-        let Some(status) = self.on_disk(dir, look).await? else { return Ok(None) };
+        let Some(status) = self.in_run_dir(dir, inspect_guest).await? else { return Ok(None) };
         match status {
-            Found::Alive { record, process } => {
+            GuestStatus::Alive { record, process } => {
                 *slot = Some(self.adopt(dir, *record, process).await);
             }
-            Found::Died { event, record } => {
+            GuestStatus::Died { event, record } => {
                 let name = &record.spec.name;
-                if let Err(error) = remove_around(&*self.config.blocking, dir, &record).await {
+                if let Err(error) = clean_up_after_exit(&*self.config.blocking, dir, &record).await
+                {
                     tracing::warn!(instance = %name, %error, "could not clean up after a guest");
                 }
-                if let Err(error) = self.taps().remove(&record.spec.nics).await {
+                if let Err(error) = self.taps().remove_taps(&record.spec.nics).await {
                     tracing::warn!(instance = %name, %error, "could not remove a tap interface");
                 }
                 tracing::info!(instance = %name, "a guest stopped while the daemon was down");
-                self.push(event);
+                self.send_event(event);
             }
         }
         Ok(slot.as_ref())
@@ -237,23 +247,28 @@ impl KvmHypervisor {
     async fn may_exist(&self, dir: &RunDir) -> Result<bool, HvError> {
         let has_dir =
             |dir: &RunDir| dir.path().try_exists().map_err(io_error("look for", dir.path()));
-        if self.on_disk(dir, has_dir).await? {
+        if self.in_run_dir(dir, has_dir).await? {
             return Ok(true);
         }
-        Ok(self.at_work().await?.contains(&dir.instance()))
+        Ok(self.scan_processes_once().await?.contains(&dir.instance()))
     }
 
-    async fn at_work(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
-        let any_dir = self.dir(InstanceUuid(Uuid::nil()));
-        self.found_at_work.get_or_try_init(|| self.on_disk(&any_dir, RunDir::all_at_work)).await
+    async fn scan_processes_once(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
+        let any_dir = self.run_dir(InstanceUuid(Uuid::nil()));
+        self.scanned_instances
+            .get_or_try_init(|| self.in_run_dir(&any_dir, RunDir::instances_with_process))
+            .await
     }
 
     /// Returns the report of an attached guest, or `None` if it has exited meanwhile.
-    pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
+    pub(super) async fn report(
+        &self,
+        attached: &AttachedGuest,
+    ) -> Result<Option<GuestReport>, HvError> {
         let run_state = attached.run_state().await;
         let is_unresponsive = run_state.is_err();
         let state = match run_state {
-            Ok(state) if state != RunState::Running && self.is_arriving(attached).await? => {
+            Ok(state) if state != RunState::Running && self.is_incoming(attached).await? => {
                 GuestState::Arriving
             }
             Ok(state) => attached.state(&state).await,
@@ -268,11 +283,11 @@ impl KvmHypervisor {
         let mut report = attached.report(state);
         // Report the larger of the balloon target and the guest's actual size: the guest may not
         // have reached the target, and may grow back to it at any time.
-        let allowed = super::lifecycle::memory::allowed(&attached.record().spec);
+        let allowed = super::lifecycle::memory::target_memory(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
             _ if is_unresponsive || allowed == report.memory => report.memory,
-            _ => super::lifecycle::memory::used(attached)
+            _ => super::lifecycle::memory::actual_memory(attached)
                 .await
                 .map_or(report.memory, |used| used.max(allowed)),
         };
@@ -282,7 +297,7 @@ impl KvmHypervisor {
     async fn query_one(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        match self.current(&self.dir(instance), &mut slot).await? {
+        match self.refresh_slot(&self.run_dir(instance), &mut slot).await? {
             Some(attached) => self.report(attached).await,
             None => Ok(None),
         }
@@ -291,12 +306,13 @@ impl KvmHypervisor {
     /// Queries one guest for a list. If its monitor hangs, reports it from its record. A query for
     /// this guest alone waits longer and attaches to it.
     async fn list_one(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
-        match tokio::time::timeout(LISTED_TIME_MAX, self.query_one(instance)).await {
+        match tokio::time::timeout(LIST_TIMEOUT, self.query_one(instance)).await {
             Ok(result) => result,
             Err(_) => {
                 tracing::warn!(%instance, "cannot query the state of a guest: its monitor hangs");
-                let read_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
-                match self.on_disk(&self.dir(instance), read_record).await? {
+                let read_record =
+                    |dir: &RunDir| Ok((dir.read_record()?, dir.find_processes()?.pop()));
+                match self.in_run_dir(&self.run_dir(instance), read_record).await? {
                     // The guest exists, and an unresponsive monitor must not make it look down.
                     (Some(record), Some(process)) => {
                         Ok(Some(record.report(process.pid, GuestState::Running)))
@@ -312,16 +328,16 @@ impl KvmHypervisor {
 
     async fn list_all(&self) -> Result<Listing, HvError> {
         let base = self.config.base.clone();
-        let dirs = run_blocking(&*self.config.blocking, move || RunDir::all(&base))
+        let dirs = run_blocking(&*self.config.blocking, move || RunDir::list(&base))
             .await
             .map_err(|source| HvError::NoThread { source })??;
         let mut instances: BTreeSet<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
         // A guest whose directory is lost must not be listed as down.
-        instances.extend(self.at_work().await?);
+        instances.extend(self.scan_processes_once().await?);
         instances.extend(self.slots.lock().unwrap_or_else(PoisonError::into_inner).keys());
         let queries = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
-            .buffered(ASKED_AT_ONCE);
+            .buffered(CONCURRENT_QUERIES_MAX);
         let results: Vec<(InstanceUuid, Result<_, HvError>)> = queries.collect().await;
         let mut listing = Listing::default();
         for (instance, result) in results {
@@ -332,27 +348,27 @@ impl KvmHypervisor {
                 Err(error) => drop(listing.unreadable.insert(instance, error)),
             }
         }
-        if dirs.len() > ENDED_KEPT {
-            self.forget_oldest(&dirs).await?;
+        if dirs.len() > ENDED_GUESTS_MAX {
+            self.prune_exited(&dirs).await?;
         }
         self.forget_idle_slots();
         Ok(listing)
     }
 
-    /// Removes the run directories of exited guests, except the most recent [`ENDED_KEPT`].
-    async fn forget_oldest(&self, dirs: &[RunDir]) -> Result<(), HvError> {
+    /// Removes the run directories of exited guests, except the most recent [`ENDED_GUESTS_MAX`].
+    async fn prune_exited(&self, dirs: &[RunDir]) -> Result<(), HvError> {
         let mut ended = Vec::new();
         for dir in dirs {
-            if let Some(exited_at) = self.on_disk(dir, |dir| Ok(dir.ended_at())).await? {
+            if let Some(exited_at) = self.in_run_dir(dir, |dir| Ok(dir.exited_at())).await? {
                 ended.push((exited_at, dir));
             }
         }
         ended.sort_by_key(|(exited_at, dir)| (*exited_at, dir.instance()));
-        let excess = ended.len().saturating_sub(ENDED_KEPT);
+        let excess = ended.len().saturating_sub(ENDED_GUESTS_MAX);
         for (_, dir) in ended.into_iter().take(excess) {
             let slot = self.slot(dir.instance());
             let _guard = slot.lock().await;
-            self.on_disk(dir, |dir| match dir.ended() {
+            self.in_run_dir(dir, |dir| match dir.read_exit() {
                 Ok(Some(_)) => dir.remove(),
                 Ok(None) => Ok(()),
                 // Keep an unreadable record until somebody has inspected it.
@@ -368,7 +384,7 @@ impl KvmHypervisor {
     }
 
     fn first_program(&self) -> Result<Program, HvError> {
-        self.dir(InstanceUuid(Uuid::nil())).check_socket_paths()?;
+        self.run_dir(InstanceUuid(Uuid::nil())).check_socket_paths()?;
         Program::first(&self.config.programs)
     }
 
@@ -410,8 +426,8 @@ impl KvmHypervisor {
     async fn reset_guest(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let dir = self.dir(instance);
-        let Some(attached) = self.current(&dir, &mut slot).await? else {
+        let dir = self.run_dir(instance);
+        let Some(attached) = self.refresh_slot(&dir, &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
         if attached.record().ends_on_reset() {
@@ -419,7 +435,7 @@ impl KvmHypervisor {
         }
         let record_reset = |done| {
             let record = ResetRecord { mark, done };
-            self.on_disk(&dir, move |dir| dir.mark_reset(&record))
+            self.in_run_dir(&dir, move |dir| dir.mark_reset(&record))
         };
         record_reset(false).await?;
         attached.execute(SystemReset).await?;
@@ -430,11 +446,11 @@ impl KvmHypervisor {
         &self,
         instance: InstanceUuid,
     ) -> Result<Box<dyn ConsoleStream>, HvError> {
-        Ok(Box::new(self.on_guest(instance, async |guest| guest.console()).await?))
+        Ok(Box::new(self.with_guest(instance, async |guest| guest.console()).await?))
     }
 }
 
-pub(super) async fn on_disk<T: Send + 'static>(
+pub(super) async fn in_run_dir<T: Send + 'static>(
     blocking: &dyn Blocking,
     dir: &RunDir,
     work: impl FnOnce(&RunDir) -> Result<T, HvError> + Send + 'static,
@@ -445,16 +461,16 @@ pub(super) async fn on_disk<T: Send + 'static>(
         .map_err(|source| HvError::NoThread { source })?
 }
 
-enum Found {
+enum GuestStatus {
     Alive { record: Box<super::GuestRecord>, process: gantry_host::ProcessIdentity },
     Died { event: HvEvent, record: Box<super::GuestRecord> },
 }
 
 /// Inspects a guest's run directory and the process table. Records the exit of a guest that died.
-fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
-    let process = dir.locate()?.pop();
+fn inspect_guest(dir: &RunDir) -> Result<Option<GuestStatus>, HvError> {
+    let process = dir.find_processes()?.pop();
     let instance = dir.instance();
-    let record = match (dir.record(), &process) {
+    let record = match (dir.read_record(), &process) {
         (Ok(record), _) => record,
         // No process runs, so an unreadable record does no harm.
         (Err(error), None) => {
@@ -468,25 +484,25 @@ fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
     };
     match (record, process) {
         (Some(record), Some(process)) => {
-            Ok(Some(Found::Alive { record: Box::new(record), process }))
+            Ok(Some(GuestStatus::Alive { record: Box::new(record), process }))
         }
         (None, Some(process)) => {
             Err(HvError::Unrecorded { instance, pid: process.pid, source: None })
         }
         (None, None) => Ok(None),
         (Some(record), None) => {
-            if dir.ended()?.is_some() {
+            if dir.read_exit()?.is_some() {
                 return Ok(None);
             }
             let detail = dir.log_tail();
             let epoch = record.spec.epoch;
-            let ended = dir.mark_ended(epoch)?;
-            let signal = signal_in(&detail);
+            let ended = dir.record_exit(epoch)?;
+            let signal = parse_exit_signal(&detail);
             let change = GuestChange::Exited { detail, signal };
             let event = HvEvent { instance: dir.instance(), epoch, change };
 
             // A guest that never executed had no start event, so it gets no exit event.
-            Ok(ended.executed.then_some(Found::Died { event, record: Box::new(record) }))
+            Ok(ended.executed.then_some(GuestStatus::Died { event, record: Box::new(record) }))
         }
     }
 }
@@ -508,9 +524,9 @@ impl Hypervisor for KvmHypervisor {
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
-            hold: Some(self),
+            quiesce: Some(self),
             live_copy: Some(self),
-            views: Some(self),
+            fleecing: Some(self),
             overlays: Some(self),
         }
     }
@@ -524,7 +540,7 @@ impl Hypervisor for KvmHypervisor {
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
-        Box::pin(self.check_here(spec))
+        Box::pin(self.check_startable(spec))
     }
 
     fn resources<'a>(
@@ -545,7 +561,7 @@ impl Hypervisor for KvmHypervisor {
     fn stop(
         &self,
         instance: InstanceUuid,
-        timeout: Patience,
+        timeout: ShutdownDeadline,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.stop_guest(instance, timeout))
     }
@@ -576,7 +592,7 @@ impl SerialConsole for KvmHypervisor {
     }
 
     fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
-        let path = self.dir(instance).console();
+        let path = self.run_dir(instance).console_file();
         let read = run_blocking(&*self.config.blocking, || std::fs::read(path).unwrap_or_default());
         Box::pin(async { read.await.unwrap_or_default() })
     }

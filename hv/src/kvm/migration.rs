@@ -25,54 +25,59 @@ use super::qmp::migration::{
     MigrateSetParameters, MigrationInfo, MigrationStatus, QueryMigrate,
 };
 use crate::contract::Device;
-use crate::contract::epoch::{other_epoch, unknown};
+use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
 use crate::contract::migration::{
-    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
+    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration, PostCopy,
+    Progress,
 };
 use crate::error::{HvError, QmpError};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::records::GuestRecord;
-use crate::kvm::lifecycle::watch::Attached;
-use crate::kvm::migration::blockers::{is_same_machine, refuse_lossy};
+use crate::kvm::lifecycle::watch::AttachedGuest;
+use crate::kvm::migration::blockers::{check_live_migration_safe, is_same_machine};
 use crate::kvm::migration::post_copy::PASSES_MAX;
-use crate::kvm::migration::versions::fitting;
+use crate::kvm::migration::versions::compatible_versions;
 use crate::kvm::run_dir::RunDir;
-use crate::shutdown_timeout::Left;
+use crate::shutdown_timeout::DeadlineState;
 
 /// How long a migration may make no progress. A lower value gives up when a network or disk pauses
 /// briefly; a higher value holds the locks longer for a migration that will never end.
-const STALLED_MAX: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval at which a migration is polled. QEMU sends an event for each status change, so this
 /// only bounds the age of the reported progress and the time to notice a stall.
-pub(super) const LOOK_PAUSE: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The poll interval while QEMU changes its state, which takes milliseconds with the guest paused.
-const SETTLE_PAUSE: Duration = Duration::from_millis(2);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// How long QEMU may take to load the received state, normally milliseconds. A lower value fails
 /// migrations to a busy node; a higher value keeps the guest paused longer if memory is missing.
-const LOAD_TIME_MAX: Duration = Duration::from_secs(30);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long QEMU may take to accept the connection, which is already open by then. A lower value
 /// fails migrations to a busy node; a higher value waits longer for a guest that was never sent.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name under which the migration socket is passed to QEMU.
-pub(super) const CONNECTION: &str = "migration";
+pub(super) const MIGRATION_FD_NAME: &str = "migration";
 
 impl MigrationInfo {
     pub(super) fn progress(&self) -> Progress {
-        Progress { sent_bytes: self.ram.transferred, total_bytes: self.ram.total, is_behind: false }
+        Progress {
+            sent_bytes: self.ram.transferred,
+            total_bytes: self.ram.total,
+            should_switch: false,
+        }
     }
 
     /// Returns the error for a failed or canceled migration.
-    pub(super) fn failure(&self, instance: InstanceUuid) -> HvError {
+    pub(super) fn to_error(&self, instance: InstanceUuid) -> HvError {
         let reason = match self.error_desc.as_deref().unwrap_or_default() {
             "" => "QEMU gives no reason; the other node may have refused the guest",
             description => description,
         };
-        HvError::NotSent { instance, why: reason.to_owned() }
+        HvError::NotSent { instance, reason: reason.to_owned() }
     }
 }
 
@@ -81,10 +86,10 @@ impl KvmHypervisor {
         let instance = configured.instance;
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
+        let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
             return Ok(None);
         };
-        if !is_same_machine(&attached.record(), configured, &self.dir(instance))? {
+        if !is_same_machine(&attached.record(), configured, &self.run_dir(instance))? {
             return Err(HvError::Changed { instance });
         }
         let get_machine_type = QomGet { path: "/machine", property: "type" };
@@ -93,7 +98,7 @@ impl KvmHypervisor {
         let VersionTriple { major, minor, micro } = attached.execute(QueryVersion).await?.qemu;
         let version = format!("{major}.{minor}.{micro}");
         let spec = &attached.record().spec;
-        let fits = fitting(&version);
+        let fits = compatible_versions(&version);
         let places = spec.places.clone();
         let dimms = spec.dimms.clone();
         let machine = machine.map(str::to_owned);
@@ -113,67 +118,68 @@ impl KvmHypervisor {
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
         let prepared = self.prepare(spec, disks).await?;
-        let dir = self.dir(spec.instance);
+        let dir = self.run_dir(spec.instance);
         let instance = spec.instance;
-        let endpoint = Endpoint::Socket(dir.incoming());
+        let endpoint = Endpoint::Socket(dir.incoming_socket());
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        if let Some(running) = self.current(&dir, &mut slot).await? {
-            let asked = spec.epoch;
+        if let Some(running) = self.refresh_slot(&dir, &mut slot).await? {
+            let requested = spec.epoch;
             let running = running.record().spec.epoch;
-            if asked != running {
-                return Err(HvError::OtherEpochRuns { instance, asked, running });
+            if requested != running {
+                return Err(HvError::OtherEpochRuns { instance, requested, running });
             }
             return Ok(endpoint);
         }
-        self.refuse_stale(&dir, spec).await?;
+        self.reject_stale_epoch(&dir, spec).await?;
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
-        let launched = self.launch(&dir, &record, prepared.outside()).await;
+        let launched = self.launch(&dir, &record, prepared.host_resources()).await;
         let ready = match launched {
             Ok(attached) => {
                 let attached = &*slot.insert(attached);
                 let configured = set_capabilities(attached, &[]).await;
-                configured.and(self.expect_post_copy(attached).await)
+                configured.and(self.enable_post_copy(attached).await)
             }
             Err(error) => Err(error),
         };
         if let Err(error) = ready {
-            self.clear_away(&dir, spec, &mut slot).await?;
+            self.clean_up_failed_start(&dir, spec, &mut slot).await?;
             return Err(error);
         }
         Ok(endpoint)
     }
 
     /// Whether the guest is the target of a migration and has not been resumed yet.
-    pub(super) async fn is_arriving(&self, attached: &Attached) -> Result<bool, HvError> {
-        let dir = self.dir(attached.instance());
-        Ok(attached.record().incoming && !self.on_disk(&dir, |dir| Ok(dir.may_execute())).await?)
+    pub(super) async fn is_incoming(&self, attached: &AttachedGuest) -> Result<bool, HvError> {
+        let dir = self.run_dir(attached.instance());
+        Ok(attached.record().incoming
+            && !self.in_run_dir(&dir, |dir| Ok(dir.may_execute())).await?)
     }
 
     async fn migrate_guest(
         &self,
-        mut migration: Departure,
-        channel: &dyn Passage,
+        mut migration: OutgoingMigration,
+        channel: &dyn MigrationChannel,
     ) -> Result<(), HvError> {
         let instance = migration.instance;
-        match self.run_state_of(instance).await? {
+        match self.query_run_state(instance).await? {
             RunState::Postmigrate => return Ok(()),
             RunState::Running => {}
             state => {
                 let reason = format!("QEMU reports the state {state}");
-                return Err(HvError::NotSent { instance, why: reason });
+                return Err(HvError::NotSent { instance, reason });
             }
         }
-        if migration.patience.left() == Left::GivenUp {
-            return Err(HvError::Stays { instance });
+        if migration.timeout.state() == DeadlineState::Canceled {
+            return Err(HvError::MigrationCanceled { instance });
         }
         let stream = channel.open().await?;
-        let sent = match self.begin_to_send(&migration, stream).await {
-            Ok(()) => self.until_sent(&mut migration).await,
+        let sent = match self.start_sending(&migration, stream).await {
+            Ok(()) => self.wait_until_sent(&mut migration).await,
             Err(error) => Err(error),
         };
         if sent.is_err()
-            && let Err(error) = self.continue_here(instance).await
+            && let Err(error) = self.resume_locally(instance).await
         {
             // The job resumes the guest when it rolls back, and reports it if that fails, too.
             tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
@@ -181,9 +187,9 @@ impl KvmHypervisor {
         sent
     }
 
-    async fn begin_to_send(
+    async fn start_sending(
         &self,
-        migration: &Departure,
+        migration: &OutgoingMigration,
         stream: UnixStream,
     ) -> Result<(), HvError> {
         let instance = migration.instance;
@@ -194,18 +200,18 @@ impl KvmHypervisor {
         })?;
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
+        let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
-        self.close_views(attached).await?;
-        super::lifecycle::tpm::refuse_dead(
+        self.close_fleecing_images(attached).await?;
+        super::lifecycle::tpm::check_alive(
             &*self.config.blocking,
-            &self.dir(instance),
+            &self.run_dir(instance),
             &attached.record(),
         )
         .await?;
         if migration.live {
-            refuse_lossy(attached)?;
+            check_live_migration_safe(attached)?;
         }
         if !migration.with_disks {
             // A job that lost contact with this node may have left mirror jobs behind.
@@ -228,51 +234,53 @@ impl KvmHypervisor {
         if !migration.live {
             attached.execute(Stop).await?;
         }
-        attached.give_file(CONNECTION, file.into()).await?;
-        attached.execute(Migrate { uri: &format!("fd:{CONNECTION}"), resume: false }).await
+        attached.pass_fd(MIGRATION_FD_NAME, file.into()).await?;
+        attached.execute(Migrate { uri: &format!("fd:{MIGRATION_FD_NAME}"), resume: false }).await
     }
 
     /// Waits until the guest is paused and all its memory has been written to the connection.
-    async fn until_sent(&self, migration: &mut Departure) -> Result<(), HvError> {
+    async fn wait_until_sent(&self, migration: &mut OutgoingMigration) -> Result<(), HvError> {
         let instance = migration.instance;
         let mut last_progress = Progress::default();
         let mut progressed_at = Instant::now();
         loop {
             // An unresponsive QEMU counts as making no progress, so the same timeout applies.
-            let polled = self.migration_of(instance).await?;
+            let polled = self.query_migration(instance).await?;
             if let Some((info, _)) = &polled {
                 // Also report the progress of a migration that ended before the first poll.
                 if info.progress() != last_progress {
                     last_progress = info.progress();
                     progressed_at = Instant::now();
-                    let is_behind = migration.limits.post_copy
-                        && migration.patience.left() != Left::GivenUp
+                    let should_switch = migration.limits.post_copy
+                        && migration.timeout.state() != DeadlineState::Canceled
                         && info.status == MigrationStatus::Active
                         && info.ram.dirty_sync_count > PASSES_MAX;
-                    migration.progress.send_replace(Progress { is_behind, ..last_progress });
+                    migration.progress.send_replace(Progress { should_switch, ..last_progress });
                 }
                 if info.status == MigrationStatus::PreSwitchover {
-                    match self.on_guest(instance, switch_over).await {
+                    match self.with_guest(instance, switch_over).await {
                         Ok(()) => continue,
-                        Err(error) => return self.break_off(error, instance).await,
+                        Err(error) => return self.abort_migration(error, instance).await,
                     }
                 }
                 if self.is_sent(instance, info).await? {
                     return Ok(());
                 }
             }
-            if migration.patience.left() == Left::GivenUp {
-                return self.break_off(HvError::Stays { instance }, instance).await;
+            if migration.timeout.state() == DeadlineState::Canceled {
+                return self
+                    .abort_migration(HvError::MigrationCanceled { instance }, instance)
+                    .await;
             }
-            if progressed_at.elapsed() > STALLED_MAX {
-                let reason = format!("nothing was sent for {} seconds", STALLED_MAX.as_secs());
-                return self.break_off(HvError::NotSent { instance, why: reason }, instance).await;
+            if progressed_at.elapsed() > STALL_TIMEOUT {
+                let reason = format!("nothing was sent for {} seconds", STALL_TIMEOUT.as_secs());
+                return self.abort_migration(HvError::NotSent { instance, reason }, instance).await;
             }
             match polled {
                 Some((info, changed)) if info.status != MigrationStatus::Completed => {
-                    migration.patience.wait(LOOK_PAUSE, changed.notified()).await;
+                    migration.timeout.wait(POLL_INTERVAL, changed.notified()).await;
                 }
-                _ => tokio::time::sleep(SETTLE_PAUSE).await,
+                _ => tokio::time::sleep(FAST_POLL_INTERVAL).await,
             }
         }
     }
@@ -281,9 +289,9 @@ impl KvmHypervisor {
     async fn is_sent(&self, instance: InstanceUuid, info: &MigrationInfo) -> Result<bool, HvError> {
         match &info.status {
             MigrationStatus::Completed => {
-                Ok(self.run_state_of(instance).await? == RunState::Postmigrate)
+                Ok(self.query_run_state(instance).await? == RunState::Postmigrate)
             }
-            MigrationStatus::Cancelled | MigrationStatus::Failed => Err(info.failure(instance)),
+            MigrationStatus::Cancelled | MigrationStatus::Failed => Err(info.to_error(instance)),
             // The names of the intermediate states differ between QEMU versions.
             _ => Ok(false),
         }
@@ -291,8 +299,8 @@ impl KvmHypervisor {
 
     /// Cancels a migration and fails with `cause`. The target then never resumes the guest, even if
     /// it has received all the memory.
-    async fn break_off(&self, cause: HvError, instance: InstanceUuid) -> Result<(), HvError> {
-        if let Err(error) = self.end_migration(instance).await {
+    async fn abort_migration(&self, cause: HvError, instance: InstanceUuid) -> Result<(), HvError> {
+        if let Err(error) = self.cancel_migration(instance).await {
             // The caller closes the connection, which ends the migration when QEMU wakes up.
             tracing::warn!(%instance, %error, "QEMU did not cancel a migration");
         }
@@ -300,32 +308,32 @@ impl KvmHypervisor {
     }
 
     /// Queries the migration. Returns `None` if QEMU is too busy to answer in time.
-    pub(super) async fn migration_of(
+    pub(super) async fn query_migration(
         &self,
         instance: InstanceUuid,
     ) -> Result<Option<(MigrationInfo, std::sync::Arc<tokio::sync::Notify>)>, HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
+        let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
         match attached.execute(QueryMigrate).await {
-            Ok(info) => Ok(Some((info, attached.migration()))),
+            Ok(info) => Ok(Some((info, attached.migration_changed()))),
             Err(HvError::Qmp { source: QmpError::TimedOut { .. }, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn run_state_of(&self, instance: InstanceUuid) -> Result<RunState, HvError> {
-        self.on_guest(instance, async |guest| Ok(guest.execute(QueryStatus).await?.status)).await
+    async fn query_run_state(&self, instance: InstanceUuid) -> Result<RunState, HvError> {
+        self.with_guest(instance, async |guest| Ok(guest.execute(QueryStatus).await?.status)).await
     }
 
     /// Resumes the guest on the source after a failed migration. QEMU does that itself, unless we
     /// paused the guest beforehand.
-    async fn continue_here(&self, instance: InstanceUuid) -> Result<(), HvError> {
+    async fn resume_locally(&self, instance: InstanceUuid) -> Result<(), HvError> {
         let started = Instant::now();
         loop {
-            match self.run_state_of(instance).await? {
+            match self.query_run_state(instance).await? {
                 // A guest that has ended or suspended itself does not react to `cont`.
                 RunState::Running
                 | RunState::Suspended
@@ -334,8 +342,12 @@ impl KvmHypervisor {
                 | RunState::InternalError => {
                     return Ok(());
                 }
-                RunState::FinishMigrate => settle(instance, started).await?,
-                _ => return self.on_guest(instance, async |guest| guest.execute(Cont).await).await,
+                RunState::FinishMigrate => sleep_or_time_out(instance, started).await?,
+                _ => {
+                    return self
+                        .with_guest(instance, async |guest| guest.execute(Cont).await)
+                        .await;
+                }
             }
         }
     }
@@ -343,81 +355,80 @@ impl KvmHypervisor {
     /// A failure is definite only if the guest has never executed here. Otherwise it may have
     /// written to its disks, and the source must not resume with its old memory.
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let error = match self.let_execute(instance, epoch).await {
+        let error = match self.try_resume(instance, epoch).await {
             Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,
             result => return result,
         };
         let may_have_run = move |dir: &RunDir| {
-            let ended = dir.ended()?.filter(|ended| ended.epoch == epoch);
+            let ended = dir.read_exit()?.filter(|ended| ended.epoch == epoch);
             Ok(dir.may_execute() || ended.is_some_and(|ended| ended.executed))
         };
-        match self.on_disk(&self.dir(instance), may_have_run).await {
+        match self.in_run_dir(&self.run_dir(instance), may_have_run).await {
             Ok(false) => Err(error),
             Ok(true) | Err(_) => Err(HvError::MayHaveRun { instance, source: Box::new(error) }),
         }
     }
 
-    async fn let_execute(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let dir = self.dir(instance);
+    async fn try_resume(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
+        let dir = self.run_dir(instance);
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let Some(attached) = self.current(&dir, &mut slot).await? else {
-            return self.has_executed(&dir, epoch).await;
+        let Some(attached) = self.refresh_slot(&dir, &mut slot).await? else {
+            return self.check_has_executed(&dir, epoch).await;
         };
         let record = attached.record().clone();
         if record.spec.epoch != epoch {
             let running = record.spec.epoch;
-            return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
+            return Err(HvError::OtherEpochRuns { instance, requested: epoch, running });
         }
-        if !self.is_arriving(attached).await? {
-            let has_switched = post_copy::state(attached).await?.is_post_copy();
+        if !self.is_incoming(attached).await? {
+            let has_switched = post_copy::migration_status(attached).await?.is_post_copy();
             if has_switched
                 && attached.execute(QueryStatus).await?.status == RunState::FinishMigrate
             {
                 let reason = "it has switched to post-copy, and cannot continue here".to_owned();
-                return Err(HvError::NotSent { instance, why: reason });
+                return Err(HvError::NotSent { instance, reason });
             }
             drop(slot);
             // A post-copy migration still delivers the guest's memory, so it must not be canceled.
             if !has_switched {
-                self.end_migration(instance).await?;
+                self.cancel_migration(instance).await?;
             }
-            return self.continue_here(instance).await;
+            return self.resume_locally(instance).await;
         }
-        let Err(error) = until_loaded(attached).await else {
-            return self.begin(&dir, attached, false).await.map(|_| ());
+        let Err(error) = wait_until_loaded(attached).await else {
+            return self.begin_execution(&dir, attached, false).await.map(|_| ());
         };
         // A QEMU that exits closes its monitor before its process is gone.
         let is_exiting = matches!(error, HvError::Qmp { source: QmpError::Closed { .. }, .. });
         let is_alive = !is_exiting && attached.is_alive()?;
-        self.clear_away(&dir, &record.spec, &mut slot).await?;
+        self.clean_up_failed_start(&dir, &record.spec, &mut slot).await?;
         if is_alive {
             return Err(error);
         }
-        let log_tail = self.on_disk(&dir, RunDir::ended).await?.map(|ended| ended.last_words);
+        let log_tail = self.in_run_dir(&dir, RunDir::read_exit).await?.map(|ended| ended.log_tail);
         Err(not_arrived(instance, log_tail.unwrap_or_default()))
     }
 
     /// Handles the resume of a guest that is gone. Succeeds if it was resumed and has exited since.
-    async fn has_executed(&self, dir: &RunDir, epoch: RunEpoch) -> Result<(), HvError> {
-        match self.on_disk(dir, RunDir::ended).await? {
+    async fn check_has_executed(&self, dir: &RunDir, epoch: RunEpoch) -> Result<(), HvError> {
+        match self.in_run_dir(dir, RunDir::read_exit).await? {
             Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
-            Some(ended) if ended.epoch == epoch => {
-                Err(not_arrived(dir.instance(), ended.last_words))
-            }
+            Some(ended) if ended.epoch == epoch => Err(not_arrived(dir.instance(), ended.log_tail)),
             _ => Err(HvError::NotRunning { instance: dir.instance() }),
         }
     }
 
     /// Cancels any outgoing migration and waits until it has ended.
-    async fn end_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.on_guest(instance, async |guest| guest.execute(MigrateCancel).await).await?;
+    async fn cancel_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
+        self.with_guest(instance, async |guest| guest.execute(MigrateCancel).await).await?;
         let started = Instant::now();
         loop {
-            if self.migration_of(instance).await?.is_some_and(|(info, _)| info.status.is_idle()) {
+            if self.query_migration(instance).await?.is_some_and(|(info, _)| info.status.is_idle())
+            {
                 return Ok(());
             }
-            settle(instance, started).await?;
+            sleep_or_time_out(instance, started).await?;
         }
     }
 
@@ -427,17 +438,17 @@ impl KvmHypervisor {
             MigrationIntent::Accept(accept) => accept.spec.instance,
             MigrationIntent::Migrate(migrate) => migrate.instance,
         };
-        let dir = self.dir(instance);
+        let dir = self.run_dir(instance);
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let local_guest = self.current(&dir, &mut slot).await?;
+        let local_guest = self.refresh_slot(&dir, &mut slot).await?;
         let accept = match (intent, local_guest) {
             (MigrationIntent::Accept(accept), _) => accept,
             (MigrationIntent::Migrate(call), Some(guest)) => {
                 let is_done =
                     guest.run_state().await.is_ok_and(|state| state == RunState::Postmigrate)
                         || (call.stage == MigrationStage::Switch
-                            && post_copy::state(guest).await?.is_post_copy());
+                            && post_copy::migration_status(guest).await?.is_post_copy());
                 return Ok(if is_done { done() } else { Recovery::NotStarted });
             }
             // The guest may have exited either before or after it was sent.
@@ -448,28 +459,38 @@ impl KvmHypervisor {
         let requested = accept.spec.epoch;
         if let Some(attached) = local_guest {
             let running = attached.record().spec.epoch;
-            return Ok(if running == requested { done() } else { other_epoch(requested, running) });
+            return Ok(if running == requested {
+                done()
+            } else {
+                outcome_for_other_epoch(requested, running)
+            });
         }
-        Ok(match self.on_disk(&dir, RunDir::ended).await? {
-            Some(ended) if ended.epoch > requested => other_epoch(requested, ended.epoch),
+        Ok(match self.in_run_dir(&dir, RunDir::read_exit).await? {
+            Some(ended) if ended.epoch > requested => {
+                outcome_for_other_epoch(requested, ended.epoch)
+            }
             _ => Recovery::NotStarted,
         })
     }
 }
 
 /// Sleeps briefly while QEMU ends a migration. Fails if too much time has passed since `started`.
-pub(super) async fn settle(instance: InstanceUuid, started: Instant) -> Result<(), HvError> {
-    if started.elapsed() > STALLED_MAX {
-        let reason = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
-        return Err(HvError::NotSent { instance, why: reason });
+pub(super) async fn sleep_or_time_out(
+    instance: InstanceUuid,
+    started: Instant,
+) -> Result<(), HvError> {
+    if started.elapsed() > STALL_TIMEOUT {
+        let reason =
+            format!("QEMU did not end the migration in {} seconds", STALL_TIMEOUT.as_secs());
+        return Err(HvError::NotSent { instance, reason });
     }
-    tokio::time::sleep(SETTLE_PAUSE).await;
+    tokio::time::sleep(FAST_POLL_INTERVAL).await;
     Ok(())
 }
 
 /// Sets these migration capabilities, and always enables events for status changes.
 async fn set_capabilities(
-    attached: &Attached,
+    attached: &AttachedGuest,
     requested: &[(Capability, bool)],
 ) -> Result<(), HvError> {
     let with_events = requested.iter().chain(&[(Capability::Events, true)]);
@@ -480,44 +501,44 @@ async fn set_capabilities(
 
 /// Finishes the disk copies and continues the migration. The target gets the last part of the
 /// memory only once it has the disks.
-async fn switch_over(attached: &Attached) -> Result<(), HvError> {
+async fn switch_over(attached: &AttachedGuest) -> Result<(), HvError> {
     super::block::mirror::finish(attached).await?;
     attached.execute(MigrateContinue { state: MigrationStatus::PreSwitchover }).await?;
     let started = Instant::now();
     while attached.execute_slow(QueryMigrate).await?.status == MigrationStatus::PreSwitchover {
-        settle(attached.instance(), started).await?;
+        sleep_or_time_out(attached.instance(), started).await?;
     }
     Ok(())
 }
 
 /// Waits until the target's QEMU has loaded the guest's memory.
-pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
+pub(super) async fn wait_until_loaded(attached: &AttachedGuest) -> Result<(), HvError> {
     let instance = attached.instance();
-    let changed = attached.migration();
+    let changed = attached.migration_changed();
     let started = Instant::now();
     loop {
         let info = attached.execute(QueryStatus).await?;
         if info.status != RunState::Inmigrate {
             return Ok(());
         }
-        let state = post_copy::state(attached).await?;
+        let state = post_copy::migration_status(attached).await?;
         let (timeout, reason) = if state == MigrationStatus::Active || state.is_post_copy() {
-            (LOAD_TIME_MAX, "not all of its memory arrived")
+            (LOAD_TIMEOUT, "not all of its memory arrived")
         } else {
-            (CONNECT_TIME_MAX, "its memory was not sent")
+            (CONNECT_TIMEOUT, "its memory was not sent")
         };
         if started.elapsed() >= timeout {
-            return Err(HvError::NotArrived { instance, why: reason.to_owned() });
+            return Err(HvError::NotArrived { instance, reason: reason.to_owned() });
         }
         // Wake up on a status change, so that the guest starts as soon as it is loaded.
-        let _timed_out = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
+        let _timed_out = tokio::time::timeout(POLL_INTERVAL, changed.notified()).await;
     }
 }
 
 fn not_arrived(instance: InstanceUuid, log_tail: String) -> HvError {
     let reason =
         if log_tail.is_empty() { "QEMU has ended without a message".into() } else { log_tail };
-    HvError::NotArrived { instance, why: reason }
+    HvError::NotArrived { instance, reason }
 }
 
 impl LiveMigration for KvmHypervisor {
@@ -538,8 +559,8 @@ impl LiveMigration for KvmHypervisor {
 
     fn migrate<'a>(
         &'a self,
-        migration: Departure,
-        channel: &'a dyn Passage,
+        migration: OutgoingMigration,
+        channel: &'a dyn MigrationChannel,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(self.migrate_guest(migration, channel))
     }
@@ -555,7 +576,8 @@ impl LiveMigration for KvmHypervisor {
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_migration(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a migration"))
+            recovered
+                .unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a migration"))
         })
     }
 

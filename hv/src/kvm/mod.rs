@@ -21,12 +21,12 @@ mod run_dir;
 pub(crate) mod sandbox;
 
 pub use cmdline::display::Display;
-pub use cmdline::netdev::{Cable, tap_name};
+pub use cmdline::netdev::{NetdevBackend, tap_name};
 pub use cmdline::{Accelerator, DiskPath, LaunchPlan, check, command};
 pub use hypervisor::{KvmConfig, KvmHypervisor};
-pub use lifecycle::probe::{AcceleratorChoice, TrialError, try_kvm};
-pub use lifecycle::records::{DiskWork, GuestRecord};
-pub use lifecycle::taps::SCRIPTS;
+pub use lifecycle::probe::{AcceleratorChoice, ProbeError, try_kvm};
+pub use lifecycle::records::{DiskOperations, GuestRecord};
+pub use lifecycle::taps::NETWORK_SCRIPTS;
 pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpEvent};
 pub use run_dir::RunDir;
 pub use sandbox::run_as::Isolation;

@@ -79,14 +79,14 @@ impl QmpEvent {
     }
 }
 
-type Answer = Result<Value, QmpError>;
+type Reply = Result<Value, QmpError>;
 
 struct Request {
     command: &'static str,
     arguments: Option<Value>,
     /// A file descriptor that is passed to QEMU with the command.
     file: Option<OwnedFd>,
-    answer: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<Reply>,
 }
 
 /// A connection to one QEMU. Clones share it, and it closes when the last clone is dropped.
@@ -94,7 +94,7 @@ struct Request {
 pub struct QmpClient {
     /// Boxed, because even an empty channel allocates 32 slots.
     requests: mpsc::Sender<Box<Request>>,
-    ended: Arc<OnceLock<QmpError>>,
+    close_reason: Arc<OnceLock<QmpError>>,
 }
 
 impl QmpClient {
@@ -102,7 +102,7 @@ impl QmpClient {
     /// While the receiver is full, no replies are read; once it is dropped, events are discarded.
     ///
     /// # Errors
-    /// `Connect` if nobody listens, `TimedOut`, `Garbage` if the peer does not speak QMP, `Closed`
+    /// `Connect` if nobody listens, `TimedOut`, `Protocol` if the peer does not speak QMP, `Closed`
     /// if it hangs up, or `Refused` if it rejects command mode.
     pub async fn connect(
         path: &Path,
@@ -122,16 +122,16 @@ impl QmpClient {
             path: path.to_owned(),
             reason: error.to_string(),
         };
-        let mut wire = Wire::new(UnixStream::connect(path).await.map_err(connect_error)?);
+        let mut wire = JsonStream::new(UnixStream::connect(path).await.map_err(connect_error)?);
         let greeting = wire.next().await?;
         if greeting.get("QMP").is_none() {
-            return Err(QmpError::Garbage { reason: "no greeting".into() });
+            return Err(QmpError::Protocol { reason: "no greeting".into() });
         }
         let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
         let (events, event_receiver) = mpsc::channel(EVENTS_MAX);
         let ended = Arc::new(OnceLock::new());
-        let task = Task { wire, requests, events, pending: BTreeMap::new(), next_id: 1 };
-        let client = Self { requests: request_sender, ended: Arc::clone(&ended) };
+        let task = ConnectionTask { wire, requests, events, pending: BTreeMap::new(), next_id: 1 };
+        let client = Self { requests: request_sender, close_reason: Arc::clone(&ended) };
         tokio::spawn(task.run(ended));
         client.execute(QmpCapabilities, None, timeout).await?;
         Ok((client, event_receiver))
@@ -140,14 +140,14 @@ impl QmpClient {
     /// Executes any command by its name, and returns the reply as JSON.
     ///
     /// # Errors
-    /// `Refused` if QEMU replies with an error, `TimedOut`, or `Closed` or `Garbage` if the
+    /// `Refused` if QEMU replies with an error, `TimedOut`, or `Closed` or `Protocol` if the
     /// connection has ended.
     pub async fn execute_raw(
         &self,
         command: &'static str,
         arguments: Option<Value>,
         timeout: Duration,
-    ) -> Answer {
+    ) -> Reply {
         self.send(command, arguments, None, timeout).await
     }
 
@@ -160,7 +160,7 @@ impl QmpClient {
     ) -> Result<C::Answer, QmpError> {
         let arguments = command.arguments();
         let reply = self.send(C::NAME, arguments, file, timeout).await?;
-        C::parse(reply).map_err(|error| QmpError::Garbage {
+        C::parse(reply).map_err(|error| QmpError::Protocol {
             reason: format!("the answer to {}: {error}", C::NAME),
         })
     }
@@ -171,13 +171,13 @@ impl QmpClient {
         arguments: Option<Value>,
         file: Option<OwnedFd>,
         timeout: Duration,
-    ) -> Answer {
+    ) -> Reply {
         tracing::debug!(command, "qmp command");
         let (reply_sender, reply) = oneshot::channel();
-        let request = Box::new(Request { command, arguments, file, answer: reply_sender });
+        let request = Box::new(Request { command, arguments, file, reply: reply_sender });
         let exchange = async {
-            self.requests.send(request).await.map_err(|_| self.why_ended())?;
-            reply.await.map_err(|_| self.why_ended())?
+            self.requests.send(request).await.map_err(|_| self.close_error())?;
+            reply.await.map_err(|_| self.close_error())?
         };
         let what = command.to_owned();
         let span = tracing::debug_span!(target: "gantry_trace", "qmp", name = command);
@@ -190,31 +190,31 @@ impl QmpClient {
         Ok(self.execute(QueryStatus, None, timeout).await?.status)
     }
 
-    fn why_ended(&self) -> QmpError {
+    fn close_error(&self) -> QmpError {
         let task_gone = || QmpError::Closed { reason: "its task is gone".into() };
-        self.ended.get().cloned().unwrap_or_else(task_gone)
+        self.close_reason.get().cloned().unwrap_or_else(task_gone)
     }
 }
 
 /// Sends and receives JSON lines on a socket.
-struct Wire {
+struct JsonStream {
     socket: UnixStream,
-    lines: Lines,
+    lines: LineBuffer,
 }
 
-impl Wire {
+impl JsonStream {
     fn new(socket: UnixStream) -> Self {
-        Self { socket, lines: Lines::default() }
+        Self { socket, lines: LineBuffer::default() }
     }
 
     /// Reads the next line. This is cancel-safe, because partial input stays in the buffer.
-    async fn next(&mut self) -> Answer {
+    async fn next(&mut self) -> Reply {
         loop {
-            if let Some(line) = self.lines.take()? {
+            if let Some(line) = self.lines.next_line()? {
                 return Ok(line);
             }
             let append = |bytes: &[u8]| self.lines.received.extend_from_slice(bytes);
-            if !crate::read_quietly(&mut self.socket, append).await.map_err(closed)? {
+            if !crate::read_chunk(&mut self.socket, append).await.map_err(closed_error)? {
                 return Err(QmpError::Closed { reason: "qemu closed it".into() });
             }
         }
@@ -232,30 +232,31 @@ impl Wire {
                 let text = [IoSlice::new(rest)];
                 Ok(sendmsg::<()>(socket, &text, &files, MsgFlags::empty(), None)?)
             };
-            let n_sent = self.socket.async_io(Interest::WRITABLE, send).await.map_err(closed)?;
+            let n_sent =
+                self.socket.async_io(Interest::WRITABLE, send).await.map_err(closed_error)?;
             rest = &rest[n_sent..];
         }
-        self.socket.write_all(rest).await.map_err(closed)
+        self.socket.write_all(rest).await.map_err(closed_error)
     }
 }
 
 /// Splits a byte stream into JSON lines.
 #[derive(Default)]
-struct Lines {
+struct LineBuffer {
     received: Vec<u8>,
     /// The length of the prefix of `received` that is known to contain no newline.
     searched: usize,
 }
 
-impl Lines {
-    fn take(&mut self) -> Result<Option<Value>, QmpError> {
+impl LineBuffer {
+    fn next_line(&mut self) -> Result<Option<Value>, QmpError> {
         loop {
             let end = self.received[self.searched..].iter().position(|byte| *byte == b'\n');
             let Some(end) = end.map(|end| self.searched + end) else {
                 self.searched = self.received.len();
                 if self.searched > LINE_BYTES_MAX {
                     let reason = format!("a line of more than {LINE_BYTES_MAX} bytes");
-                    return Err(QmpError::Garbage { reason });
+                    return Err(QmpError::Protocol { reason });
                 }
                 return Ok(None);
             };
@@ -270,38 +271,38 @@ impl Lines {
             return match serde_json::from_slice(&line) {
                 Ok(value @ Value::Object(_)) => Ok(Some(value)),
                 Ok(_) => {
-                    Err(QmpError::Garbage { reason: "a line that is not a JSON object".into() })
+                    Err(QmpError::Protocol { reason: "a line that is not a JSON object".into() })
                 }
-                Err(error) => Err(QmpError::Garbage { reason: error.to_string() }),
+                Err(error) => Err(QmpError::Protocol { reason: error.to_string() }),
             };
         }
     }
 }
 
-fn closed(error: std::io::Error) -> QmpError {
+fn closed_error(error: std::io::Error) -> QmpError {
     QmpError::Closed { reason: error.to_string() }
 }
 
 /// The task that owns a connection.
-struct Task {
-    wire: Wire,
+struct ConnectionTask {
+    wire: JsonStream,
     requests: mpsc::Receiver<Box<Request>>,
     events: mpsc::Sender<QmpEvent>,
-    pending: BTreeMap<u64, oneshot::Sender<Answer>>,
+    pending: BTreeMap<u64, oneshot::Sender<Reply>>,
     next_id: u64,
 }
 
-impl Task {
+impl ConnectionTask {
     async fn run(mut self, ended: Arc<OnceLock<QmpError>>) {
         let reason = loop {
             let step = tokio::select! {
                 biased;
                 line = self.wire.next() => match line {
-                    Ok(line) => self.take(line).await,
+                    Ok(line) => self.handle_line(line).await,
                     Err(error) => Err(error),
                 },
                 request = self.requests.recv() => match request {
-                    Some(request) => Box::pin(self.ask(*request)).await,
+                    Some(request) => Box::pin(self.send_request(*request)).await,
                     None => Err(QmpError::Closed { reason: "nobody uses it any more".into() }),
                 },
             };
@@ -316,7 +317,7 @@ impl Task {
         }
     }
 
-    async fn ask(&mut self, request: Request) -> Result<(), QmpError> {
+    async fn send_request(&mut self, request: Request) -> Result<(), QmpError> {
         let id = self.next_id;
         self.next_id += 1;
         let mut message = json!({ "execute": request.command, "id": id });
@@ -325,11 +326,11 @@ impl Task {
         }
         // Abandoned requests would otherwise pile up if QEMU never answers.
         self.pending.retain(|_, reply_sender| !reply_sender.is_closed());
-        self.pending.insert(id, request.answer);
+        self.pending.insert(id, request.reply);
         self.wire.send(&message, request.file).await
     }
 
-    async fn take(&mut self, mut line: Value) -> Result<(), QmpError> {
+    async fn handle_line(&mut self, mut line: Value) -> Result<(), QmpError> {
         if let Some(name) = line.get("event").and_then(Value::as_str) {
             let event = QmpEvent::parse(name, &line["data"]);
             let _nobody_listens = self.events.send(event).await;
@@ -339,7 +340,7 @@ impl Task {
         let reply = if line.get("return").is_some() {
             Ok(line["return"].take())
         } else if let Some(error) = line.get("error") {
-            Err(refusal(error))
+            Err(parse_error_reply(error))
         } else {
             // Neither an event nor a reply, so it must come from a newer QEMU.
             return Ok(());
@@ -357,7 +358,7 @@ impl Task {
     }
 }
 
-fn refusal(error: &Value) -> QmpError {
+fn parse_error_reply(error: &Value) -> QmpError {
     let text =
         |field: &str| error.get(field).and_then(Value::as_str).unwrap_or("(nothing)").to_owned();
     QmpError::Refused { class: text("class"), description: text("desc") }

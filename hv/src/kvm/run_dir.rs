@@ -36,7 +36,7 @@ impl RunDir {
     }
 
     /// Lists the existing run directories under `base`, sorted by instance.
-    pub(crate) fn all(base: &Path) -> Result<Vec<Self>, HvError> {
+    pub(crate) fn list(base: &Path) -> Result<Vec<Self>, HvError> {
         let root = root(base);
         let entries = match std::fs::read_dir(&root) {
             Ok(entries) => entries,
@@ -68,53 +68,53 @@ impl RunDir {
 
     /// Returns the path of the QMP socket.
     #[must_use]
-    pub fn qmp(&self) -> PathBuf {
+    pub fn qmp_socket(&self) -> PathBuf {
         self.path.join("qmp")
     }
 
     /// Returns the path of the serial console's socket.
     #[must_use]
-    pub fn serial(&self) -> PathBuf {
+    pub fn serial_socket(&self) -> PathBuf {
         self.path.join("serial")
     }
 
     /// Returns the path of the guest agent's socket.
     #[must_use]
-    pub fn guest_agent(&self) -> PathBuf {
+    pub fn guest_agent_socket(&self) -> PathBuf {
         self.path.join("qga")
     }
 
     /// Returns the path of the VNC socket, which is used if the parameters name no bind address.
     #[must_use]
-    pub fn display(&self) -> PathBuf {
+    pub fn display_socket(&self) -> PathBuf {
         self.path().join("vnc")
     }
 
     /// Returns the path of the socket that receives an incoming migration.
     #[must_use]
-    pub fn incoming(&self) -> PathBuf {
+    pub fn incoming_socket(&self) -> PathBuf {
         self.path.join("in")
     }
 
     /// Returns the path of QEMU's pid file.
     #[must_use]
-    pub fn pid(&self) -> PathBuf {
+    pub fn pid_file(&self) -> PathBuf {
         self.path.join("pid")
     }
 
     /// Returns the path of QEMU's log.
     #[must_use]
-    pub fn log(&self) -> PathBuf {
+    pub fn log_file(&self) -> PathBuf {
         self.path.join("log")
     }
 
     /// The file with the last console output of a guest that has exited.
-    pub(crate) fn console(&self) -> PathBuf {
+    pub(crate) fn console_file(&self) -> PathBuf {
         self.path.join("console")
     }
 
     /// The socket through which another node writes to the disks of an incoming guest.
-    pub(crate) fn exports(&self) -> PathBuf {
+    pub(crate) fn nbd_socket(&self) -> PathBuf {
         self.path.join("nbd")
     }
 
@@ -124,7 +124,7 @@ impl RunDir {
     }
 
     /// The directory of the guest's TPM, which belongs to the guest's user.
-    pub(crate) fn tpm(&self) -> PathBuf {
+    pub(crate) fn tpm_dir(&self) -> PathBuf {
         self.path.join("tpm")
     }
 
@@ -133,7 +133,7 @@ impl RunDir {
     /// # Errors
     /// `SocketPathTooLong` if a path has more than 107 bytes.
     pub fn check_socket_paths(&self) -> Result<(), HvError> {
-        for path in [self.qmp(), self.serial()] {
+        for path in [self.qmp_socket(), self.serial_socket()] {
             let bytes = path.as_os_str().len();
             if bytes > SOCKET_PATH_BYTES_MAX {
                 return Err(HvError::SocketPathTooLong { path, bytes, max: SOCKET_PATH_BYTES_MAX });
@@ -143,7 +143,7 @@ impl RunDir {
     }
 
     /// The image of the cloud-init seed CD.
-    pub(crate) fn seed(&self) -> PathBuf {
+    pub(crate) fn seed_file(&self) -> PathBuf {
         self.path.join("seed")
     }
 }

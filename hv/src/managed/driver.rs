@@ -15,14 +15,14 @@ use tokio::net::UnixStream;
 use super::record::Guest;
 use crate::console::ConsoleHub;
 use crate::contract::HvFacts;
-use crate::contract::migration::Departure;
+use crate::contract::migration::OutgoingMigration;
 use crate::error::HvError;
 use crate::resources::{KernelView, Resources};
-use crate::socket_reader::read_quietly;
+use crate::socket_reader::read_chunk;
 
 /// The state of a guest as its hypervisor reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum DriverState {
     Absent,
     /// The guest was created, but has never been started.
     NeverRan,
@@ -37,21 +37,21 @@ pub(crate) enum Seen {
 
 /// The optional features of a driver.
 #[derive(Clone, Copy)]
-pub(crate) struct Abilities<'a> {
+pub(crate) struct DriverFeatures<'a> {
     pub(crate) console: bool,
     /// [`Driver::observe`] can see a guest that was created and has not run yet.
     pub(crate) pause: bool,
-    pub(crate) mover: Option<&'a dyn Mover>,
+    pub(crate) migrator: Option<&'a dyn Migrator>,
 }
 
 /// A future that forwards console I/O in both directions, and ends soon after the guest exits.
-pub(crate) type Pump = BoxFuture<'static, ()>;
+pub(crate) type ConsolePump = BoxFuture<'static, ()>;
 
 /// Controls guests with a hypervisor's tools. Calls for one guest never overlap, except `observe`.
 pub(crate) trait Driver: Send + Sync + 'static {
     fn kind(&self) -> HypervisorKind;
 
-    fn abilities(&self) -> Abilities<'_>;
+    fn features(&self) -> DriverFeatures<'_>;
 
     /// Returns the hypervisor's name and version, or the reason why it cannot start guests.
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>>;
@@ -84,11 +84,13 @@ pub(crate) trait Driver: Send + Sync + 'static {
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Returns the state of each guest, in the same order.
-    fn observe<'a>(&'a self, guests: &'a [Arc<Guest>])
-    -> BoxFuture<'a, Result<Vec<Seen>, HvError>>;
+    fn observe<'a>(
+        &'a self,
+        guests: &'a [Arc<Guest>],
+    ) -> BoxFuture<'a, Result<Vec<DriverState>, HvError>>;
 
     /// Asks a guest to shut down. The future may be dropped on timeout.
-    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
+    fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
 
     /// Removes all traces of a guest, even a partly created one, and releases its disks.
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>>;
@@ -105,19 +107,19 @@ pub(crate) trait Driver: Send + Sync + 'static {
         &'a self,
         _guest: &'a Arc<Guest>,
         _hub: Arc<ConsoleHub>,
-    ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
+    ) -> BoxFuture<'a, Result<Option<ConsolePump>, HvError>> {
         Box::pin(async { Ok(None) })
     }
 }
 
 /// A guard that keeps a sent guest from changing. [`Driver::run`] works once it is dropped.
-pub(crate) type Sent = Box<dyn Send + Sync>;
+pub(crate) type SentGuard = Box<dyn Send + Sync>;
 
 /// The live migration support of a driver.
-pub(crate) trait Mover: Send + Sync {
+pub(crate) trait Migrator: Send + Sync {
     /// Returns the versions that the guest can migrate to, and the reason if it cannot migrate
     /// live. Fails if the guest would not match `configured` on another node.
-    fn fits<'a>(
+    fn compatibility<'a>(
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
@@ -127,9 +129,9 @@ pub(crate) trait Mover: Send + Sync {
     fn send<'a>(
         &'a self,
         guest: &'a Guest,
-        migration: Departure,
+        migration: OutgoingMigration,
         stream: UnixStream,
-    ) -> BoxFuture<'a, Result<Sent, HvError>>;
+    ) -> BoxFuture<'a, Result<SentGuard, HvError>>;
 
     /// Like [`Driver::create`], but from a migration stream.
     fn receive<'a>(
@@ -139,7 +141,7 @@ pub(crate) trait Mover: Send + Sync {
     ) -> BoxFuture<'a, Result<(), HvError>>;
 }
 
-pub(crate) async fn facts_of(driver: &dyn Driver) -> HvFacts {
+pub(crate) async fn driver_facts(driver: &dyn Driver) -> HvFacts {
     let (usable, version, accelerator) = match driver.version().await {
         Ok(version) => (true, version, driver.accelerator()),
         Err(error) => (false, gantry_wire::ErrorChain(&error).to_string(), ""),
@@ -151,7 +153,7 @@ pub(crate) async fn facts_of(driver: &dyn Driver) -> HvFacts {
 pub(crate) async fn pump_terminal(terminal: Terminal, hub: &ConsoleHub) {
     let Terminal { mut output, mut input } = terminal;
     let reading = async {
-        while let Ok(true) = read_quietly(&mut output, |bytes| hub.push_output(bytes)).await {}
+        while let Ok(true) = read_chunk(&mut output, |bytes| hub.push_output(bytes)).await {}
     };
     let writing = async {
         while input.write_all(&hub.take_input().await).await.is_ok() {}

@@ -17,24 +17,24 @@ use gantry_wire::ErrorChain;
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
-use super::driver::{Driver, Seen, facts_of};
-use super::lifecycle::{Core, Locked, ends_on_reboot};
+use super::driver::{Driver, DriverState, driver_facts};
+use super::lifecycle::{Core, GuestLock, ends_on_reboot};
 use super::record::{self, Guest, Phase};
-use super::{ManagedConfig, until};
+use super::{ManagedConfig, poll_until};
 use crate::contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DiskResize, GraphicalConsole, Pause, Reset, SerialConsole,
 };
-use crate::contract::epoch::{other_epoch, unknown, without_guest};
+use crate::contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
 use crate::contract::{
     Device, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started, StoppedBy,
 };
 use crate::error::{HvError, invalid};
 use crate::resources::{KernelView, Resources};
-use crate::shutdown_timeout::Patience;
+use crate::shutdown_timeout::ShutdownDeadline;
 
 /// How long a guest may take to shut down for a soft reboot, which is a clean one under Xen and
 /// LXC, as in Ganeti. Together with the restart, it must fit into a call's five minutes.
-const REBOOT_TIME_MAX: Duration = Duration::from_secs(120);
+const REBOOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The Xen, LXC or chroot hypervisor of a node; see [`crate::xen`] and [`crate::container`]. Only
 /// one of each kind may exist per state directory at a time.
@@ -59,11 +59,13 @@ impl Managed {
             None => {
                 locked.start(self.core.plan(spec, disks, Phase::Creating).await?, paused).await?
             }
-            Some((guest, state)) => match (same_epoch(&guest, spec.epoch)?, state) {
+            Some((guest, state)) => match (check_epoch(&guest, spec.epoch)?, state) {
                 (Phase::Arriving, _) => return Err(HvError::Incoming { instance }),
                 (Phase::Moved, _) => return Err(HvError::MovedOrEnded { instance }),
                 (Phase::Created, _) if !paused => locked.run(&guest, GuestChange::Started).await?,
-                (_, Seen::Paused) if !paused => locked.run(&guest, GuestChange::Resumed).await?,
+                (_, DriverState::Paused) if !paused => {
+                    locked.run(&guest, GuestChange::Resumed).await?
+                }
                 _ => Some((guest, state)),
             },
         };
@@ -72,12 +74,12 @@ impl Managed {
     }
 
     /// Locks a guest, and fails unless it is running.
-    pub(super) async fn running(
+    pub(super) async fn lock_running(
         &self,
         instance: InstanceUuid,
-    ) -> Result<(Locked, Arc<Guest>), HvError> {
+    ) -> Result<(GuestLock, Arc<Guest>), HvError> {
         match self.core.lock(instance).await? {
-            (locked, Some((guest, Seen::Running))) if guest.phase == Phase::Executing => {
+            (locked, Some((guest, DriverState::Running))) if guest.phase == Phase::Executing => {
                 Ok((locked, guest))
             }
             _ => Err(HvError::NotRunning { instance }),
@@ -96,7 +98,7 @@ impl Managed {
                 }
                 Err(error) => {
                     let unreadable = |instance| {
-                        (instance, HvError::Unexpected { why: ErrorChain(&error).to_string() })
+                        (instance, HvError::Unexpected { reason: ErrorChain(&error).to_string() })
                     };
                     listing.unreadable.extend(instances.into_iter().map(unreadable));
                     return Ok(listing);
@@ -137,46 +139,50 @@ impl Managed {
         let epoch = start.spec.epoch;
         let (mut locked, current) = self.core.lock(instance).await?;
         let Some((guest, state)) = current else {
-            let ended = record::read_end(&self.core.dir(instance)).await?;
-            return Ok(without_guest(epoch, ended.map(|ended| (ended.epoch, ended.executed))));
+            let ended = record::read_exit(&self.core.dir(instance)).await?;
+            return Ok(outcome_without_guest(
+                epoch,
+                ended.map(|ended| (ended.epoch, ended.executed)),
+            ));
         };
         if guest.spec.epoch != epoch {
-            return Ok(other_epoch(epoch, guest.spec.epoch));
+            return Ok(outcome_for_other_epoch(epoch, guest.spec.epoch));
         }
-        if start.paused || state != Seen::Paused {
+        if start.paused || state != DriverState::Paused {
             return Ok(Recovery::Done(CallOutcome::default()));
         }
         if guest.phase == Phase::Created {
-            locked.end(&guest, Seen::Absent, "").await?;
+            locked.terminate(&guest, DriverState::Absent, "").await?;
         }
         Ok(Recovery::NotStarted)
     }
 
     async fn reset_guest(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
-        let (mut locked, guest) = self.running(instance).await?;
+        let (mut locked, guest) = self.lock_running(instance).await?;
         if ends_on_reboot(&guest) {
             return Err(HvError::EndsOnReset { instance });
         }
         let marked = Guest { phase: Phase::Restarting, reset: Some(mark), ..Guest::clone(&guest) };
         let guest = locked.save(marked).await?;
-        let mut timeout = Patience::from(REBOOT_TIME_MAX);
-        self.core.ask(&guest, &mut timeout).await;
-        let has_ended =
-            || async { Ok((self.core.observe(&guest).await? != Seen::Running).then_some(())) };
-        timeout.wait(Duration::MAX, until(REBOOT_TIME_MAX, has_ended)).await;
+        let mut timeout = ShutdownDeadline::from(REBOOT_TIMEOUT);
+        self.core.request_shutdown(&guest, &mut timeout).await;
+        let has_ended = || async {
+            Ok((self.core.observe(&guest).await? != DriverState::Running).then_some(()))
+        };
+        timeout.wait(Duration::MAX, poll_until(REBOOT_TIMEOUT, has_ended)).await;
         if locked.restart(&guest).await?.is_some() {
             return Ok(());
         }
-        let detail = record::read_end(&guest.dir).await?.map(|ended| ended.detail);
-        Err(HvError::Unexpected { why: detail.unwrap_or_default() })
+        let detail = record::read_exit(&guest.dir).await?.map(|ended| ended.detail);
+        Err(HvError::Unexpected { reason: detail.unwrap_or_default() })
     }
 }
 
 /// Returns the phase of a guest, or `OtherEpochRuns` if it was started in another epoch.
-pub(super) fn same_epoch(guest: &Guest, asked: RunEpoch) -> Result<Phase, HvError> {
+pub(super) fn check_epoch(guest: &Guest, requested: RunEpoch) -> Result<Phase, HvError> {
     match guest.spec.epoch {
-        running if running == asked => Ok(guest.phase),
-        running => Err(HvError::OtherEpochRuns { instance: guest.instance(), asked, running }),
+        running if running == requested => Ok(guest.phase),
+        running => Err(HvError::OtherEpochRuns { instance: guest.instance(), requested, running }),
     }
 }
 
@@ -186,11 +192,11 @@ impl Hypervisor for Managed {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        let abilities = self.core.driver.abilities();
+        let abilities = self.core.driver.features();
         Capabilities {
             console: abilities.console.then_some(self),
             pause: abilities.pause.then_some(self),
-            live_migration: abilities.mover.is_some().then_some(self),
+            live_migration: abilities.migrator.is_some().then_some(self),
             display: (self.kind() == HypervisorKind::XenHvm).then_some(self),
             reset: Some(self),
             balloon: Some(self),
@@ -200,7 +206,7 @@ impl Hypervisor for Managed {
     }
 
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
-        Box::pin(facts_of(&*self.core.driver))
+        Box::pin(driver_facts(&*self.core.driver))
     }
 
     fn resources<'a>(
@@ -240,7 +246,7 @@ impl Hypervisor for Managed {
     fn stop(
         &self,
         instance: InstanceUuid,
-        timeout: Patience,
+        timeout: ShutdownDeadline,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.core.stop(instance, timeout))
     }
@@ -260,7 +266,7 @@ impl Hypervisor for Managed {
     fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_intent(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+            recovered.unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a guest"))
         })
     }
 }
@@ -328,13 +334,13 @@ impl Balloon for Managed {
         memory: MiB,
     ) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            let (mut locked, guest) = self.running(instance).await?;
+            let (mut locked, guest) = self.lock_running(instance).await?;
             if memory == MiB(0) || memory > guest.spec.memory {
                 return Err(invalid("memory", memory, &format!("1 MiB to {}", guest.spec.memory)));
             }
             self.core.driver.set_memory(&guest, memory).await?;
             let guest = locked.save(Guest { memory, ..Guest::clone(&guest) }).await?;
-            self.core.tell(&guest, GuestChange::Resized);
+            self.core.send_event(&guest, GuestChange::Resized);
             Ok(())
         })
     }
@@ -350,7 +356,7 @@ impl DiskResize for Managed {
             let mut disks = guest.spec.disks.iter().zip(&guest.disks);
             let attached = disks.find(|(volume, _)| volume.uuid == disk.uuid);
             let (_, path) = attached.ok_or(HvError::NoSuchDisk { instance, disk: disk.uuid })?;
-            self.core.config.on_loops(path, "--set-capacity").await
+            self.core.config.for_each_loop_device(path, "--set-capacity").await
         })
     }
 }

@@ -15,42 +15,42 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell, OwnedMutexGuard, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::driver::{Driver, Seen, Sent};
-use super::migration::Arrival;
+use super::driver::{Driver, DriverState, SentGuard};
+use super::migration::IncomingMigration;
 use super::record::{self, Guest, Phase};
-use super::{LOOK_PAUSE, ManagedConfig};
+use super::{BASE_POLL_INTERVAL, ManagedConfig};
 use crate::blocking::on_path;
 use crate::console::ConsoleHub;
-use crate::contract::epoch::ENDED_KEPT;
-use crate::contract::{Device, EVENTS_KEPT, GuestChange, HvEvent, StoppedBy};
+use crate::contract::epoch::ENDED_GUESTS_MAX;
+use crate::contract::{Device, EVENT_CAPACITY, GuestChange, HvEvent, StoppedBy};
 use crate::error::{HvError, invalid, invalid_parameter};
-use crate::shutdown_timeout::{Left, Patience};
+use crate::shutdown_timeout::{DeadlineState, ShutdownDeadline};
 
 /// The interval at which all guests are polled. It bounds the time to notice an exit or a reboot.
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between shutdown requests. A booting guest misses the first one.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const SHUTDOWN_REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long to wait for the last console output of a guest that has exited.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The in-memory state of a guest. Its mutex serializes all changes to the guest.
 #[derive(Default)]
-pub(super) struct Live {
+pub(super) struct RuntimeState {
     /// Set once the guest has been adopted.
     pub(super) hub: Option<Arc<ConsoleHub>>,
     pump: JoinSet<()>,
-    was_asked: bool,
-    pub(super) arrival: Option<Arrival>,
-    pub(super) sent: Option<Sent>,
+    stop_requested: bool,
+    pub(super) incoming: Option<IncomingMigration>,
+    pub(super) sent_guard: Option<SentGuard>,
 }
 
 #[derive(Clone, Default)]
 struct Slot {
     /// A copy of the on-disk record, or `None` if that is missing or unreadable.
     guest: Option<Arc<Guest>>,
-    live: Arc<AsyncMutex<Live>>,
+    live: Arc<AsyncMutex<RuntimeState>>,
 }
 
 pub(super) struct Core {
@@ -65,14 +65,14 @@ pub(super) struct Core {
 }
 
 /// The record and state of a guest, or `None` if it does not exist.
-pub(super) type Found = Option<(Arc<Guest>, Seen)>;
+pub(super) type CurrentGuest = Option<(Arc<Guest>, DriverState)>;
 
 impl Core {
     pub(super) fn new(driver: Arc<dyn Driver>, config: ManagedConfig) -> Arc<Self> {
         Arc::new(Self {
             driver,
             config,
-            events: broadcast::Sender::new(EVENTS_KEPT),
+            events: broadcast::Sender::new(EVENT_CAPACITY),
             slots: Mutex::default(),
             boot_id: OnceCell::new(),
             had_directory: OnceCell::new(),
@@ -96,11 +96,11 @@ impl Core {
     /// without such guests.
     async fn load(&self) -> Result<&String, HvError> {
         let load_once = || async {
-            let prune = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
+            let prune = |root: &std::path::Path| record::prune_exited(root, ENDED_GUESTS_MAX);
             if let Err(error) = on_path("clean up", self.root(), prune).await {
                 tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
             }
-            for instance in record::witnessed(&self.root()).await? {
+            for instance in record::instances_with_witness(&self.root()).await? {
                 self.slots().entry(instance).or_default();
             }
             for (instance, guest) in record::read_all(self.root()).await? {
@@ -141,13 +141,13 @@ impl Core {
     pub(super) async fn lock(
         self: &Arc<Self>,
         instance: InstanceUuid,
-    ) -> Result<(Locked, Found), HvError> {
+    ) -> Result<(GuestLock, CurrentGuest), HvError> {
         self.load().await?;
         let live = Arc::clone(&self.slots().entry(instance).or_default().live);
         let core = Arc::clone(self);
         let live = live.lock_owned().await;
-        let mut locked = Locked { core, instance, live, has_no_record: false };
-        let current = locked.settle().await?;
+        let mut locked = GuestLock { core, instance, live, has_no_record: false };
+        let current = locked.reconcile().await?;
         Ok((locked, current))
     }
 
@@ -156,7 +156,7 @@ impl Core {
     pub(super) async fn query(
         self: &Arc<Self>,
         instance: InstanceUuid,
-        observed: Option<Seen>,
+        observed: Option<DriverState>,
     ) -> Result<Option<GuestReport>, HvError> {
         self.load().await?;
         let Some(slot) = self.slots().get(&instance).cloned() else { return Ok(None) };
@@ -164,14 +164,14 @@ impl Core {
             let is_adopted = slot.live.try_lock().map(|live| live.hub.is_some());
             let known = match (guest.phase, is_adopted) {
                 // These phases are slow, so a query does not wait for the lock.
-                (Phase::Creating | Phase::Arriving, Err(_)) => Some(Seen::Paused),
-                (Phase::Restarting, Err(_)) => Some(Seen::Running),
+                (Phase::Creating | Phase::Arriving, Err(_)) => Some(DriverState::Paused),
+                (Phase::Restarting, Err(_)) => Some(DriverState::Running),
                 (Phase::Executing, Ok(true) | Err(_)) => {
                     let state = match observed {
                         Some(state) => state,
                         None => self.observe(guest).await?,
                     };
-                    (state == Seen::Running).then_some(state)
+                    (state == DriverState::Running).then_some(state)
                 }
                 _ => None,
             };
@@ -184,16 +184,16 @@ impl Core {
         Ok(current.map(|(guest, state)| self.report(&guest, state)))
     }
 
-    pub(super) async fn observe(&self, guest: &Arc<Guest>) -> Result<Seen, HvError> {
+    pub(super) async fn observe(&self, guest: &Arc<Guest>) -> Result<DriverState, HvError> {
         let states = self.driver.observe(std::slice::from_ref(guest)).await?;
         Ok(states[0])
     }
 
-    pub(super) fn report(&self, guest: &Guest, driver_state: Seen) -> GuestReport {
+    pub(super) fn report(&self, guest: &Guest, driver_state: DriverState) -> GuestReport {
         let state = match (guest.phase, driver_state) {
             (Phase::Arriving, _) => GuestState::Arriving,
             (Phase::Moved, _) => GuestState::Moved,
-            (_, Seen::Running) => GuestState::Running,
+            (_, DriverState::Running) => GuestState::Running,
             _ => GuestState::Paused,
         };
         GuestReport {
@@ -210,7 +210,7 @@ impl Core {
         }
     }
 
-    pub(super) fn tell(&self, guest: &Guest, change: GuestChange) {
+    pub(super) fn send_event(&self, guest: &Guest, change: GuestChange) {
         let event = HvEvent { instance: guest.instance(), epoch: guest.spec.epoch, change };
         let _nobody_listens = self.events.send(event);
     }
@@ -257,7 +257,7 @@ impl Core {
     pub(super) async fn stop(
         self: &Arc<Self>,
         instance: InstanceUuid,
-        mut timeout: Patience,
+        mut timeout: ShutdownDeadline,
     ) -> Result<StoppedBy, HvError> {
         let mut requested_at: Option<Instant> = None;
         loop {
@@ -265,36 +265,36 @@ impl Core {
             let Some((guest, state)) = current else {
                 return Ok(requested_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
             };
-            match timeout.left() {
-                Left::GivenUp => {
-                    locked.live.was_asked = false;
-                    return Err(HvError::StillRuns { asked: requested_at.is_some() });
+            match timeout.state() {
+                DeadlineState::Canceled => {
+                    locked.live.stop_requested = false;
+                    return Err(HvError::StopCanceled { asked: requested_at.is_some() });
                 }
-                Left::Time(_) if state == Seen::Running => {}
-                Left::Time(_) | Left::Nothing => {
-                    locked.end(&guest, Seen::Absent, "").await?;
+                DeadlineState::Remaining(_) if state == DriverState::Running => {}
+                DeadlineState::Remaining(_) | DeadlineState::Expired => {
+                    locked.terminate(&guest, DriverState::Absent, "").await?;
                     return Ok(if requested_at.is_some() {
                         StoppedBy::KilledAfterTimeout
                     } else {
-                        StoppedBy::KilledUnasked
+                        StoppedBy::KilledImmediately
                     });
                 }
             }
-            locked.live.was_asked = true;
-            if requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN) {
-                self.ask(&guest, &mut timeout).await;
+            locked.live.stop_requested = true;
+            if requested_at.is_none_or(|time| time.elapsed() >= SHUTDOWN_REQUEST_INTERVAL) {
+                self.request_shutdown(&guest, &mut timeout).await;
                 requested_at = Some(Instant::now());
             }
             drop(locked);
-            timeout.wait(LOOK_PAUSE * 2, std::future::pending::<()>()).await;
+            timeout.wait(BASE_POLL_INTERVAL * 2, std::future::pending::<()>()).await;
         }
     }
 
     /// Asks a guest to shut down. A failure is only logged: the guest may still be booting, and it
     /// keeps its full timeout.
-    pub(super) async fn ask(&self, guest: &Guest, timeout: &mut Patience) {
+    pub(super) async fn request_shutdown(&self, guest: &Guest, timeout: &mut ShutdownDeadline) {
         let request = async {
-            if let Err(error) = self.driver.ask_to_stop(guest).await {
+            if let Err(error) = self.driver.request_shutdown(guest).await {
                 let instance = &guest.spec.name;
                 let error = ErrorChain(&error);
                 tracing::warn!(%instance, %error, "could not ask a guest to shut down");
@@ -303,7 +303,7 @@ impl Core {
         timeout.wait(Duration::MAX, request).await;
     }
 
-    fn watch(self: &Arc<Self>) {
+    fn ensure_watcher(self: &Arc<Self>) {
         let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
         if watcher.is_empty() {
             watcher.spawn(watch(Arc::downgrade(self)));
@@ -315,7 +315,7 @@ impl Core {
 async fn watch(core: Weak<Core>) {
     let mut reconciliations = JoinSet::new();
     loop {
-        tokio::time::sleep(WATCH_PAUSE).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
         while reconciliations.try_join_next().is_some() {}
         let Some(core) = core.upgrade() else { return };
         let guests = core.guests();
@@ -327,7 +327,10 @@ async fn watch(core: Weak<Core>) {
             let is_steady = match guest.phase {
                 Phase::Creating | Phase::Restarting => false,
                 Phase::Arriving => true,
-                _ => matches!(state, Seen::Running | Seen::Paused | Seen::Suspended),
+                _ => matches!(
+                    state,
+                    DriverState::Running | DriverState::Paused | DriverState::Suspended
+                ),
             };
             let core = Arc::clone(&core);
             let instance = guest.instance();
@@ -350,15 +353,15 @@ pub(super) fn ends_on_reboot(guest: &Guest) -> bool {
 }
 
 /// The lock of a guest, which is needed to change it.
-pub(super) struct Locked {
+pub(super) struct GuestLock {
     core: Arc<Core>,
     instance: InstanceUuid,
-    pub(super) live: OwnedMutexGuard<Live>,
+    pub(super) live: OwnedMutexGuard<RuntimeState>,
     /// The record is known to be missing. An unreadable one keeps its slot, so that it is listed.
     has_no_record: bool,
 }
 
-impl Drop for Locked {
+impl Drop for GuestLock {
     fn drop(&mut self) {
         let mut slots = self.core.slots();
         // With only the slot's reference and this guard's, nobody is waiting for the lock.
@@ -369,8 +372,8 @@ impl Drop for Locked {
     }
 }
 
-impl Locked {
-    fn remember(&mut self, guest: Option<Arc<Guest>>) {
+impl GuestLock {
+    fn cache_record(&mut self, guest: Option<Arc<Guest>>) {
         self.core.slots().entry(self.instance).or_default().guest = guest;
     }
 
@@ -378,12 +381,12 @@ impl Locked {
         self.has_no_record = false;
         guest.save().await?;
         let guest = Arc::new(guest);
-        self.remember(Some(Arc::clone(&guest)));
-        self.core.watch();
+        self.cache_record(Some(Arc::clone(&guest)));
+        self.core.ensure_watcher();
         Ok(guest)
     }
 
-    pub(super) async fn enter(
+    pub(super) async fn enter_phase(
         &mut self,
         guest: &Guest,
         phase: Phase,
@@ -391,57 +394,63 @@ impl Locked {
         self.save(Guest { phase, ..guest.clone() }).await
     }
 
-    async fn settle(&mut self) -> Result<Found, HvError> {
+    async fn reconcile(&mut self) -> Result<CurrentGuest, HvError> {
         let core = Arc::clone(&self.core);
         // Read from disk, because a write may have completed after its future was dropped.
         let guest = record::read_guest(core.dir(self.instance)).await?.map(Arc::new);
-        self.remember(guest.clone());
+        self.cache_record(guest.clone());
         let Some(guest) = guest else {
             self.check_witness().await?;
             self.has_no_record = true;
             return Ok(None);
         };
-        core.watch();
+        core.ensure_watcher();
         if guest.boot_id != *core.load().await? {
-            return self.end(&guest, Seen::Absent, "its node has restarted").await;
+            return self.terminate(&guest, DriverState::Absent, "its node has restarted").await;
         }
         let state = core.observe(&guest).await?;
         let guest = match (guest.phase, state) {
             // Somebody has unpaused the guest with the hypervisor's own tools.
-            (Phase::Created, Seen::Running) => self.enter(&guest, Phase::Executing).await?,
+            (Phase::Created, DriverState::Running) => {
+                self.enter_phase(&guest, Phase::Executing).await?
+            }
             _ => guest,
         };
         // While no daemon ran, the instance may have been started elsewhere; only the master knows.
         let is_adopted = self.live.hub.is_some();
-        let may_reboot = is_adopted && !self.live.was_asked && !ends_on_reboot(&guest);
+        let may_reboot = is_adopted && !self.live.stop_requested && !ends_on_reboot(&guest);
         match (guest.phase, state) {
-            (Phase::Arriving, _) => match self.live.arrival.as_ref().and_then(Arrival::failure) {
-                Some(reason) => self.end(&guest, Seen::Absent, &reason).await,
-                None => Ok(Some((guest, Seen::Paused))),
-            },
-            (Phase::Creating, _) => self.end(&guest, Seen::Absent, "").await,
+            (Phase::Arriving, _) => {
+                match self.live.incoming.as_ref().and_then(IncomingMigration::failure) {
+                    Some(reason) => self.terminate(&guest, DriverState::Absent, &reason).await,
+                    None => Ok(Some((guest, DriverState::Paused))),
+                }
+            }
+            (Phase::Creating, _) => self.terminate(&guest, DriverState::Absent, "").await,
             (Phase::Restarting, _) if is_adopted => self.restart(&guest).await,
             (Phase::Restarting, _) => {
-                self.end(&guest, Seen::Absent, "its reboot was interrupted").await
+                self.terminate(&guest, DriverState::Absent, "its reboot was interrupted").await
             }
-            (_, Seen::NeverRan) => {
+            (_, DriverState::NeverRan) => {
                 let guest = Guest { phase: Phase::Creating, ..Guest::clone(&guest) };
-                self.end(&guest, state, "").await
+                self.terminate(&guest, state, "").await
             }
-            (Phase::Executing, Seen::Rebooted) if may_reboot => {
-                let guest = self.enter(&guest, Phase::Restarting).await?;
+            (Phase::Executing, DriverState::Rebooted) if may_reboot => {
+                let guest = self.enter_phase(&guest, Phase::Restarting).await?;
                 self.restart(&guest).await
             }
-            (_, Seen::Running | Seen::Paused | Seen::Suspended) => {
+            (_, DriverState::Running | DriverState::Paused | DriverState::Suspended) => {
                 if self.live.hub.is_none() {
                     self.attach(&guest).await;
-                    core.tell(&guest, GuestChange::Started);
+                    core.send_event(&guest, GuestChange::Started);
                 }
                 Ok(Some((guest, state)))
             }
-            (_, Seen::Crashed) => self.end(&guest, state, "the guest has crashed").await,
-            (_, Seen::Absent | Seen::PoweredOff | Seen::Rebooted) => {
-                self.end(&guest, state, "").await
+            (_, DriverState::Crashed) => {
+                self.terminate(&guest, state, "the guest has crashed").await
+            }
+            (_, DriverState::Absent | DriverState::PoweredOff | DriverState::Rebooted) => {
+                self.terminate(&guest, state, "").await
             }
         }
     }
@@ -454,21 +463,23 @@ impl Locked {
             return Ok(());
         };
         let guest = Arc::new(guest);
-        if let Seen::Running | Seen::Paused | Seen::Suspended = core.observe(&guest).await? {
-            return Err(self.unrecorded(&guest));
+        if let DriverState::Running | DriverState::Paused | DriverState::Suspended =
+            core.observe(&guest).await?
+        {
+            return Err(self.unrecorded_error(&guest));
         }
         core.driver.destroy(&guest).await?;
         guest.remove_witness().await
     }
 
-    fn unrecorded(&self, guest: &Guest) -> HvError {
+    fn unrecorded_error(&self, guest: &Guest) -> HvError {
         let reason = format!(
             "{} has instance {}, but Gantry has no record of its start; shut it down from inside \
              or with the hypervisor's own tools",
             self.core.driver.kind(),
             guest.spec.name
         );
-        HvError::Unexpected { why: reason }
+        HvError::Unexpected { reason }
     }
 
     /// Connects the console. A failure is only logged, because the guest can run without one.
@@ -489,38 +500,42 @@ impl Locked {
     }
 
     async fn destroy(&mut self, guest: &Guest) -> Result<(), HvError> {
-        if let Some(incoming) = self.live.arrival.take() {
+        if let Some(incoming) = self.live.incoming.take() {
             incoming.cancel().await;
         }
         self.core.driver.destroy(guest).await?;
-        let _timed_out = tokio::time::timeout(DRAIN_TIME_MAX, self.live.pump.join_next()).await;
+        let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, self.live.pump.join_next()).await;
         self.live.pump.shutdown().await;
         Ok(())
     }
 
     /// Destroys a guest, and records and reports its exit. `state` is its last observed state.
-    pub(super) async fn end(
+    pub(super) async fn terminate(
         &mut self,
         guest: &Guest,
-        state: Seen,
+        state: DriverState,
         detail: &str,
-    ) -> Result<Found, HvError> {
+    ) -> Result<CurrentGuest, HvError> {
         self.destroy(guest).await?;
-        let output = self.live.hub.as_ref().map(|hub| hub.retained());
-        guest.save_end(detail, output.unwrap_or_default()).await?;
+        let output = self.live.hub.as_ref().map(|hub| hub.buffered_output());
+        guest.save_exit(detail, output.unwrap_or_default()).await?;
         let live = std::mem::take(&mut *self.live);
         live.hub.inspect(|hub| hub.close());
-        self.remember(None);
+        self.cache_record(None);
         self.has_no_record = true;
-        if state == Seen::PoweredOff {
-            self.core.tell(guest, GuestChange::Shutdown { guest: true, requested: live.was_asked });
+        if state == DriverState::PoweredOff {
+            self.core.send_event(
+                guest,
+                GuestChange::Shutdown { guest: true, requested: live.stop_requested },
+            );
         }
-        self.core.tell(guest, GuestChange::Exited { detail: detail.to_owned(), signal: None });
+        self.core
+            .send_event(guest, GuestChange::Exited { detail: detail.to_owned(), signal: None });
         Ok(None)
     }
 
     /// Recreates a guest in [`Phase::Restarting`], with the same epoch.
-    pub(super) async fn restart(&mut self, guest: &Arc<Guest>) -> Result<Found, HvError> {
+    pub(super) async fn restart(&mut self, guest: &Arc<Guest>) -> Result<CurrentGuest, HvError> {
         self.destroy(guest).await?;
         let core = Arc::clone(&self.core);
         let started = async {
@@ -531,24 +546,26 @@ impl Locked {
         if let Err(error) = started.await {
             let detail = format!("it could not be restarted: {}", ErrorChain(&error));
             tracing::error!(instance = %guest.spec.name, detail, "a guest has ended in its reboot");
-            return self.end(guest, Seen::Absent, &detail).await;
+            return self.terminate(guest, DriverState::Absent, &detail).await;
         }
-        let guest = self.enter(guest, Phase::Executing).await?;
-        self.live.was_asked = false;
-        core.tell(&guest, GuestChange::Reset);
-        Ok(Some((guest, Seen::Running)))
+        let guest = self.enter_phase(guest, Phase::Executing).await?;
+        self.live.stop_requested = false;
+        core.send_event(&guest, GuestChange::Reset);
+        Ok(Some((guest, DriverState::Running)))
     }
 
     /// Writes the first record of a guest, unless this node has already seen a newer epoch.
-    pub(super) async fn begin(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
+    pub(super) async fn record_start(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
         let instance = self.instance;
-        let asked = guest.spec.epoch;
-        if let Some(ended) = record::read_end(&guest.dir).await?.filter(|exit| exit.epoch > asked) {
-            return Err(HvError::StaleEpoch { instance, asked, seen: ended.epoch });
+        let requested = guest.spec.epoch;
+        if let Some(ended) =
+            record::read_exit(&guest.dir).await?.filter(|exit| exit.epoch > requested)
+        {
+            return Err(HvError::StaleEpoch { instance, requested, seen: ended.epoch });
         }
         // Reject a guest that exists without a record: rolling back our start would destroy it.
-        if self.core.observe(&Arc::new(guest.clone())).await? != Seen::Absent {
-            return Err(self.unrecorded(&guest));
+        if self.core.observe(&Arc::new(guest.clone())).await? != DriverState::Absent {
+            return Err(self.unrecorded_error(&guest));
         }
         let guest = self.save(guest).await?;
         guest.save_witness().await?;
@@ -556,14 +573,18 @@ impl Locked {
     }
 
     /// Creates and starts a guest. On failure, nothing is left behind.
-    pub(super) async fn start(&mut self, guest: Guest, paused: bool) -> Result<Found, HvError> {
-        let guest = self.begin(guest).await?;
+    pub(super) async fn start(
+        &mut self,
+        guest: Guest,
+        paused: bool,
+    ) -> Result<CurrentGuest, HvError> {
+        let guest = self.record_start(guest).await?;
         let core = Arc::clone(&self.core);
         let started = async {
             core.driver.create(&guest).await?;
             self.attach(&guest).await;
             if paused {
-                Ok(Some((self.enter(&guest, Phase::Created).await?, Seen::Paused)))
+                Ok(Some((self.enter_phase(&guest, Phase::Created).await?, DriverState::Paused)))
             } else {
                 self.run(&guest, GuestChange::Started).await
             }
@@ -573,7 +594,7 @@ impl Locked {
             Err(error) => error,
         };
         let detail = ErrorChain(&error).to_string();
-        self.end(&guest, Seen::Absent, &detail).await?;
+        self.terminate(&guest, DriverState::Absent, &detail).await?;
         Err(error)
     }
 
@@ -581,10 +602,10 @@ impl Locked {
         &mut self,
         guest: &Guest,
         change: GuestChange,
-    ) -> Result<Found, HvError> {
-        let guest = self.enter(guest, Phase::Executing).await?;
+    ) -> Result<CurrentGuest, HvError> {
+        let guest = self.enter_phase(guest, Phase::Executing).await?;
         self.core.driver.run(&guest).await?;
-        self.core.tell(&guest, change);
-        Ok(Some((guest, Seen::Running)))
+        self.core.send_event(&guest, change);
+        Ok(Some((guest, DriverState::Running)))
     }
 }

@@ -1,4 +1,4 @@
-//! Live migration of managed guests. The records decide where the guest executes; a [`Mover`] only
+//! Live migration of managed guests. The records decide where the guest executes; a [`Migrator`] only
 //! transfers its memory.
 
 use std::sync::Arc;
@@ -15,35 +15,37 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::driver::{Driver, Mover, Seen};
-use super::hypervisor::{Managed, same_epoch};
-use super::lifecycle::Locked;
-use super::record::{self, ARRIVED, Guest, Phase};
+use super::driver::{Driver, DriverState, Migrator};
+use super::hypervisor::{Managed, check_epoch};
+use super::lifecycle::GuestLock;
+use super::record::{self, Guest, Phase, RECEIVED_FILE};
 use crate::blocking::on_path;
-use crate::contract::epoch::{other_epoch, unknown};
-use crate::contract::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
+use crate::contract::epoch::{outcome_for_other_epoch, unknown_outcome};
+use crate::contract::migration::{
+    Endpoint, LiveMigration, MigrationChannel, MigrationIntent, OutgoingMigration,
+};
 use crate::contract::{Device, GuestChange};
 use crate::error::HvError;
-use crate::shutdown_timeout::Left;
+use crate::shutdown_timeout::DeadlineState;
 
 /// Short, because the path of a socket has at most 107 bytes.
-const SOCKET: &str = "in";
+const INCOMING_SOCKET: &str = "in";
 
 /// How long to wait for the connection. It is already open by then, so this only covers a busy
 /// node.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the devices of a guest may take to come up after its memory has arrived.
-const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why an accepted guest cannot execute on this node.
 #[derive(Clone, Debug, thiserror::Error)]
-enum ArrivalError {
+enum IncomingError {
     #[error("nothing was sent")]
     NothingSent,
     #[error(transparent)]
     NotReceived(Arc<HvError>),
-    #[error("it was not loaded within {} s", LOAD_TIME_MAX.as_secs())]
+    #[error("it was not loaded within {} s", LOAD_TIMEOUT.as_secs())]
     NotLoaded,
     #[error("the daemon was restarted meanwhile")]
     DaemonRestarted,
@@ -55,22 +57,22 @@ enum ArrivalError {
 enum Stage {
     Waiting,
     Receiving,
-    Over(Result<(), ArrivalError>),
+    Finished(Result<(), IncomingError>),
 }
 
 /// The task that receives a guest.
-pub(super) struct Arrival {
+pub(super) struct IncomingMigration {
     task: JoinSet<()>,
     stage: watch::Receiver<Stage>,
 }
 
-impl Arrival {
-    fn begin(driver: Arc<dyn Driver>, guest: Arc<Guest>, listener: UnixListener) -> Self {
+impl IncomingMigration {
+    fn spawn(driver: Arc<dyn Driver>, guest: Arc<Guest>, listener: UnixListener) -> Self {
         let (stage_sender, stage) = watch::channel(Stage::Waiting);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let received = async {
-                let path = guest.dir.join(SOCKET);
+                let path = guest.dir.join(INCOMING_SOCKET);
                 let accepted = listener.accept().await;
                 let (stream, _) = accepted.map_err(|source| HvError::Io {
                     attempt: "accept on",
@@ -79,11 +81,13 @@ impl Arrival {
                 })?;
                 drop(listener);
                 stage_sender.send_replace(Stage::Receiving);
-                mover(&*driver)?.receive(&guest, stream).await?;
-                on_path("write", guest.dir.join(ARRIVED), |path| std::fs::write(path, "")).await
+                migrator(&*driver)?.receive(&guest, stream).await?;
+                on_path("write", guest.dir.join(RECEIVED_FILE), |path| std::fs::write(path, ""))
+                    .await
             };
-            let result = received.await.map_err(|error| ArrivalError::NotReceived(Arc::new(error)));
-            stage_sender.send_replace(Stage::Over(result));
+            let result =
+                received.await.map_err(|error| IncomingError::NotReceived(Arc::new(error)));
+            stage_sender.send_replace(Stage::Finished(result));
         });
         Self { task, stage }
     }
@@ -91,8 +95,8 @@ impl Arrival {
     /// Returns the reason for the exit record if receiving the guest has failed.
     pub(super) fn failure(&self) -> Option<String> {
         match &*self.stage.borrow() {
-            Stage::Over(Err(error)) => Some(ErrorChain(error).to_string()),
-            Stage::Over(Ok(())) | Stage::Waiting | Stage::Receiving => None,
+            Stage::Finished(Err(error)) => Some(ErrorChain(error).to_string()),
+            Stage::Finished(Ok(())) | Stage::Waiting | Stage::Receiving => None,
         }
     }
 
@@ -100,84 +104,87 @@ impl Arrival {
         self.task.shutdown().await;
     }
 
-    async fn wait(&mut self) -> Result<(), ArrivalError> {
+    async fn wait(&mut self) -> Result<(), IncomingError> {
         let connected = self.stage.wait_for(|stage| !matches!(stage, Stage::Waiting));
-        if tokio::time::timeout(CONNECT_TIME_MAX, connected).await.is_err() {
-            return Err(ArrivalError::NothingSent);
+        if tokio::time::timeout(CONNECT_TIMEOUT, connected).await.is_err() {
+            return Err(IncomingError::NothingSent);
         }
-        let finished = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_)));
-        match tokio::time::timeout(LOAD_TIME_MAX, finished)
+        let finished = self.stage.wait_for(|stage| matches!(stage, Stage::Finished(_)));
+        match tokio::time::timeout(LOAD_TIMEOUT, finished)
             .await
             .ok()
             .and_then(Result::ok)
             .as_deref()
         {
-            Some(Stage::Over(result)) => result.clone(),
-            _ => Err(ArrivalError::NotLoaded),
+            Some(Stage::Finished(result)) => result.clone(),
+            _ => Err(IncomingError::NotLoaded),
         }
     }
 }
 
-fn mover(driver: &dyn Driver) -> Result<&dyn Mover, HvError> {
+fn migrator(driver: &dyn Driver) -> Result<&dyn Migrator, HvError> {
     let unsupported = HvError::Unsupported { kind: driver.kind(), what: "move running guests" };
-    driver.abilities().mover.ok_or(unsupported)
+    driver.features().migrator.ok_or(unsupported)
 }
 
 impl Managed {
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
-        let socket = self.core.dir(spec.instance).join(SOCKET);
+        let socket = self.core.dir(spec.instance).join(INCOMING_SOCKET);
         let (mut locked, current) = self.core.lock(spec.instance).await?;
         if let Some((guest, _)) = current {
-            return same_epoch(&guest, spec.epoch).map(|_| Endpoint::Socket(socket));
+            return check_epoch(&guest, spec.epoch).map(|_| Endpoint::Socket(socket));
         }
-        let guest = locked.begin(self.core.plan(spec, disks, Phase::Arriving).await?).await?;
+        let guest =
+            locked.record_start(self.core.plan(spec, disks, Phase::Arriving).await?).await?;
         let listening = on_path("listen on", socket.clone(), |path| {
-            durable::remove(&path.with_file_name(ARRIVED))?;
+            durable::remove(&path.with_file_name(RECEIVED_FILE))?;
             durable::remove(path)?;
             UnixListener::bind(path)
         });
         match listening.await {
             Ok(listener) => {
                 let driver = Arc::clone(&self.core.driver);
-                locked.live.arrival = Some(Arrival::begin(driver, guest, listener));
+                locked.live.incoming = Some(IncomingMigration::spawn(driver, guest, listener));
                 Ok(Endpoint::Socket(socket))
             }
-            Err(error) => locked.end(&guest, Seen::Absent, "").await.and(Err(error)),
+            Err(error) => locked.terminate(&guest, DriverState::Absent, "").await.and(Err(error)),
         }
     }
 
     async fn migrate_guest(
         &self,
-        mut migration: Departure,
-        channel: &dyn Passage,
+        mut migration: OutgoingMigration,
+        channel: &dyn MigrationChannel,
     ) -> Result<(), HvError> {
         let instance = migration.instance;
         let guest = match self.core.lock(instance).await?.1 {
             Some((guest, _)) if guest.phase == Phase::Moved => return Ok(()),
-            Some((guest, Seen::Running)) => guest,
+            Some((guest, DriverState::Running)) => guest,
             Some(_) => {
                 let reason =
                     "it is paused, or an interrupted migration has suspended it".to_owned();
-                return Err(HvError::NotSent { instance, why: reason });
+                return Err(HvError::NotSent { instance, reason });
             }
             None => return Err(HvError::NotRunning { instance }),
         };
-        if migration.patience.left() == Left::GivenUp {
-            return Err(HvError::Stays { instance });
+        if migration.timeout.state() == DeadlineState::Canceled {
+            return Err(HvError::MigrationCanceled { instance });
         }
         let stream = channel.open().await?;
-        let sent = mover(&*self.core.driver)?.send(&guest, migration, stream).await;
+        let sent = migrator(&*self.core.driver)?.send(&guest, migration, stream).await;
         let (mut locked, current) = self.core.lock(instance).await?;
         let Some((guest, state)) = current else {
             return sent.and(Err(HvError::NotRunning { instance }));
         };
         match sent {
-            Ok(sent) if state != Seen::Running => {
-                locked.enter(&guest, Phase::Moved).await?;
-                locked.live.sent = Some(sent);
+            Ok(sent) if state != DriverState::Running => {
+                locked.enter_phase(&guest, Phase::Moved).await?;
+                locked.live.sent_guard = Some(sent);
                 Ok(())
             }
-            Ok(_) => Err(HvError::NotSent { instance, why: "it runs again on this node".into() }),
+            Ok(_) => {
+                Err(HvError::NotSent { instance, reason: "it runs again on this node".into() })
+            }
             Err(error) => {
                 if let Err(error) = self.core.driver.run(&guest).await {
                     // The job resumes the guest when it rolls back, and reports if that fails too.
@@ -191,42 +198,46 @@ impl Managed {
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let (mut locked, current) = self.core.lock(instance).await?;
         let Some((guest, state)) = current else {
-            return match record::read_end(&self.core.dir(instance)).await? {
+            return match record::read_exit(&self.core.dir(instance)).await? {
                 Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
                 Some(ended) if ended.epoch == epoch => {
-                    Err(HvError::NotArrived { instance, why: ended.detail })
+                    Err(HvError::NotArrived { instance, reason: ended.detail })
                 }
                 _ => Err(HvError::NotAccepted { instance, epoch }),
             };
         };
-        match same_epoch(&guest, epoch)? {
-            Phase::Arriving => self.let_arrive(&mut locked, &guest).await,
-            Phase::Executing if state == Seen::Running => Ok(()),
+        match check_epoch(&guest, epoch)? {
+            Phase::Arriving => self.resume_incoming(&mut locked, &guest).await,
+            Phase::Executing if state == DriverState::Running => Ok(()),
             _ => {
-                locked.live.sent = None;
+                locked.live.sent_guard = None;
                 locked.run(&guest, GuestChange::Resumed).await.map(drop)
             }
         }
     }
 
-    async fn let_arrive(&self, locked: &mut Locked, guest: &Arc<Guest>) -> Result<(), HvError> {
+    async fn resume_incoming(
+        &self,
+        locked: &mut GuestLock,
+        guest: &Arc<Guest>,
+    ) -> Result<(), HvError> {
         let instance = guest.instance();
-        let mut received = match &mut locked.live.arrival {
+        let mut received = match &mut locked.live.incoming {
             Some(incoming) => incoming.wait().await,
-            None => match on_path("read", guest.dir.join(ARRIVED), durable::read).await? {
+            None => match on_path("read", guest.dir.join(RECEIVED_FILE), durable::read).await? {
                 Some(_) => Ok(()),
-                None => Err(ArrivalError::DaemonRestarted),
+                None => Err(IncomingError::DaemonRestarted),
             },
         };
-        if received.is_ok() && self.core.observe(guest).await? != Seen::Paused {
-            received = Err(ArrivalError::Disappeared);
+        if received.is_ok() && self.core.observe(guest).await? != DriverState::Paused {
+            received = Err(IncomingError::Disappeared);
         }
         if let Err(error) = received {
             let reason = ErrorChain(&error).to_string();
-            locked.end(guest, Seen::Absent, &reason).await?;
-            return Err(HvError::NotArrived { instance, why: reason });
+            locked.terminate(guest, DriverState::Absent, &reason).await?;
+            return Err(HvError::NotArrived { instance, reason });
         }
-        locked.live.arrival = None;
+        locked.live.incoming = None;
         locked.attach(guest).await;
         let running = locked.run(guest, GuestChange::Started).await;
         running.map(drop).map_err(|error| HvError::MayHaveRun { instance, source: error.into() })
@@ -238,7 +249,9 @@ impl Managed {
             MigrationIntent::Accept(accept) => {
                 Ok(match self.core.lock(accept.spec.instance).await?.1 {
                     Some((guest, _)) if guest.spec.epoch == accept.spec.epoch => done,
-                    Some((guest, _)) => other_epoch(accept.spec.epoch, guest.spec.epoch),
+                    Some((guest, _)) => {
+                        outcome_for_other_epoch(accept.spec.epoch, guest.spec.epoch)
+                    }
                     None => Recovery::NotStarted,
                 })
             }
@@ -259,7 +272,8 @@ impl LiveMigration for Managed {
         Box::pin(async move {
             let current = self.core.lock(configured.instance).await?.1;
             let Some((guest, state)) = current else { return Ok(None) };
-            let (fits, not_live) = mover(&*self.core.driver)?.fits(&guest, configured).await?;
+            let (fits, not_live) =
+                migrator(&*self.core.driver)?.compatibility(&guest, configured).await?;
             Ok(Some(MovableGuest {
                 cpu_level: 0,
                 report: self.core.report(&guest, state),
@@ -283,8 +297,8 @@ impl LiveMigration for Managed {
 
     fn migrate<'a>(
         &'a self,
-        migration: Departure,
-        channel: &'a dyn Passage,
+        migration: OutgoingMigration,
+        channel: &'a dyn MigrationChannel,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(self.migrate_guest(migration, channel))
     }
@@ -300,7 +314,8 @@ impl LiveMigration for Managed {
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
         Box::pin(async move {
             let recovered = self.recover_migration(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a migration"))
+            recovered
+                .unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a migration"))
         })
     }
 }

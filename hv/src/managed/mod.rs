@@ -19,7 +19,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use driver::{Abilities, Driver, Mover, Pump, Seen, Sent, pump_terminal};
+pub(crate) use driver::{
+    ConsolePump, Driver, DriverFeatures, DriverState, Migrator, SentGuard, pump_terminal,
+};
 use gantry_host::{Command, CommandRunner, Output, RealRunner};
 pub use hypervisor::Managed;
 pub(crate) use record::Guest;
@@ -27,7 +29,7 @@ pub(crate) use record::Guest;
 use crate::error::HvError;
 
 /// The base interval for polling.
-pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const BASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The shell, for pipelines that must outlive the daemon.
 pub(crate) const SHELL: &str = "/bin/sh";
@@ -57,7 +59,7 @@ impl ManagedConfig {
     }
 
     /// Runs `losetup` with this option on each loop device of a file.
-    pub(crate) async fn on_loops(
+    pub(crate) async fn for_each_loop_device(
         &self,
         file: &std::path::Path,
         option: &str,
@@ -72,7 +74,7 @@ impl ManagedConfig {
 }
 
 /// Polls `check` until it returns a value. Returns `None` after `timeout`.
-pub(crate) async fn until<T, F>(
+pub(crate) async fn poll_until<T, F>(
     timeout: Duration,
     check: impl Fn() -> F,
 ) -> Result<Option<T>, HvError>
@@ -84,7 +86,8 @@ where
         match check().await? {
             // Each check may run a program, so back off during a long wait.
             None if started.elapsed() < timeout => {
-                let delay = (started.elapsed() / 8).clamp(LOOK_PAUSE / 10, LOOK_PAUSE * 5);
+                let delay =
+                    (started.elapsed() / 8).clamp(BASE_POLL_INTERVAL / 10, BASE_POLL_INTERVAL * 5);
                 tokio::time::sleep(delay).await;
             }
             result => return Ok(result),

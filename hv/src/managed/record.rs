@@ -16,16 +16,16 @@ use uuid::Uuid;
 use crate::blocking::on_path;
 use crate::error::HvError;
 
-const RECORD: &str = "record";
-const ENDED: &str = "ended";
-const LAST_OUTPUT: &str = "last-output";
+const RECORD_FILE: &str = "record";
+const EXIT_FILE: &str = "ended";
+const LAST_OUTPUT_FILE: &str = "last-output";
 
 /// The directory with a witness copy of each record, under the record's full path. Like the guests,
 /// it lasts until the next boot, so they stay known even if the state directory is lost.
-const WITNESSES: &str = "/run/gantry-guests";
+const WITNESS_DIR: &str = "/run/gantry-guests";
 
 /// The file that is written when an incoming migration has been received completely.
-pub(super) const ARRIVED: &str = "arrived";
+pub(super) const RECEIVED_FILE: &str = "arrived";
 
 /// The phase of a guest's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ pub(crate) struct Guest {
 
 /// How the last guest of an instance exited on this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Ended {
+pub(super) struct ExitRecord {
     pub(super) epoch: RunEpoch,
     pub(super) executed: bool,
     pub(super) detail: String,
@@ -88,42 +88,42 @@ impl Guest {
         let bytes = serde_json::to_vec(self);
         on_path("write", self.dir.clone(), |dir| {
             durable::create_dir(dir)?;
-            durable::write(&dir.join(RECORD), &bytes?)
+            durable::write(&dir.join(RECORD_FILE), &bytes?)
         })
         .await
     }
 
     pub(super) async fn save_witness(&self) -> Result<(), HvError> {
         let bytes = serde_json::to_vec(self);
-        on_path("write", witness_of(&self.dir), |dir| {
+        on_path("write", witness_dir(&self.dir), |dir| {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            durable::write(&dir.join(RECORD), &bytes?)
+            durable::write(&dir.join(RECORD_FILE), &bytes?)
         })
         .await
     }
 
     pub(super) async fn remove_witness(&self) -> Result<(), HvError> {
-        on_path("remove", witness_of(&self.dir), gantry_host::fs::durable::remove_dir).await
+        on_path("remove", witness_dir(&self.dir), gantry_host::fs::durable::remove_dir).await
     }
 
     /// Records the guest's exit. The driver's logs are kept.
-    pub(super) async fn save_end(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
+    pub(super) async fn save_exit(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
         let epoch = self.spec.epoch;
         let executed = self.may_have_executed();
-        let bytes = serde_json::to_vec(&Ended { epoch, executed, detail: detail.to_owned() });
+        let bytes = serde_json::to_vec(&ExitRecord { epoch, executed, detail: detail.to_owned() });
         on_path("write", self.dir.clone(), move |dir| {
-            durable::write(&dir.join(ENDED), &bytes?)?;
-            std::fs::write(dir.join(LAST_OUTPUT), output)?;
-            durable::remove(&dir.join(ARRIVED))?;
-            durable::remove(&dir.join(RECORD))
+            durable::write(&dir.join(EXIT_FILE), &bytes?)?;
+            std::fs::write(dir.join(LAST_OUTPUT_FILE), output)?;
+            durable::remove(&dir.join(RECEIVED_FILE))?;
+            durable::remove(&dir.join(RECORD_FILE))
         })
         .await?;
         self.remove_witness().await
     }
 }
 
-fn witness_of(dir: &Path) -> PathBuf {
-    Path::new(WITNESSES).join(dir.strip_prefix("/").unwrap_or(dir))
+fn witness_dir(dir: &Path) -> PathBuf {
+    Path::new(WITNESS_DIR).join(dir.strip_prefix("/").unwrap_or(dir))
 }
 
 /// Only root can have such guests, and nobody else may read their witnesses.
@@ -133,26 +133,26 @@ fn may_have_witnesses() -> bool {
 
 /// Reads the witness of a guest: its record as of the start, which is kept until it exits.
 pub(super) async fn read_witness(dir: PathBuf) -> Result<Option<Guest>, HvError> {
-    let guest = if may_have_witnesses() { read_guest(witness_of(&dir)).await? } else { None };
+    let guest = if may_have_witnesses() { read_guest(witness_dir(&dir)).await? } else { None };
     Ok(guest.map(|guest| Guest { dir, ..guest }))
 }
 
 /// Lists the instances under `root` that have a witness.
-pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
+pub(super) async fn instances_with_witness(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
     if may_have_witnesses() {
-        Ok(read_all(witness_of(root)).await?.into_keys().collect())
+        Ok(read_all(witness_dir(root)).await?.into_keys().collect())
     } else {
         Ok(Vec::new())
     }
 }
 
 /// Removes the directories of exited guests, except the `n_kept` most recent ones.
-pub(super) fn forget_oldest(root: &Path, n_kept: usize) -> io::Result<()> {
+pub(super) fn prune_exited(root: &Path, n_kept: usize) -> io::Result<()> {
     let dirs = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     let ended_at =
-        |dir: &Path| dir.join(ENDED).metadata().and_then(|metadata| metadata.modified()).ok();
+        |dir: &Path| dir.join(EXIT_FILE).metadata().and_then(|metadata| metadata.modified()).ok();
     let mut ended: Vec<_> = dirs
-        .filter(|dir| dir.join(RECORD).try_exists().is_ok_and(|exists| !exists))
+        .filter(|dir| dir.join(RECORD_FILE).try_exists().is_ok_and(|exists| !exists))
         .filter_map(|dir| Some((ended_at(&dir)?, dir)))
         .collect();
     ended.sort();
@@ -171,16 +171,18 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 }
 
 pub(super) async fn read_guest(dir: PathBuf) -> Result<Option<Guest>, HvError> {
-    let guest = on_path("read", dir.join(RECORD), read::<Guest>).await?;
+    let guest = on_path("read", dir.join(RECORD_FILE), read::<Guest>).await?;
     Ok(guest.map(|guest| Guest { dir, ..guest }))
 }
 
-pub(super) async fn read_end(dir: &Path) -> Result<Option<Ended>, HvError> {
-    on_path("read", dir.join(ENDED), read).await
+pub(super) async fn read_exit(dir: &Path) -> Result<Option<ExitRecord>, HvError> {
+    on_path("read", dir.join(EXIT_FILE), read).await
 }
 
 pub(super) async fn last_output(dir: &Path) -> Vec<u8> {
-    on_path("read", dir.join(LAST_OUTPUT), |path| std::fs::read(path)).await.unwrap_or_default()
+    on_path("read", dir.join(LAST_OUTPUT_FILE), |path| std::fs::read(path))
+        .await
+        .unwrap_or_default()
 }
 
 /// Reads all records under `root`. An unreadable record maps to `None`.
@@ -196,7 +198,7 @@ pub(super) async fn read_all(
         for entry in entries {
             let dir = entry?.path();
             let id = dir.file_name().and_then(|name| name.to_str()?.parse().ok());
-            let record = read::<Guest>(&dir.join(RECORD)).transpose();
+            let record = read::<Guest>(&dir.join(RECORD_FILE)).transpose();
             if let Some((id, record)) = id.zip(record) {
                 guests.insert(InstanceUuid(id), record.ok().map(|guest| Guest { dir, ..guest }));
             }
@@ -215,15 +217,16 @@ mod tests {
     #[test]
     fn only_the_oldest_exited_guests_are_pruned() {
         let root = tempfile::tempdir().expect("tempdir");
-        let guests = [("runs", RECORD), ("mounted", "root/file"), ("old", "log"), ("new", "log")];
+        let guests =
+            [("runs", RECORD_FILE), ("mounted", "root/file"), ("old", "log"), ("new", "log")];
         for ((name, file), second) in guests.into_iter().zip(1..) {
             let dir = root.path().join(name);
             std::fs::create_dir_all(dir.join("root")).expect("made");
             std::fs::write(dir.join(file), "").expect("written");
-            let ended = std::fs::File::create(dir.join(ENDED)).expect("made");
+            let ended = std::fs::File::create(dir.join(EXIT_FILE)).expect("made");
             ended.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).expect("set");
         }
-        forget_oldest(root.path(), 1).expect("removes");
+        prune_exited(root.path(), 1).expect("removes");
         let exists = guests.map(|(name, _)| root.path().join(name).exists());
         assert_eq!(exists, [true, true, false, true]);
     }

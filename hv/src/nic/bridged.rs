@@ -5,7 +5,7 @@ use std::io;
 use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_model::config::{Nic, Vlans};
 
-use super::{existing, link_of, refuse_vlans, refused, vlans_of};
+use super::{link_of, netlink_error, reject_vlans, require_link, vlans_of};
 use crate::error::{HvError, invalid};
 
 /// Returns the ports of a bridge that do not lead to a guest or a container.
@@ -21,7 +21,7 @@ fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a 
 
 pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
     let name = link_of(nic);
-    let to_error = refused("inspect", name);
+    let to_error = netlink_error("inspect", name);
     let netlink = Netlink::open().map_err(&to_error)?;
     let link = netlink.link(name).await.map_err(&to_error)?;
     let Some(bridge @ Link { kind: LinkKind::Bridge { filters_vlans }, .. }) = link else {
@@ -36,7 +36,7 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
         return Ok(());
     }
     if !filters_vlans {
-        return refuse_vlans(
+        return reject_vlans(
             nic,
             &format!(
                 "bridge {name} would not keep VLANs apart; `ip link set {name} type bridge \
@@ -59,16 +59,21 @@ pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
 
 /// Adds a port to the NIC's bridge. It is brought up last, so that no frame enters the wrong VLAN.
 pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
-    let bridge = existing(netlink, link_of(nic)).await?;
+    let bridge = require_link(netlink, link_of(nic)).await?;
     // Set the MTU first, because a bridge adopts the lowest MTU of its ports.
-    netlink.set_mtu(port, bridge.mtu).await.map_err(refused("set the MTU of", &port.name))?;
-    netlink.add_to_bridge(port, &bridge).await.map_err(refused("put on its bridge", &port.name))?;
+    netlink.set_mtu(port, bridge.mtu).await.map_err(netlink_error("set the MTU of", &port.name))?;
+    netlink
+        .add_to_bridge(port, &bridge)
+        .await
+        .map_err(netlink_error("put on its bridge", &port.name))?;
     let vlans = vlans_of(nic)?;
     if !vlans.is_empty() {
-        set_vlans(netlink, port, &vlans).await.map_err(refused("set the VLANs of", &port.name))?;
+        set_vlans(netlink, port, &vlans)
+            .await
+            .map_err(netlink_error("set the VLANs of", &port.name))?;
         tag_uplinks(nic).await?;
     }
-    netlink.set_up(port).await.map_err(refused("switch on", &port.name))
+    netlink.set_up(port).await.map_err(netlink_error("switch on", &port.name))
 }
 
 async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<()> {
@@ -92,9 +97,9 @@ pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
     if vlans.is_empty() {
         return Ok(());
     }
-    let to_error = refused("add VLANs to the uplinks of", link_of(nic));
+    let to_error = netlink_error("add VLANs to the uplinks of", link_of(nic));
     let netlink = Netlink::open().map_err(&to_error)?;
-    let bridge = existing(&netlink, link_of(nic)).await?;
+    let bridge = require_link(&netlink, link_of(nic)).await?;
     let links = netlink.links().await.map_err(&to_error)?;
     let mut vlans_by_port = netlink.bridge_vlans().await.map_err(&to_error)?;
     for uplink in uplinks(&links, &bridge).collect::<Vec<_>>() {

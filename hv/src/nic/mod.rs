@@ -23,18 +23,18 @@ const OVS_PROGRAMS: [&str; 2] = ["/usr/bin/ovs-vsctl", "/bin/ovs-vsctl"];
 
 /// Timeout of network tools, which talk to the kernel, and of scripts, which may talk to a
 /// controller. A lower value fails starts with a slow script; a higher one detects hangs later.
-pub(crate) const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
+pub(crate) const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets up the host side of guest NICs.
 #[derive(Clone, Copy)]
-pub(crate) struct Wiring<'a> {
+pub(crate) struct NicSetup<'a> {
     pub(crate) runner: &'a dyn CommandRunner,
     /// A script that connects the interfaces instead of the daemon.
     pub(crate) script: Option<&'a Path>,
 }
 
 /// Returns the first of `candidates` that is installed. The error tells to install `package`.
-pub(crate) fn program(
+pub(crate) fn find_program(
     runner: &dyn CommandRunner,
     candidates: &[&str],
     package: &'static str,
@@ -43,11 +43,17 @@ pub(crate) fn program(
     found.ok_or_else(|| HvError::ProgramMissing { program: candidates[0].into(), package })
 }
 
-pub(crate) fn failed(attempt: &'static str, tap: &str) -> impl FnOnce(CommandError) -> HvError {
+pub(crate) fn network_command_error(
+    attempt: &'static str,
+    tap: &str,
+) -> impl FnOnce(CommandError) -> HvError {
     move |source| HvError::Network { attempt, tap: tap.to_owned(), source: Box::new(source) }
 }
 
-pub(crate) fn refused(attempt: &'static str, interface: &str) -> impl Fn(io::Error) -> HvError {
+pub(crate) fn netlink_error(
+    attempt: &'static str,
+    interface: &str,
+) -> impl Fn(io::Error) -> HvError {
     let interface = interface.to_owned();
     move |source| HvError::Netlink { attempt, interface: interface.clone(), source }
 }
@@ -62,7 +68,7 @@ pub(crate) fn vlans_of(nic: &Nic) -> Result<Vlans, HvError> {
 }
 
 /// Rejects a NIC with a VLAN if the guest cannot use one. `reason` follows the word "because".
-pub(crate) fn refuse_vlans(nic: &Nic, reason: &str) -> Result<(), HvError> {
+pub(crate) fn reject_vlans(nic: &Nic, reason: &str) -> Result<(), HvError> {
     match nic.nicparams.vlan.as_deref().unwrap_or_default() {
         "" => Ok(()),
         vlan => Err(invalid("vlan", vlan, &format!("empty, because {reason}"))),
@@ -76,12 +82,12 @@ fn tap_address(nic: &Nic) -> [u8; 6] {
     [0xfe, a, b, c, d, e]
 }
 
-async fn existing(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
+async fn require_link(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
     let link = netlink.link(name).await.and_then(|link| link.ok_or(io::ErrorKind::NotFound.into()));
-    link.map_err(refused("find", name))
+    link.map_err(netlink_error("find", name))
 }
 
-impl Wiring<'_> {
+impl NicSetup<'_> {
     /// Checks the NIC's link before anything is created. With a script, nothing is checked.
     pub(crate) async fn check_link(
         &self,
@@ -96,7 +102,7 @@ impl Wiring<'_> {
             NicMode::Bridged => bridged::check(nic_idx, nic).await,
             NicMode::Routed => routed::check(nic_idx, nic),
             NicMode::Openvswitch => {
-                program(self.runner, &OVS_PROGRAMS, "openvswitch-switch").map(drop)
+                find_program(self.runner, &OVS_PROGRAMS, "openvswitch-switch").map(drop)
             }
         }
     }
@@ -115,14 +121,14 @@ impl Wiring<'_> {
         if nic.nicparams.mode.is_none() && self.script.is_none() {
             return Ok(());
         }
-        let netlink = Netlink::open().map_err(refused("connect", tap))?;
-        let port = existing(&netlink, tap).await?;
+        let netlink = Netlink::open().map_err(netlink_error("connect", tap))?;
+        let port = require_link(&netlink, tap).await?;
         // Xen's own interfaces already have a high MAC address.
         if port.kind == LinkKind::Tap {
             netlink
                 .set_address(&port, tap_address(nic))
                 .await
-                .map_err(refused("set the address of", tap))?;
+                .map_err(netlink_error("set the address of", tap))?;
         }
         match (self.script, nic.nicparams.mode) {
             (Some(script), _) => self.run_script(script, tap, spec, nic_idx, nic).await,
@@ -133,30 +139,38 @@ impl Wiring<'_> {
         }
     }
 
-    /// Removes the rules and ports from [`Wiring::connect`] that outlive the interface.
-    pub(crate) async fn forget(&self, tap: &str, nic: &Nic) -> Result<(), HvError> {
+    /// Removes the rules and ports from [`NicSetup::connect`] that outlive the interface.
+    pub(crate) async fn disconnect(&self, tap: &str, nic: &Nic) -> Result<(), HvError> {
         if nic.nicparams.mode == Some(NicMode::Routed) {
-            return routed::forget(tap, nic).await;
+            return routed::disconnect(tap, nic).await;
         }
         if self.script.is_some() || nic.nicparams.mode != Some(NicMode::Openvswitch) {
             return Ok(());
         }
-        let command = Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?);
-        let command = command.args(["--if-exists", "del-port", tap]).timeout(NETWORK_TIME_MAX);
-        self.runner.run(command).await.map(drop).map_err(failed("take from its switch", tap))
+        let command = Command::new(find_program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?);
+        let command = command.args(["--if-exists", "del-port", tap]).timeout(NETWORK_TIMEOUT);
+        self.runner
+            .run(command)
+            .await
+            .map(drop)
+            .map_err(network_command_error("take from its switch", tap))
     }
 
     async fn join_switch(&self, netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
         let tap = port.name.as_str();
-        let switch = existing(netlink, link_of(nic)).await?;
-        netlink.set_mtu(port, switch.mtu).await.map_err(refused("set the MTU of", tap))?;
-        netlink.set_up(port).await.map_err(refused("switch on", tap))?;
-        let command = Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
+        let switch = require_link(netlink, link_of(nic)).await?;
+        netlink.set_mtu(port, switch.mtu).await.map_err(netlink_error("set the MTU of", tap))?;
+        netlink.set_up(port).await.map_err(netlink_error("switch on", tap))?;
+        let command = Command::new(find_program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
             // A port outlives its interface and a reboot, with its old VLANs.
             .args(["--if-exists", "del-port", tap, "--", "add-port", &switch.name, tap])
-            .args(ovs_vlan(&vlans_of(nic)?))
-            .timeout(NETWORK_TIME_MAX);
-        self.runner.run(command).await.map(drop).map_err(failed("put on its switch", tap))
+            .args(ovs_vlan_args(&vlans_of(nic)?))
+            .timeout(NETWORK_TIMEOUT);
+        self.runner
+            .run(command)
+            .await
+            .map(drop)
+            .map_err(network_command_error("put on its switch", tap))
     }
 
     async fn run_script(
@@ -167,22 +181,22 @@ impl Wiring<'_> {
         nic_idx: usize,
         nic: &Nic,
     ) -> Result<(), HvError> {
-        let mut command = Command::new(script).arg(tap).timeout(NETWORK_TIME_MAX);
+        let mut command = Command::new(script).arg(tap).timeout(NETWORK_TIMEOUT);
         for (name, value) in script_environment(spec, nic_idx, nic, tap) {
             command = command.env(name, value);
         }
         let result = self.runner.run(command).await;
-        result.map(|_| ()).map_err(failed("connect", tap))
+        result.map(|_| ()).map_err(network_command_error("connect", tap))
     }
 
     /// Runs `ip`. The outer error means that it is not installed, the inner one that it failed.
-    pub(crate) async fn ip<'w>(
+    pub(crate) async fn run_ip<'w>(
         &self,
         args: impl IntoIterator<Item = &'w str>,
     ) -> Result<Result<(), CommandError>, HvError> {
-        let command = Command::new(program(self.runner, &IP_PROGRAMS, "iproute2")?)
+        let command = Command::new(find_program(self.runner, &IP_PROGRAMS, "iproute2")?)
             .args(args)
-            .timeout(NETWORK_TIME_MAX);
+            .timeout(NETWORK_TIMEOUT);
         Ok(self.runner.run(command).await.map(|_| ()))
     }
 }
@@ -229,7 +243,7 @@ pub(crate) fn script_environment<'a>(
 }
 
 /// The VLAN arguments for `ovs-vsctl add-port`.
-fn ovs_vlan(vlans: &Vlans) -> Vec<String> {
+fn ovs_vlan_args(vlans: &Vlans) -> Vec<String> {
     let mut args = Vec::from_iter(vlans.untagged.map(|id| format!("tag={id}")));
     if !vlans.tagged.is_empty() {
         let ids: Vec<_> = vlans.tagged.iter().map(u16::to_string).collect();
@@ -246,7 +260,7 @@ mod tests {
     // covers: C221
     #[test]
     fn vlans_become_tags_and_trunks() {
-        let args = |vlan: &str| ovs_vlan(&vlan.parse().expect("valid")).join(" ");
+        let args = |vlan: &str| ovs_vlan_args(&vlan.parse().expect("valid")).join(" ");
         assert_eq!(args(""), "");
         assert_eq!(args(".10"), "tag=10");
         assert_eq!(args("10"), "tag=10");

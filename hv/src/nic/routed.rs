@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
 use gantry_model::config::{GuestSpec, Nic};
 
-use super::{link_of, refused};
+use super::{link_of, netlink_error};
 use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
 
@@ -50,7 +50,7 @@ pub(super) async fn connect(
     let Some(ip) = nic.ip else { return Ok(()) };
     let tap = &port.name;
     let table = table_of(nic)?;
-    let to_error = refused("route to", tap);
+    let to_error = netlink_error("route to", tap);
     netlink.set_up(port).await.map_err(&to_error)?;
     netlink.route_host(ip, port, table).await.map_err(&to_error)?;
     // The communication NIC only talks to the metadata service.
@@ -76,8 +76,8 @@ pub(super) async fn connect(
     Ok(())
 }
 
-pub(super) async fn forget(tap: &str, nic: &Nic) -> Result<(), HvError> {
+pub(super) async fn disconnect(tap: &str, nic: &Nic) -> Result<(), HvError> {
     let Some(ip) = nic.ip else { return Ok(()) };
-    let to_error = refused("remove the routing rule of", tap);
+    let to_error = netlink_error("remove the routing rule of", tap);
     Netlink::open().map_err(&to_error)?.remove_rules(tap, ip).await.map_err(&to_error)
 }

@@ -16,7 +16,7 @@ const VNC_PORT_FIRST: u16 = 5_900;
 const NO_SCRIPT: &str = "/bin/true";
 
 /// Everything that the file depends on.
-pub(super) struct Plan<'a> {
+pub(super) struct ConfigInputs<'a> {
     pub(super) spec: &'a GuestSpec,
     pub(super) disks: &'a [PathBuf],
     pub(super) memory: MiB,
@@ -28,7 +28,7 @@ pub(super) struct Plan<'a> {
 }
 
 /// Returns a text parameter, or "" if this guest type has no such parameter.
-pub(super) fn text<'a>(spec: &'a GuestSpec, name: &str) -> &'a str {
+pub(super) fn text_param<'a>(spec: &'a GuestSpec, name: &str) -> &'a str {
     match spec.hvparams.get(name) {
         Some(ParamRef::Text(text)) => text,
         _ => "",
@@ -41,9 +41,9 @@ pub(super) fn is_pv(spec: &GuestSpec) -> bool {
 }
 
 #[derive(Default)]
-struct File(String);
+struct ConfigWriter(String);
 
-impl File {
+impl ConfigWriter {
     fn raw(&mut self, key: &str, value: &dyn std::fmt::Display) {
         self.0.push_str(&format!("{key} = {value}\n"));
     }
@@ -55,32 +55,32 @@ impl File {
     /// Omits an empty value, so that Xen uses its own default.
     fn text(&mut self, key: &str, value: &str) {
         if !value.is_empty() {
-            self.raw(key, &quoted(value));
+            self.raw(key, &quote(value));
         }
     }
 
     fn list(&mut self, key: &str, values: &[String]) {
         if !values.is_empty() {
-            let values: Vec<String> = values.iter().map(|value| quoted(value)).collect();
+            let values: Vec<String> = values.iter().map(|value| quote(value)).collect();
             self.raw(key, &format!("[{}]", values.join(", ")));
         }
     }
 }
 
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
-pub(super) fn file(inputs: &Plan<'_>) -> String {
+pub(super) fn render(inputs: &ConfigInputs<'_>) -> String {
     let spec = inputs.spec;
-    let mut file = File::default();
+    let mut file = ConfigWriter::default();
     file.text("name", spec.name.as_str());
     file.text("uuid", &spec.instance.to_string());
     file.raw("memory", &inputs.memory.0);
     file.raw("maxmem", &spec.memory.0);
     file.raw("vcpus", &spec.vcpus);
     let cpus = |set: &CpuSet| set.list().unwrap_or_else(|| "all".to_owned());
-    match CpuMask::parse(text(spec, "cpu_mask")) {
+    match CpuMask::parse(text_param(spec, "cpu_mask")) {
         Ok(CpuMask::Guest(set)) => file.text("cpus", &set.list().unwrap_or_default()),
         Ok(CpuMask::PerCpu(sets)) => file.list("cpus", &sets.iter().map(cpus).collect::<Vec<_>>()),
         Err(_) => {}
@@ -90,22 +90,22 @@ pub(super) fn file(inputs: &Plan<'_>) -> String {
             file.raw(key, &number);
         }
     }
-    file.text("pool", text(spec, "cpu_pool"));
-    file.text("cpuid", text(spec, "cpuid"));
-    file.text("tsc_mode", text(spec, "tsc_mode"));
-    let devices = text(spec, "pci_pass").split_terminator(';').map(str::to_owned);
+    file.text("pool", text_param(spec, "cpu_pool"));
+    file.text("cpuid", text_param(spec, "cpuid"));
+    file.text("tsc_mode", text_param(spec, "tsc_mode"));
+    let devices = text_param(spec, "pci_pass").split_terminator(';').map(str::to_owned);
     file.list("pci", &devices.collect::<Vec<_>>());
     file.list("disk", &disks(inputs));
     file.list("vif", &spec.nics.iter().map(|nic| vif(inputs, nic)).collect::<Vec<_>>());
     match &spec.hvparams {
-        HvParams::XenPvm(params) => with_pvm(&mut file, params),
-        HvParams::XenHvm(params) => with_hvm(&mut file, params, inputs),
+        HvParams::XenPvm(params) => write_pvm(&mut file, params),
+        HvParams::XenHvm(params) => write_hvm(&mut file, params, inputs),
         _ => {}
     }
     file.0
 }
 
-fn with_pvm(file: &mut File, params: &XenPvmParams) {
+fn write_pvm(file: &mut ConfigWriter, params: &XenPvmParams) {
     file.text("type", params.guest_type.as_str());
     if params.use_bootloader {
         file.text("bootloader", &params.bootloader_path);
@@ -119,7 +119,7 @@ fn with_pvm(file: &mut File, params: &XenPvmParams) {
     file.text("extra", &params.kernel_args);
 }
 
-fn with_hvm(file: &mut File, params: &XenHvmParams, inputs: &Plan<'_>) {
+fn write_hvm(file: &mut ConfigWriter, params: &XenHvmParams, inputs: &ConfigInputs<'_>) {
     file.text("type", "hvm");
     file.text("firmware", &params.kernel_path);
     if !params.device_model.is_empty() {
@@ -152,7 +152,7 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, inputs: &Plan<'_>) {
 
 /// The disk specifications. `target` comes last, because it takes the rest of the text, including
 /// commas.
-fn disks(inputs: &Plan<'_>) -> Vec<String> {
+fn disks(inputs: &ConfigInputs<'_>) -> Vec<String> {
     let (prefix, cdrom) = match &inputs.spec.hvparams {
         HvParams::XenPvm(params) => (params.blockdev_prefix, ""),
         HvParams::XenHvm(params) => (params.blockdev_prefix, params.cdrom_image_path.as_str()),
@@ -178,7 +178,7 @@ fn disks(inputs: &Plan<'_>) -> Vec<String> {
     disk_specs.chain((!cdrom.is_empty()).then_some(drive)).collect()
 }
 
-fn vif(inputs: &Plan<'_>, nic: &Nic) -> String {
+fn vif(inputs: &ConfigInputs<'_>, nic: &Nic) -> String {
     let mut vif = format!("mac={},script={}", nic.mac, inputs.vif_script.unwrap_or(NO_SCRIPT));
     if let Some(ip) = nic.ip {
         vif.push_str(&format!(",ip={ip}"));
@@ -207,6 +207,6 @@ mod tests {
 
     #[test]
     fn a_value_cannot_end_its_quotes() {
-        assert_eq!(quoted("a\" b='c' \\"), r#""a\" b='c' \\""#);
+        assert_eq!(quote("a\" b='c' \\"), r#""a\" b='c' \\""#);
     }
 }

@@ -18,14 +18,17 @@ use gantry_model::units::MiB;
 use gantry_wire::ErrorChain;
 use tokio::sync::OnceCell;
 
-use super::config::{self, Plan, text};
+use super::config::{self, ConfigInputs, text_param};
 use super::nic_files;
 use super::xl::{self, Domain, Info};
 use crate::blocking::on_path;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
-use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Pump, Seen, pump_terminal, until};
-use crate::nic::{Wiring, program, refuse_vlans};
+use crate::managed::{
+    ConsolePump, Driver, DriverFeatures, DriverState, Guest, ManagedConfig, poll_until,
+    pump_terminal,
+};
+use crate::nic::{NicSetup, find_program, reject_vlans};
 use crate::resources::{KernelView, Resources};
 
 const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];
@@ -38,7 +41,7 @@ const NETWORK_SCRIPT: &str = "/etc/gantry/xen-vif-bridge";
 const CUSTOM_VIF_SCRIPT: &str = "/etc/xen/scripts/vif-custom";
 
 /// Path prefixes of Xen's own programs and firmware.
-const OWN_FILES: [&str; 5] = [
+const XEN_PATH_PREFIXES: [&str; 5] = [
     "/usr/lib/xen",
     "/usr/libexec/xen",
     "/usr/lib/grub-xen/",
@@ -50,13 +53,13 @@ const OWN_FILES: [&str; 5] = [
 const PROGRAMS_FILE: &str = "xen-programs";
 
 /// Scrubbing the memory of a large guest takes minutes. The whole call times out after five.
-const BUILD_TIME_MAX: Duration = Duration::from_secs(240);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// How long a guest may take to reach its balloon target, get its terminal or leave suspension.
-const FOLLOW_TIME_MAX: Duration = Duration::from_secs(60);
+const GUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// In MiB. `xl list` rounds, and a guest's drivers may hold a few pages more or less.
-const BALLOON_SLACK: u64 = 2;
+const BALLOON_TOLERANCE_MIB: u64 = 2;
 
 pub(super) struct Xen {
     kind: HypervisorKind,
@@ -67,7 +70,7 @@ pub(super) struct Xen {
 }
 
 pub(super) fn xl_program(runner: &dyn CommandRunner) -> Result<PathBuf, HvError> {
-    program(runner, &XL, "xen-utils")
+    find_program(runner, &XL, "xen-utils")
 }
 
 pub(super) fn config_path(guest: &Guest) -> PathBuf {
@@ -83,20 +86,23 @@ impl Xen {
     pub(super) async fn xl(&self, attempt: &'static str, args: &[&str]) -> Result<String, HvError> {
         let mut command = Command::new(xl_program(&*self.config.runner)?).args(args);
         if matches!(args, ["create" | "destroy", ..]) {
-            command = command.timeout(BUILD_TIME_MAX);
+            command = command.timeout(BUILD_TIMEOUT);
         }
         Ok(self.config.run(attempt, command).await?.text())
     }
 
     async fn xenstore(&self, args: &[&str]) -> Result<String, HvError> {
         let command =
-            Command::new(program(&*self.config.runner, &XENSTORE, "xenstore-utils")?).args(args);
+            Command::new(find_program(&*self.config.runner, &XENSTORE, "xenstore-utils")?)
+                .args(args);
         Ok(self.config.run("use Xenstore", command).await?.text().trim().to_owned())
     }
 
     async fn fresh_info(&self) -> Result<Info, HvError> {
         if !self.is_dom0 {
-            return Err(HvError::Unexpected { why: "this node was not booted under Xen".into() });
+            return Err(HvError::Unexpected {
+                reason: "this node was not booted under Xen".into(),
+            });
         }
         Ok(Info::new(&self.xl("ask Xen about the node", &["info"]).await?))
     }
@@ -107,7 +113,7 @@ impl Xen {
 
     async fn domains(&self) -> Result<Vec<Domain>, HvError> {
         if self.is_dom0 {
-            xl::domains(&self.xl("list Xen's domains", &["list", "-v"]).await?)
+            xl::parse_domains(&self.xl("list Xen's domains", &["list", "-v"]).await?)
         } else {
             Ok(Vec::new())
         }
@@ -121,13 +127,13 @@ impl Xen {
         self.find(guest).await?.ok_or(HvError::NotRunning { instance: guest.instance() })
     }
 
-    fn wiring(&self) -> Wiring<'_> {
+    fn nic_setup(&self) -> NicSetup<'_> {
         let script = Some(Path::new(NETWORK_SCRIPT)).filter(|script| may_execute(script));
-        Wiring { runner: &*self.config.runner, script }
+        NicSetup { runner: &*self.config.runner, script }
     }
 
     async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        if !self.info().await?.can(if config::is_pv(spec) { "pv" } else { "hvm" }) {
+        if !self.info().await?.supports(if config::is_pv(spec) { "pv" } else { "hvm" }) {
             let what = "run this type of guest on this node; see virt_caps in `xl info`";
             return Err(HvError::Unsupported { kind: self.kind, what });
         }
@@ -142,14 +148,14 @@ impl Xen {
         }
         for (index, nic) in spec.nics.iter().enumerate() {
             match (vif_script(spec), nic.nicparams.mode) {
-                (None, Some(mode)) => self.wiring().check_link(index, nic, mode).await?,
+                (None, Some(mode)) => self.nic_setup().check_link(index, nic, mode).await?,
                 (Some(script), _) if Path::new(&script).ends_with("vif-bridge") => {
-                    refuse_vlans(nic, "Xen's script vif-bridge ignores it")?;
+                    reject_vlans(nic, "Xen's script vif-bridge ignores it")?;
                 }
                 _ => {}
             }
         }
-        let pool = text(spec, "cpu_pool");
+        let pool = text_param(spec, "cpu_pool");
         if !pool.is_empty() {
             let pools = self.xl("list Xen's CPU pools", &["cpupool-list"]).await?;
             if !pools.lines().skip(1).any(|line| line.split(' ').next() == Some(pool)) {
@@ -171,7 +177,7 @@ impl Xen {
                 nic_files::write(&guest.spec, &nic_files::dir(&guest.spec))?;
             }
             let password = vnc_password(&guest.spec).map_err(io::Error::other)?;
-            let file = config::file(&Plan {
+            let file = config::render(&ConfigInputs {
                 spec: &guest.spec,
                 disks: &guest.disks,
                 memory: guest.memory,
@@ -187,7 +193,7 @@ impl Xen {
     }
 
     /// Connects the interfaces of a domain that is still paused.
-    pub(super) async fn connect(&self, guest: &Guest) -> Result<(), HvError> {
+    pub(super) async fn connect_nics(&self, guest: &Guest) -> Result<(), HvError> {
         let spec = &guest.spec;
         if spec.nics.is_empty() || vif_script(spec).is_some() {
             return Ok(());
@@ -195,7 +201,7 @@ impl Xen {
         let id = self.domain(guest).await?.id;
         for (index, nic) in spec.nics.iter().enumerate() {
             for name in interfaces(spec, id, index) {
-                self.wiring().connect(&name, spec, index, nic).await?;
+                self.nic_setup().connect(&name, spec, index, nic).await?;
             }
             let status = format!("/local/domain/0/backend/vif/{id}/{index}/hotplug-status");
             self.xenstore(&["write", &status, "connected"]).await?;
@@ -210,7 +216,7 @@ impl Xen {
             .xl("create a domain", &["create", "-q", "-e", "-p", &file.to_string_lossy()])
             .await
         {
-            Ok(_) => self.connect(guest).await,
+            Ok(_) => self.connect_nics(guest).await,
             // `xl` only reports that QEMU has exited; the reason is in QEMU's log.
             Err(HvError::Tool { source, .. }) if self.kind == HypervisorKind::XenHvm => {
                 let log = format!("/var/log/xen/qemu-dm-{}.log", guest.spec.name);
@@ -242,24 +248,26 @@ impl Xen {
             });
             Ok((n_creators.await? == 0).then_some(()))
         };
-        until(FOLLOW_TIME_MAX, kill_creators).await?.ok_or_else(|| HvError::Unexpected {
-            why: "an `xl` that creates the guest does not end".to_owned(),
+        poll_until(GUEST_TIMEOUT, kill_creators).await?.ok_or_else(|| HvError::Unexpected {
+            reason: "an `xl` that creates the guest does not end".to_owned(),
         })?;
         if let Some(domain) = self.find(guest).await? {
             let destroyed = self.xl("destroy a domain", &["destroy", &domain.id.to_string()]).await;
             // `xl destroy` also fails if just a script or the device model was already gone.
             if self.find(guest).await?.is_some() {
                 destroyed?;
-                return Err(HvError::Unexpected { why: "the domain survived `xl destroy`".into() });
+                return Err(HvError::Unexpected {
+                    reason: "the domain survived `xl destroy`".into(),
+                });
             }
             for (index, nic) in guest.spec.nics.iter().enumerate() {
                 for name in interfaces(&guest.spec, domain.id, index) {
-                    self.wiring().forget(&name, nic).await?;
+                    self.nic_setup().disconnect(&name, nic).await?;
                 }
             }
         }
         for file in guest.disks.iter().filter(|path| !path.starts_with("/dev")) {
-            self.config.on_loops(file, "--detach").await?;
+            self.config.for_each_loop_device(file, "--detach").await?;
         }
         on_path("remove", nic_files::dir(&guest.spec), durable::remove_dir).await
     }
@@ -268,17 +276,17 @@ impl Xen {
         // Pauses are counted, and only the `xl` that has suspended a domain ends its suspension.
         let poll = || async {
             let domain = self.domain(guest).await?;
-            match domain.seen {
-                Seen::Suspended => Ok(None),
-                Seen::Paused => {
+            match domain.state {
+                DriverState::Suspended => Ok(None),
+                DriverState::Paused => {
                     self.xl("unpause a domain", &["unpause", &domain.id.to_string()]).await?;
                     Ok(None)
                 }
                 _ => Ok(Some(())),
             }
         };
-        until(FOLLOW_TIME_MAX, poll).await?.ok_or_else(|| HvError::Unexpected {
-            why: "the domain stays suspended; shut the instance down and start it again".into(),
+        poll_until(GUEST_TIMEOUT, poll).await?.ok_or_else(|| HvError::Unexpected {
+            reason: "the domain stays suspended; shut the instance down and start it again".into(),
         })
     }
 
@@ -292,14 +300,14 @@ impl Xen {
         set(wanted).await?;
         let poll = || async {
             let current = self.domain(guest).await?.memory;
-            Ok((current.0.abs_diff(wanted.0) <= BALLOON_SLACK).then_some(()))
+            Ok((current.0.abs_diff(wanted.0) <= BALLOON_TOLERANCE_MIB).then_some(()))
         };
-        if until(FOLLOW_TIME_MAX, poll).await?.is_some() {
+        if poll_until(GUEST_TIMEOUT, poll).await?.is_some() {
             return Ok(());
         }
         let has = self.domain(guest).await?.memory;
         set(guest.memory).await?;
-        Err(HvError::NotResized { has, wanted, seconds: FOLLOW_TIME_MAX.as_secs() })
+        Err(HvError::NotResized { has, wanted, seconds: GUEST_TIMEOUT.as_secs() })
     }
 
     async fn terminal(&self, guest: &Guest) -> Result<Terminal, HvError> {
@@ -308,13 +316,14 @@ impl Xen {
         let poll = || async {
             Ok(self.xenstore(&["read", &key]).await.ok().filter(|path| !path.is_empty()))
         };
-        let path = until(FOLLOW_TIME_MAX / 12, poll).await?.ok_or_else(|| HvError::Unexpected {
-            why: "Xen offers no terminal for it; check that xenconsoled runs".to_owned(),
-        })?;
+        let path =
+            poll_until(GUEST_TIMEOUT / 12, poll).await?.ok_or_else(|| HvError::Unexpected {
+                reason: "Xen offers no terminal for it; check that xenconsoled runs".to_owned(),
+            })?;
         on_path("open", path.into(), Terminal::open).await
     }
 
-    async fn machine(&self, kernel: &KernelView) -> Result<Resources, HvError> {
+    async fn node_resources(&self, kernel: &KernelView) -> Result<Resources, HvError> {
         let info = self.fresh_info().await?;
         let domains = self.domains().await?;
         let memory_of = |uuid| {
@@ -357,11 +366,11 @@ fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
 
 fn vif_script(spec: &GuestSpec) -> Option<&str> {
     let custom = || Some(CUSTOM_VIF_SCRIPT).filter(|script| may_execute(Path::new(script)));
-    Some(text(spec, "vif_script")).filter(|script| !script.is_empty()).or_else(custom)
+    Some(text_param(spec, "vif_script")).filter(|script| !script.is_empty()).or_else(custom)
 }
 
 fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
-    let path = text(spec, "vnc_password_file");
+    let path = text_param(spec, "vnc_password_file");
     crate::password::read("vnc_password_file", path)
 }
 
@@ -372,7 +381,7 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
         _ => &["kernel_path", "initrd_path", "cdrom_image_path", "device_model"],
     };
     for field in fields.iter().copied().chain(["vif_script"]) {
-        let path = text(spec, field);
+        let path = text_param(spec, field);
         if path.is_empty() {
             continue;
         }
@@ -382,7 +391,7 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
         if field == "vif_script" && path.contains(',') {
             return Err(invalid(field, path, "a path without commas"));
         }
-        if OWN_FILES.iter().any(|prefix| path.starts_with(prefix)) {
+        if XEN_PATH_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
             continue;
         }
         if matches!(field, "bootloader_path" | "device_model" | "vif_script") {
@@ -404,8 +413,8 @@ impl Driver for Xen {
         self.kind
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities { console: true, pause: true, mover: Some(self) }
+    fn features(&self) -> DriverFeatures<'_> {
+        DriverFeatures { console: true, pause: true, migrator: Some(self) }
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
@@ -423,7 +432,7 @@ impl Driver for Xen {
         &'a self,
         kernel: &'a KernelView,
     ) -> BoxFuture<'a, Result<Resources, HvError>> {
-        Box::pin(self.machine(kernel))
+        Box::pin(self.node_resources(kernel))
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
@@ -453,7 +462,7 @@ impl Driver for Xen {
     fn observe<'a>(
         &'a self,
         guests: &'a [Arc<Guest>],
-    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
+    ) -> BoxFuture<'a, Result<Vec<DriverState>, HvError>> {
         Box::pin(async {
             let domains = self.domains().await?;
             let find = |guest: &Arc<Guest>| {
@@ -461,19 +470,19 @@ impl Driver for Xen {
             };
             Ok(guests
                 .iter()
-                .map(|guest| find(guest).map_or(Seen::Absent, |domain| domain.seen))
+                .map(|guest| find(guest).map_or(DriverState::Absent, |domain| domain.state))
                 .collect())
         })
     }
 
-    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+    fn request_shutdown<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async {
             let id = self.domain(guest).await?.id.to_string();
             // -F presses the power button of a guest without Xen's drivers. Otherwise `xl` waits a
             // minute for the guest to acknowledge, and the guest's lock must not be held that long.
             let args = ["shutdown", "-F", &id];
             let request = self.xl("ask a domain to shut down", &args);
-            match tokio::time::timeout(FOLLOW_TIME_MAX / 12, request).await {
+            match tokio::time::timeout(GUEST_TIMEOUT / 12, request).await {
                 Ok(result) => result.map(drop),
                 Err(_elapsed) => Ok(()),
             }
@@ -496,10 +505,10 @@ impl Driver for Xen {
         &'a self,
         guest: &'a Arc<Guest>,
         hub: Arc<ConsoleHub>,
-    ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
+    ) -> BoxFuture<'a, Result<Option<ConsolePump>, HvError>> {
         Box::pin(async {
             let terminal = self.terminal(guest).await?;
-            Ok(Some(Box::pin(async move { pump_terminal(terminal, &hub).await }) as Pump))
+            Ok(Some(Box::pin(async move { pump_terminal(terminal, &hub).await }) as ConsolePump))
         })
     }
 }

@@ -16,17 +16,17 @@ use gantry_model::rpc::facts::FittingVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use super::config::{is_pv, text};
+use super::config::{is_pv, text_param};
 use super::driver::{Xen, config_path, xl_program};
-use super::stream::Image;
+use super::stream::ImageParser;
 use crate::blocking::on_path;
-use crate::contract::migration::{Departure, Progress};
+use crate::contract::migration::{OutgoingMigration, Progress};
 use crate::error::{HvError, invalid};
-use crate::managed::{Guest, Mover, SHELL, Sent};
-use crate::shutdown_timeout::Left;
+use crate::managed::{Guest, Migrator, SHELL, SentGuard};
+use crate::shutdown_timeout::DeadlineState;
 
 /// The banner that `xl migrate` expects from the receiver before it sends.
-const GREETING: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
+const RECEIVER_BANNER: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
 
 // In these scripts $0 is `xl`, and input and output are one socket, which `xl` cannot open by name.
 const SEND_LIVE: &str = r#"exec "$0" migrate -s '' "$1" 'cat <&3 & exec cat >&3' 3<&0 <&- >&2"#;
@@ -35,17 +35,17 @@ const SEND_PAUSED: &str = r#"trap '' PIPE; "$0" save -p "$1" /proc/self/fd/1 | c
 const RECEIVE: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
 
 /// A guest has a minute to acknowledge its suspension, during which nothing is sent.
-const STALLED_MAX: Duration = Duration::from_secs(90);
+const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long to wait for `xl` to exit and log the reason after a failed transfer.
-const FAREWELL_MAX: Duration = Duration::from_secs(10);
+const XL_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const LOG: &str = "migration.log";
 
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Parameters that a running guest would notice. Others, such as the kernel, only matter at boot.
-const OF_THE_MACHINE: [&str; 11] = [
+const GUEST_VISIBLE_PARAMS: [&str; 11] = [
     "acpi",
     "blockdev_prefix",
     "cdrom_image_path",
@@ -65,10 +65,10 @@ fn is_same_machine(old: &GuestSpec, new: &GuestSpec) -> bool {
         (disks, spec.nics.iter().map(|nic| nic.mac.clone()).collect::<Vec<_>>())
     };
     (old.memory, old.vcpus, devices(old)) == (new.memory, new.vcpus, devices(new))
-        && OF_THE_MACHINE.iter().all(|name| old.hvparams.get(name) == new.hvparams.get(name))
+        && GUEST_VISIBLE_PARAMS.iter().all(|name| old.hvparams.get(name) == new.hvparams.get(name))
 }
 
-fn start(
+fn spawn_script(
     script: &str,
     argument: &str,
     socket: UnixStream,
@@ -91,7 +91,7 @@ fn start(
 /// Why the image of a domain did not reach the other node.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
-    #[error("nothing was sent for {} s", STALLED_MAX.as_secs())]
+    #[error("nothing was sent for {} s", STALL_TIMEOUT.as_secs())]
     Stalled,
     #[error("the other node does not take it: {0}")]
     Write(std::io::Error),
@@ -104,20 +104,20 @@ enum SendError {
 }
 
 /// Copies one saved domain image and reports the total number of bytes sent after each chunk.
-async fn carry(
+async fn copy_image(
     from: &mut UnixStream,
     to: &mut UnixStream,
     report_progress: impl Fn(u64),
 ) -> Result<(), SendError> {
-    let mut image = Image::default();
-    let mut chunk = vec![0; PIECE_BYTES];
+    let mut image = ImageParser::default();
+    let mut chunk = vec![0; CHUNK_BYTES];
     let mut n_sent = 0;
     loop {
         let copy_chunk = async {
             let n_bytes = from.read(&mut chunk).await.unwrap_or_default();
             to.write_all(&chunk[..n_bytes]).await.map(|()| n_bytes)
         };
-        let n_bytes = match tokio::time::timeout(STALLED_MAX, copy_chunk).await {
+        let n_bytes = match tokio::time::timeout(STALL_TIMEOUT, copy_chunk).await {
             Err(_) => return Err(SendError::Stalled),
             Ok(Err(error)) => return Err(SendError::Write(error)),
             Ok(Ok(0)) => return Err(SendError::XlStopped),
@@ -125,7 +125,7 @@ async fn carry(
         };
         n_sent += n_bytes as u64;
         report_progress(n_sent);
-        if image.follow(&chunk[..n_bytes]).map_err(|_| SendError::UnknownFormat)? {
+        if image.feed(&chunk[..n_bytes]).map_err(|_| SendError::UnknownFormat)? {
             return to.shutdown().await.map_err(SendError::Write);
         }
     }
@@ -135,18 +135,21 @@ impl Xen {
     async fn send_domain(
         &self,
         guest: &Guest,
-        outgoing: Departure,
+        outgoing: OutgoingMigration,
         mut to: UnixStream,
-    ) -> Result<Sent, HvError> {
-        let Departure { instance, live, progress, .. } = outgoing;
-        let mut deadline = outgoing.patience;
-        let failed = |reason: String| HvError::NotSent { instance, why: reason };
+    ) -> Result<SentGuard, HvError> {
+        let OutgoingMigration { instance, live, progress, .. } = outgoing;
+        let mut deadline = outgoing.timeout;
+        let failed = |reason: String| HvError::NotSent { instance, reason };
         let id = self.domain(guest).await?.id.to_string();
         let (mut daemon_end, xl_end) =
             UnixStream::pair().map_err(|error| failed(error.to_string()))?;
-        let mut xl = start(if live { SEND_LIVE } else { SEND_PAUSED }, &id, xl_end, guest)?;
+        let mut xl = spawn_script(if live { SEND_LIVE } else { SEND_PAUSED }, &id, xl_end, guest)?;
         if live {
-            daemon_end.write_all(GREETING).await.map_err(|error| failed(error.to_string()))?;
+            daemon_end
+                .write_all(RECEIVER_BANNER)
+                .await
+                .map_err(|error| failed(error.to_string()))?;
         }
         let total_bytes = guest.memory.bytes();
         let report_progress = |sent_bytes| {
@@ -154,36 +157,36 @@ impl Xen {
                 .send_modify(|current| *current = Progress { sent_bytes, total_bytes, ..*current });
         };
         let canceled = async {
-            while deadline.left() != Left::GivenUp {
-                deadline.wait(STALLED_MAX, std::future::pending::<()>()).await;
+            while deadline.state() != DeadlineState::Canceled {
+                deadline.wait(STALL_TIMEOUT, std::future::pending::<()>()).await;
                 // Without time left, `wait` returns at once.
-                tokio::time::sleep(crate::managed::LOOK_PAUSE).await;
+                tokio::time::sleep(crate::managed::BASE_POLL_INTERVAL).await;
             }
         };
         let copied = tokio::select! {
             biased;
-            copied = carry(&mut daemon_end, &mut to, report_progress) => copied,
+            copied = copy_image(&mut daemon_end, &mut to, report_progress) => copied,
             // `xl`'s transport command may keep the socket open after `xl` has exited.
             Err(error) = xl.wait() => return Err(failed(error.to_string())),
             () = canceled => Err(SendError::Canceled),
         };
         if let Err(error) = copied {
             drop(daemon_end);
-            let _resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.wait()).await;
+            let _resumes_later = tokio::time::timeout(XL_EXIT_TIMEOUT, xl.wait()).await;
             return Err(match error {
                 SendError::XlStopped => {
                     let log =
                         on_path("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
                     failed(format!("{error}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
                 }
-                SendError::Canceled => HvError::Stays { instance },
+                SendError::Canceled => HvError::MigrationCanceled { instance },
                 error => failed(error.to_string()),
             });
         }
         if live {
             self.xl("pause a domain", &["pause", &id]).await?;
         } else {
-            let ended = tokio::time::timeout(STALLED_MAX, xl.wait()).await;
+            let ended = tokio::time::timeout(STALL_TIMEOUT, xl.wait()).await;
             let ended = ended.map_err(|_| failed("xl does not end".to_owned()))?;
             ended.map_err(|error| failed(error.to_string()))?;
         }
@@ -195,14 +198,14 @@ impl Xen {
     }
 }
 
-impl Mover for Xen {
-    fn fits<'a>(
+impl Migrator for Xen {
+    fn compatibility<'a>(
         &'a self,
         guest: &'a Guest,
         configured: &'a GuestSpec,
     ) -> BoxFuture<'a, Result<(FittingVersions, Option<String>), HvError>> {
         Box::pin(async move {
-            let devices = text(&guest.spec, "pci_pass");
+            let devices = text_param(&guest.spec, "pci_pass");
             if !devices.is_empty() {
                 return Err(invalid("pci_pass", devices, "empty for a migration; use a failover"));
             }
@@ -214,7 +217,7 @@ impl Mover for Xen {
             let major = info.number("xen_major")?;
             let minor = info.number("xen_minor")?;
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
-            let is_untracked = is_pv(&guest.spec) && !info.can("shadow");
+            let is_untracked = is_pv(&guest.spec) && !info.supports("shadow");
             let reason = "this Xen was built without shadow paging, which PV guests need for that \
                           and PVH guests (guest_type=pvh) do not";
             let not_live = is_untracked.then(|| reason.to_owned());
@@ -225,9 +228,9 @@ impl Mover for Xen {
     fn send<'a>(
         &'a self,
         guest: &'a Guest,
-        outgoing: Departure,
+        outgoing: OutgoingMigration,
         to: UnixStream,
-    ) -> BoxFuture<'a, Result<Sent, HvError>> {
+    ) -> BoxFuture<'a, Result<SentGuard, HvError>> {
         Box::pin(self.send_domain(guest, outgoing, to))
     }
 
@@ -238,9 +241,9 @@ impl Mover for Xen {
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
             self.write_files(guest).await?;
-            let mut xl = start(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
-            xl.wait().await.map_err(|error| HvError::Unexpected { why: error.to_string() })?;
-            self.connect(guest).await
+            let mut xl = spawn_script(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
+            xl.wait().await.map_err(|error| HvError::Unexpected { reason: error.to_string() })?;
+            self.connect_nics(guest).await
         })
     }
 }

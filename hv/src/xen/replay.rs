@@ -9,7 +9,7 @@ use gantry_model::units::MiB;
 use gantry_replay::Session;
 
 use super::driver::{Xen, config_path};
-use crate::managed::{Driver, Seen, sample, until};
+use crate::managed::{Driver, DriverState, poll_until, sample};
 
 #[tokio::test]
 async fn the_life_of_a_pv_domain() {
@@ -29,13 +29,13 @@ async fn the_life_of_a_pv_domain() {
     let state = async || xen.observe(&guests).await.expect("listed")[0];
 
     assert_eq!(xen.version().await.expect("is dom0"), "Xen 4.17");
-    assert_eq!(state().await, Seen::Absent);
+    assert_eq!(state().await, DriverState::Absent);
     xen.create(guest).await.expect("created");
     session.check_file(&config_path(guest));
     session.check_file(&guest.dir.join("block"));
-    assert_eq!(state().await, Seen::Paused);
+    assert_eq!(state().await, DriverState::Paused);
     xen.run(guest).await.expect("unpaused");
-    assert_eq!(state().await, Seen::Running);
+    assert_eq!(state().await, DriverState::Running);
     if session.is_recording() {
         // The guest counts its boots on its disk.
         let read = format!("dd if={} iflag=direct count=1", guest.disks[0].display());
@@ -46,10 +46,10 @@ async fn the_life_of_a_pv_domain() {
 
     xen.set_memory(guest, MiB(112)).await.expect("the guest follows");
     assert_eq!(xen.domain(guest).await.expect("exists").memory, MiB(112));
-    xen.ask_to_stop(guest).await.expect("asked");
-    let is_off = || async { Ok((state().await == Seen::PoweredOff).then_some(())) };
-    until(Duration::from_secs(120), is_off).await.expect("listed").expect("it shuts down");
+    xen.request_shutdown(guest).await.expect("asked");
+    let is_off = || async { Ok((state().await == DriverState::PoweredOff).then_some(())) };
+    poll_until(Duration::from_secs(120), is_off).await.expect("listed").expect("it shuts down");
     xen.destroy(guest).await.expect("destroyed");
-    assert_eq!(state().await, Seen::Absent);
+    assert_eq!(state().await, DriverState::Absent);
     session.finish();
 }

@@ -24,7 +24,7 @@ enum Part {
     Libxl,
     /// Inside a libxl stream.
     Libxc,
-    Over,
+    Done,
 }
 
 /// The stream does not have the format that `xl` writes.
@@ -32,17 +32,17 @@ enum Part {
 pub(super) struct NotAnImage;
 
 #[derive(Debug, Default)]
-pub(super) struct Image {
+pub(super) struct ImageParser {
     part: Part,
     header: Vec<u8>,
     /// Bytes until the next header.
     skip: u64,
 }
 
-impl Image {
+impl ImageParser {
     /// Consumes the next bytes. Returns true once the image is complete.
-    pub(super) fn follow(&mut self, mut bytes: &[u8]) -> Result<bool, NotAnImage> {
-        while !bytes.is_empty() && self.part != Part::Over {
+    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<bool, NotAnImage> {
+        while !bytes.is_empty() && self.part != Part::Done {
             let n_skipped = self.skip.min(bytes.len() as u64);
             self.skip -= n_skipped;
             bytes = &bytes[n_skipped as usize..];
@@ -55,7 +55,7 @@ impl Image {
                 self.header.clear();
             }
         }
-        Ok(self.part == Part::Over)
+        Ok(self.part == Part::Done)
     }
 
     fn read_header(&mut self) -> Result<(), NotAnImage> {
@@ -67,7 +67,7 @@ impl Image {
         (self.part, self.skip) = match (self.part, kind) {
             (Part::File, _) if !self.header.starts_with(MAGIC) => return Err(NotAnImage),
             (Part::File, _) => (Part::Libxl, length + LIBXL_HEADER),
-            (Part::Libxl, END) => (Part::Over, 0),
+            (Part::Libxl, END) => (Part::Done, 0),
             (Part::Libxl, LIBXC_CONTEXT) => (Part::Libxc, LIBXC_HEADERS),
             (Part::Libxc, END) => (Part::Libxl, 0),
             (part, _) => (part, length.next_multiple_of(8)),
@@ -99,8 +99,8 @@ mod tests {
     fn the_end_is_found_with_any_chunk_size() {
         for size in [1, 3, 8, 47, 4_096, 9_999] {
             let bytes = image();
-            let mut image = Image::default();
-            let mut ends: Vec<_> = bytes.chunks(size).map(|chunk| image.follow(chunk)).collect();
+            let mut image = ImageParser::default();
+            let mut ends: Vec<_> = bytes.chunks(size).map(|chunk| image.feed(chunk)).collect();
             assert_eq!(ends.pop(), Some(Ok(true)), "{size}");
             assert!(ends.iter().all(|end| *end == Ok(false)), "{size}");
         }
@@ -108,6 +108,6 @@ mod tests {
 
     #[test]
     fn another_format_is_refused() {
-        assert_eq!(Image::default().follow(&[b'x'; 64]), Err(NotAnImage));
+        assert_eq!(ImageParser::default().feed(&[b'x'; 64]), Err(NotAnImage));
     }
 }

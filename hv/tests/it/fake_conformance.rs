@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Pool;
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_hv::{Device, Hypervisor};
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
@@ -15,23 +15,23 @@ use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-struct FakeBench {
-    world: Box<dyn Fn() -> FakeWorld + Send>,
-    now: FakeWorld,
+struct FakeFixture {
+    open_world: Box<dyn Fn() -> FakeWorld + Send>,
+    current_world: FakeWorld,
     hypervisor: Option<Arc<dyn Hypervisor>>,
     n_guests: u32,
 }
 
-impl FakeBench {
-    fn new(world: Box<dyn Fn() -> FakeWorld + Send>) -> Self {
-        let now = world();
-        let mut fixture = Self { world, now, hypervisor: None, n_guests: 0 };
+impl FakeFixture {
+    fn new(open_world: Box<dyn Fn() -> FakeWorld + Send>) -> Self {
+        let current_world = open_world();
+        let mut fixture = Self { open_world, current_world, hypervisor: None, n_guests: 0 };
         fixture.restart();
         fixture
     }
 }
 
-impl Bench for FakeBench {
+impl Fixture for FakeFixture {
     fn hypervisor(&self) -> Arc<dyn Hypervisor> {
         Arc::clone(self.hypervisor.as_ref().expect("not crashed"))
     }
@@ -79,22 +79,22 @@ impl Bench for FakeBench {
     }
 
     fn restart(&mut self) {
-        self.now = (self.world)();
-        self.hypervisor = Some(Arc::new(FakeHypervisor::new(&self.now, "node1")));
+        self.current_world = (self.open_world)();
+        self.hypervisor = Some(Arc::new(FakeHypervisor::new(&self.current_world, "node1")));
     }
 
-    fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
+    fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
         let instance = report.instance;
-        Box::pin(async move { self.now.die(instance).await.expect("dies") })
+        Box::pin(async move { self.current_world.crash_guest(instance).await.expect("dies") })
     }
 }
 
 mod in_memory {
     use super::*;
 
-    fn fixture() -> FakeBench {
+    fn fixture() -> FakeFixture {
         let world = FakeWorld::in_memory();
-        FakeBench::new(Box::new(move || world.clone()))
+        FakeFixture::new(Box::new(move || world.clone()))
     }
 
     gantry_hv::conformance_tests!(fixture; console reset pause balloon hotplug);
@@ -104,9 +104,9 @@ mod in_a_directory {
     use super::*;
 
     /// Each restart reopens the world, as a new process would.
-    fn fixture() -> FakeBench {
+    fn fixture() -> FakeFixture {
         let dir = tempfile::tempdir().expect("tempdir");
-        FakeBench::new(Box::new(move || {
+        FakeFixture::new(Box::new(move || {
             FakeWorld::in_directory(dir.path(), Arc::new(Pool)).expect("made")
         }))
     }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use gantry_host::{CrashPoint, HookAction};
-use gantry_hv::conformance::migration::Pair;
+use gantry_hv::conformance::migration::MigrationFixture;
 use gantry_hv::fake::{FakeEffect, FakeHypervisor, FakeWorld};
 use gantry_hv::{
-    Departure, Device, Endpoint, HvError, Hypervisor, LiveMigration, MigrationIntent, Progress,
-    Urge,
+    DeadlineHandle, Device, Endpoint, HvError, Hypervisor, LiveMigration, MigrationIntent,
+    OutgoingMigration, Progress,
 };
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
@@ -53,7 +53,7 @@ impl FakePair {
     }
 }
 
-impl Pair for FakePair {
+impl MigrationFixture for FakePair {
     fn hypervisors(&self) -> [Arc<dyn Hypervisor>; 2] {
         self.0.clone()
     }
@@ -66,7 +66,7 @@ impl Pair for FakePair {
 gantry_hv::migration_conformance_tests!(FakePair::new);
 
 /// Starts a guest on the first node in epoch 1 and has the second node accept it in epoch 2.
-async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
+async fn prepare_migration() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     let world = FakeWorld::in_memory();
     let source = FakeHypervisor::new(&world, "node1");
     let target = FakeHypervisor::new(&world, "node2");
@@ -75,22 +75,22 @@ async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     (world, source, target)
 }
 
-fn departure() -> Departure {
-    Departure {
+fn outgoing_migration() -> OutgoingMigration {
+    OutgoingMigration {
         instance: spec(1).instance,
         epoch: RunEpoch(2),
         live: true,
         with_disks: false,
         limits: MigrationLimits::of(&spec(1).hvparams),
-        patience: Urge::default().patience(),
+        timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }
 }
 
 #[tokio::test]
 async fn the_world_notices_a_guest_that_executes_twice() {
-    let (world, source, target) = accepted().await;
-    source.migrate(departure(), &Endpoint::SharedWorld).await.expect("sent");
+    let (world, source, target) = prepare_migration().await;
+    source.migrate(outgoing_migration(), &Endpoint::SharedWorld).await.expect("sent");
     target.resume(spec(1).instance, RunEpoch(2)).await.expect("arrived");
     assert_eq!(world.violations().await.expect("reads"), [""; 0]);
     source.resume(spec(1).instance, RunEpoch(1)).await.expect("the world lets it happen");
@@ -99,10 +99,12 @@ async fn the_world_notices_a_guest_that_executes_twice() {
 
 #[tokio::test]
 async fn a_migration_fails_if_the_target_no_longer_waits() {
-    let (_, source, target) = accepted().await;
+    let (_, source, target) = prepare_migration().await;
     target.kill(spec(1).instance).await.expect("taken back");
-    let error =
-        source.migrate(departure(), &Endpoint::SharedWorld).await.expect_err("nobody waits");
+    let error = source
+        .migrate(outgoing_migration(), &Endpoint::SharedWorld)
+        .await
+        .expect_err("nobody waits");
     assert!(matches!(error, HvError::NotAccepted { .. }), "{error}");
     let report = source.query(spec(1).instance).await.expect("asks").expect("it is there");
     assert_eq!(report.state, GuestState::Running);
@@ -110,7 +112,7 @@ async fn a_migration_fails_if_the_target_no_longer_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_migration_whose_agent_died_is_resolved() {
-    let (world, source, _target) = accepted().await;
+    let (world, source, _target) = prepare_migration().await;
     let migrate = InstanceMigrate {
         instance: spec(1).instance,
         hypervisor: HypervisorKind::Fake,
@@ -128,7 +130,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
         let is_crash_point = (effect, point) == (FakeEffect::Transfer, CrashPoint::AfterEffect);
         if is_crash_point { HookAction::Hang } else { HookAction::Continue }
     })));
-    let migration = source.migrate(departure(), &Endpoint::SharedWorld);
+    let migration = source.migrate(outgoing_migration(), &Endpoint::SharedWorld);
     let timeout = std::time::Duration::from_millis(50);
     tokio::time::timeout(timeout, migration).await.expect_err("its agent dies");
     world.injector().set_crash_hook(None);

@@ -46,7 +46,7 @@ async fn violations(world: &FakeWorld) -> Vec<String> {
     world.violations().await.expect("reads")
 }
 
-fn die_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
+fn crash_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
     world.injector().set_crash_hook(Some(Arc::new(move |current_effect, current_point| {
         if (current_effect, current_point) == (effect, point) {
             HookAction::Hang
@@ -57,9 +57,9 @@ fn die_at(world: &FakeWorld, effect: FakeEffect, point: CrashPoint) {
 }
 
 /// Crashes the agent in the middle of a start and returns what the next agent recovers.
-async fn recovered_after_death(effect: FakeEffect, point: CrashPoint) -> (Recovery, FakeWorld) {
+async fn crash_and_recover(effect: FakeEffect, point: CrashPoint) -> (Recovery, FakeWorld) {
     let world = FakeWorld::in_memory();
-    die_at(&world, effect, point);
+    crash_at(&world, effect, point);
     let hv = FakeHypervisor::new(&world, "node1");
     let interrupted = tokio::time::timeout(Duration::from_secs(60), start(&hv, 1)).await;
     assert!(interrupted.is_err(), "it does not come back");
@@ -113,8 +113,7 @@ async fn a_stop_before_the_next_start_is_no_violation() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_before_any_effect_leaves_nothing() {
-    let (recovered, world) =
-        recovered_after_death(FakeEffect::Create, CrashPoint::BeforeEffect).await;
+    let (recovered, world) = crash_and_recover(FakeEffect::Create, CrashPoint::BeforeEffect).await;
     assert_eq!(recovered, Recovery::NotStarted);
     assert_eq!(world.running().await.expect("reads"), []);
 }
@@ -125,7 +124,7 @@ async fn a_crash_between_create_and_run_is_rolled_back() {
         (FakeEffect::Create, CrashPoint::AfterEffect),
         (FakeEffect::Begin, CrashPoint::BeforeEffect),
     ] {
-        let (recovered, world) = recovered_after_death(effect, point).await;
+        let (recovered, world) = crash_and_recover(effect, point).await;
         assert_eq!(recovered, Recovery::NotStarted);
         assert_eq!(world.running().await.expect("reads"), []);
     }
@@ -133,8 +132,7 @@ async fn a_crash_between_create_and_run_is_rolled_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_between_the_effect_and_the_reply_recovers_as_done() {
-    let (recovered, world) =
-        recovered_after_death(FakeEffect::Begin, CrashPoint::AfterEffect).await;
+    let (recovered, world) = crash_and_recover(FakeEffect::Begin, CrashPoint::AfterEffect).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
     assert_eq!(world.running().await.expect("reads").len(), 1);
     assert_eq!(violations(&world).await, Vec::<String>::new());
@@ -158,7 +156,7 @@ async fn an_unresponsive_guest_is_killed_after_the_full_timeout() {
     let world = FakeWorld::in_memory();
     let hv = FakeHypervisor::new(&world, "node1");
     start(&hv, 1).await.expect("starts");
-    world.set_deaf(guest(1).instance, true).await.expect("changed");
+    world.set_ignores_power_button(guest(1).instance, true).await.expect("changed");
     let start_time = tokio::time::Instant::now();
     let stopped = hv.stop(guest(1).instance, Duration::from_secs(120).into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::KilledAfterTimeout);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner, find_by_arguments};
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::{GuestChange, GuestIntent, HvError, Hypervisor, StoppedBy};
 use gantry_model::config::{GuestSpec, Nic, NicOverrides};
@@ -18,19 +18,19 @@ use gantry_model::rpc::calls::{InstanceStart, Recovery};
 use gantry_model::rpc::report::GuestState;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{PATIENCE, boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
-fn run_dir(fixture: &KvmBench, instance: InstanceUuid) -> PathBuf {
+fn run_dir(fixture: &KvmFixture, instance: InstanceUuid) -> PathBuf {
     fixture.base().join("run/kvm").join(instance.to_string())
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_failed_start_reports_qemus_error_and_leaves_nothing() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (good, disks) = fixture.guest();
-    let bad = with(good.clone(), |params| params.kvm_extra = "-device nosuch".into());
+    let bad = with_params(good.clone(), |params| params.kvm_extra = "-device nosuch".into());
     let hv = fixture.hypervisor();
     let mut events = hv.events();
     let error = hv.start(&bad, &disks).await.expect_err("no such device");
@@ -44,7 +44,7 @@ async fn a_failed_start_reports_qemus_error_and_leaves_nothing() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn two_guests_cannot_have_the_same_disk() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (first, disks) = fixture.guest();
     let (second, _) = fixture.guest();
     boot(&fixture, &first, &disks).await;
@@ -56,12 +56,12 @@ async fn two_guests_cannot_have_the_same_disk() {
 }
 
 /// Makes `path` the only program that may run guests.
-fn allow_program(fixture: &KvmBench, path: &str) {
+fn allow_program(fixture: &KvmFixture, path: &str) {
     std::fs::write(fixture.base().join("guest-programs"), path).expect("writes");
 }
 
 /// Writes an executable shell script and returns its path.
-fn program(fixture: &KvmBench, name: &str, script: &str) -> String {
+fn write_script(fixture: &KvmFixture, name: &str, script: &str) -> String {
     let path = fixture.base().join(name);
     std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("writes");
     let executable = std::fs::Permissions::from_mode(0o755);
@@ -72,9 +72,9 @@ fn program(fixture: &KvmBench, name: &str, script: &str) -> String {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_missing_program_names_its_package() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.kvm_path = "/nonexistent/qemu".into());
+    let spec = with_params(spec, |params| params.kvm_path = "/nonexistent/qemu".into());
     allow_program(&fixture, "/nonexistent/qemu");
     let hv = fixture.hypervisor();
     let started = hv.start(&spec, &disks).await.err();
@@ -90,11 +90,11 @@ async fn a_missing_program_names_its_package() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_program_that_the_node_does_not_allow_is_never_executed() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let trace = fixture.base().join("executed");
-    let program = program(&fixture, "qemu", &format!("touch {}", trace.display()));
+    let program = write_script(&fixture, "qemu", &format!("touch {}", trace.display()));
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.kvm_path.clone_from(&program));
+    let spec = with_params(spec, |params| params.kvm_path.clone_from(&program));
     for list in [None, Some("/usr/bin/kvm"), Some("")] {
         if let Some(list) = list {
             allow_program(&fixture, list);
@@ -117,7 +117,7 @@ async fn a_program_that_the_node_does_not_allow_is_never_executed() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let base = fixture.base().join("d".repeat(60));
     let hv = KvmHypervisor::new(KvmConfig { base: base.clone(), ..fixture.config() });
@@ -131,7 +131,7 @@ async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_missing_disk_is_rejected_before_anything_happens() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, _) = fixture.guest();
     let disks = [gantry_hv::Device::Path(fixture.base().join("missing"))];
     let error = fixture.hypervisor().start(&spec, &disks).await.expect_err("missing");
@@ -145,21 +145,22 @@ async fn a_missing_disk_is_rejected_before_anything_happens() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_without_acpi_is_killed_without_a_shutdown_request() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.acpi = false);
+    let spec = with_params(spec, |params| params.acpi = false);
     boot(&fixture, &spec, &disks).await;
-    let stopped = fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
-    assert_eq!(stopped, StoppedBy::KilledUnasked);
+    let stopped =
+        fixture.hypervisor().stop(spec.instance, TEST_TIMEOUT.into()).await.expect("stops");
+    assert_eq!(stopped, StoppedBy::KilledImmediately);
 }
 
 // covers: H53 H134
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_that_a_reset_would_end_is_not_reset() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.reboot_behavior = RebootBehavior::Exit);
+    let spec = with_params(spec, |params| params.reboot_behavior = RebootBehavior::Exit);
     boot(&fixture, &spec, &disks).await;
     let hv = fixture.hypervisor();
     let error = hv.reset(spec.instance, Uuid::nil()).await.expect_err("it would end");
@@ -172,9 +173,9 @@ async fn a_guest_that_a_reset_would_end_is_not_reset() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn there_is_no_console_without_serial_console() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.serial_console = false);
+    let spec = with_params(spec, |params| params.serial_console = false);
     let hv = fixture.hypervisor();
     hv.start(&spec, &disks).await.expect("starts");
     let error = hv.console(spec.instance).await.err().expect("none");
@@ -185,7 +186,7 @@ async fn there_is_no_console_without_serial_console() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn other_disks_machines_and_interfaces_boot_too() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let changes: [fn(&mut KvmParams); 3] = [
         |params| params.disk_type = DiskType::Ide,
         |params| params.machine_version = "q35".into(),
@@ -196,7 +197,7 @@ async fn other_disks_machines_and_interfaces_boot_too() {
     ];
     for change in changes {
         let (spec, disks) = fixture.guest();
-        let mut spec = with(spec, change);
+        let mut spec = with_params(spec, change);
         let uuid = gantry_model::ids::NicUuid(Uuid::from_u128(3));
         spec.nics = vec![Nic {
             network: None,
@@ -208,7 +209,7 @@ async fn other_disks_machines_and_interfaces_boot_too() {
         }];
         boot(&fixture, &spec, &disks).await;
         let stopped =
-            fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
+            fixture.hypervisor().stop(spec.instance, TEST_TIMEOUT.into()).await.expect("stops");
         assert_eq!(stopped, StoppedBy::Guest, "acpi works there too");
     }
 }
@@ -216,13 +217,13 @@ async fn other_disks_machines_and_interfaces_boot_too() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_death_of_qemu_emits_an_event() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     let hv = fixture.hypervisor();
     let mut events = hv.events();
     let report = hv.query(spec.instance).await.expect("asks").expect("runs");
-    fixture.kill_behind(&report).await;
+    fixture.kill_externally(&report).await;
     let exited = async {
         loop {
             if let GuestChange::Exited { .. } = events.recv().await.expect("goes on").change {
@@ -230,7 +231,7 @@ async fn the_death_of_qemu_emits_an_event() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, exited).await.expect("told");
+    tokio::time::timeout(TEST_TIMEOUT, exited).await.expect("told");
     assert_eq!(hv.query(spec.instance).await.expect("asks"), None);
 }
 
@@ -239,7 +240,7 @@ async fn the_death_of_qemu_emits_an_event() {
 #[ignore = "needs QEMU"]
 #[expect(clippy::disallowed_methods, reason = "the process must run until the test ends")]
 async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     let pid_file = run_dir(&fixture, spec.instance).join("pid");
@@ -253,7 +254,7 @@ async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
     let guest =
         ProcessIdentity::from_pid(report.pid.expect("has one")).expect("proc").expect("runs");
     guest.kill().expect("killed");
-    guest.wait_gone(PATIENCE).await.expect("proc");
+    guest.wait_gone(TEST_TIMEOUT).await.expect("proc");
     fixture.restart();
     assert_eq!(fixture.hypervisor().query(spec.instance).await.expect("asks"), None);
     drop(impostor.stdin.take());
@@ -263,7 +264,7 @@ async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_hung_qemu_is_still_reported_and_can_be_killed() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     let hv = fixture.hypervisor();
@@ -280,14 +281,14 @@ async fn a_hung_qemu_is_still_reported_and_can_be_killed() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_qemu_does_not_answer_gets_the_full_timeout() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     let hv = fixture.hypervisor();
     let pid = hv.query(spec.instance).await.expect("asks").expect("runs").pid.expect("has one");
     let signal = |name: &str| Command::new("/bin/kill").args([name, &pid.to_string()]);
     RealRunner.run(signal("-STOP")).await.expect("stopped");
-    let (stopped, ()) = tokio::join!(hv.stop(spec.instance, PATIENCE.into()), async {
+    let (stopped, ()) = tokio::join!(hv.stop(spec.instance, TEST_TIMEOUT.into()), async {
         // The query runs once the shutdown request has gone unanswered.
         hv.query(spec.instance).await.expect("asks").expect("exists");
         RealRunner.run(signal("-CONT")).await.expect("goes on");
@@ -299,18 +300,19 @@ async fn a_guest_whose_qemu_does_not_answer_gets_the_full_timeout() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_powered_off_guest_whose_qemu_still_runs_has_shut_down() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.kvm_extra = "-no-shutdown".into());
+    let spec = with_params(spec, |params| params.kvm_extra = "-no-shutdown".into());
     boot(&fixture, &spec, &disks).await;
-    let stopped = fixture.hypervisor().stop(spec.instance, PATIENCE.into()).await.expect("stops");
+    let stopped =
+        fixture.hypervisor().stop(spec.instance, TEST_TIMEOUT.into()).await.expect("stops");
     assert_eq!(stopped, StoppedBy::Guest);
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     fixture.crash();
@@ -330,7 +332,7 @@ async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     fixture.crash();
@@ -348,7 +350,7 @@ async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
 #[ignore = "needs QEMU"]
 async fn the_run_directory_is_private_and_is_cleaned_when_the_guest_ends() {
     use std::os::unix::fs::PermissionsExt;
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     let dir = run_dir(&fixture, spec.instance);
@@ -364,7 +366,7 @@ async fn the_run_directory_is_private_and_is_cleaned_when_the_guest_ends() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn emulation_is_reported_in_facts_warnings_and_notes() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let hv = fixture.hypervisor();
     let facts = hv.node_facts().await;
@@ -381,7 +383,7 @@ async fn emulation_is_reported_in_facts_warnings_and_notes() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn kvm_is_chosen_only_if_the_probe_guest_runs() {
-    let fixture = KvmBench::new();
+    let fixture = KvmFixture::new();
     let accelerator = AcceleratorChoice::Probe;
     let hv: Arc<dyn Hypervisor> =
         Arc::new(KvmHypervisor::new(KvmConfig { accelerator, ..fixture.config() }));
@@ -400,23 +402,23 @@ async fn kvm_is_chosen_only_if_the_probe_guest_runs() {
     let probes = find_by_arguments(&["-serial", &serial]).expect("proc");
     let gone = async {
         for process in probes {
-            process.wait_gone(PATIENCE).await.expect("proc");
+            process.wait_gone(TEST_TIMEOUT).await.expect("proc");
         }
     };
-    tokio::time::timeout(PATIENCE, gone).await.expect("no probe guest is left");
+    tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("no probe guest is left");
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_program_without_kvm_is_noticed_by_the_probe() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     // This program prints a version like QEMU, but exits when it is asked to run a guest.
     let script = "[ \"$1\" = --version ] && echo 'QEMU emulator 0' && exit 0\n\
                   echo 'no kvm in here' >&2; exit 1";
-    let program = program(&fixture, "qemu", script);
+    let program = write_script(&fixture, "qemu", script);
     allow_program(&fixture, &program);
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.kvm_path = program);
+    let spec = with_params(spec, |params| params.kvm_path = program);
     let accelerator = AcceleratorChoice::Probe;
     let hv = KvmHypervisor::new(KvmConfig { accelerator, ..fixture.config() });
     let warnings = hv.validate(&spec).await.expect("it might run");
@@ -445,12 +447,12 @@ fn uid_of(pid: u32) -> u32 {
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
 async fn a_guest_runs_as_its_configured_user() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     let nobody = gantry_host::accounts::account_by_name("nobody").expect("looked up");
     let nobody = nobody.expect("every machine has it").uid;
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| {
+    let spec = with_params(spec, |params| {
         params.security_model = SecurityModel::User;
         params.security_domain = "nobody".into();
     });
@@ -468,7 +470,7 @@ async fn a_guest_runs_as_its_configured_user() {
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
 async fn each_guest_gets_a_different_user_from_the_pool() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     // Every machine has accounts with low uids, although their names differ.
     let pool = vec![(1, 20)];
@@ -477,7 +479,7 @@ async fn each_guest_gets_a_different_user_from_the_pool() {
     for _ in 0..2 {
         let (spec, disks) = fixture.guest();
         let spec = GuestSpec { uid_pool: pool.clone(), ..spec };
-        let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
+        let spec = with_params(spec, |params| params.security_model = SecurityModel::Pool);
         boot(&fixture, &spec, &disks).await;
         let guests = hv.list().await.expect("lists").guests;
         let report = guests.into_iter().find(|guest| guest.instance == spec.instance);
@@ -488,7 +490,7 @@ async fn each_guest_gets_a_different_user_from_the_pool() {
     // If the pool is exhausted, the start fails before anything happens.
     let (spec, disks) = fixture.guest();
     let spec = GuestSpec { uid_pool: users.iter().map(|uid| (*uid, *uid)).collect(), ..spec };
-    let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
+    let spec = with_params(spec, |params| params.security_model = SecurityModel::Pool);
     let error = hv.start(&spec, &disks).await.expect_err("refused");
     assert!(error.to_string().contains("no account of the pool is free"), "{error}");
     assert!(!run_dir(&fixture, spec.instance).exists(), "nothing has happened");
@@ -501,13 +503,13 @@ async fn each_guest_gets_a_different_user_from_the_pool() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_missing_user_does_not_fall_back_to_root() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     for (model, domain, named) in [
         (SecurityModel::User, "gantry-no-such-user", "gantry-no-such-user"),
         (SecurityModel::Pool, "", "pool"),
     ] {
         let (spec, disks) = fixture.guest();
-        let spec = with(spec, |params| {
+        let spec = with_params(spec, |params| {
             params.security_model = model;
             params.security_domain = domain.into();
         });
@@ -521,7 +523,7 @@ async fn a_missing_user_does_not_fall_back_to_root() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_last_output_of_a_guest_survives_the_daemon() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     boot(&fixture, &spec, &disks).await;
     fixture.hypervisor().kill(spec.instance).await.expect("killed");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::ProcessIdentity;
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use gantry_hv::{Device, Hypervisor};
@@ -19,13 +19,13 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 /// A state directory with its hypervisor. Dropping it kills the guests.
-pub(crate) struct KvmBench {
+pub(crate) struct KvmFixture {
     dir: tempfile::TempDir,
     hypervisor: Option<Arc<dyn Hypervisor>>,
     n_guests: u32,
 }
 
-impl KvmBench {
+impl KvmFixture {
     pub(crate) fn new() -> Self {
         let program = KvmParams::default().kvm_path;
         assert!(Path::new(&program).exists(), "install the Debian package qemu-system-x86");
@@ -56,7 +56,7 @@ impl KvmBench {
     }
 }
 
-impl Bench for KvmBench {
+impl Fixture for KvmFixture {
     fn hypervisor(&self) -> Arc<dyn Hypervisor> {
         Arc::clone(self.hypervisor.as_ref().expect("not crashed"))
     }
@@ -108,7 +108,7 @@ impl Bench for KvmBench {
         self.hypervisor = Some(Arc::new(KvmHypervisor::new(self.config())));
     }
 
-    fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
+    fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
         let pid = report.pid.expect("a guest of qemu is a process");
         Box::pin(async move {
             let process = ProcessIdentity::from_pid(pid).expect("proc").expect("alive");
@@ -119,7 +119,7 @@ impl Bench for KvmBench {
     }
 }
 
-impl Drop for KvmBench {
+impl Drop for KvmFixture {
     fn drop(&mut self) {
         // A test that failed in the middle must not leave its guests running.
         let kvm = self.base().join("run/kvm");

@@ -8,7 +8,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{QmpClient, RunDir};
 use gantry_hv::{Device, NewDevice};
 use gantry_model::config::{GuestSpec, Volume};
@@ -16,24 +16,27 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::params::{KvmParams, SecurityModel};
 use serde_json::json;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{PATIENCE, boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
-fn fixture() -> KvmBench {
+fn fixture() -> KvmFixture {
     assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can isolate a guest");
-    KvmBench::new()
+    KvmFixture::new()
 }
 
-async fn booted(fixture: &mut KvmBench, change: impl FnOnce(&mut KvmParams)) -> (GuestSpec, u32) {
+async fn boot_guest(
+    fixture: &mut KvmFixture,
+    change: impl FnOnce(&mut KvmParams),
+) -> (GuestSpec, u32) {
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, change);
+    let spec = with_params(spec, change);
     boot(fixture, &spec, &disks).await;
     let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
     (spec, report.pid.expect("a process"))
 }
 
 /// The values of a field of `/proc/PID/status` in all threads, without consecutive duplicates.
-fn status(pid: u32, field: &str) -> Vec<String> {
+fn proc_status(pid: u32, field: &str) -> Vec<String> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("runs").flatten();
     let texts =
         threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
@@ -46,13 +49,17 @@ fn status(pid: u32, field: &str) -> Vec<String> {
 }
 
 /// Returns the files that QEMU can read. Stop the daemon first: the monitor allows one client.
-async fn readable<'a>(fixture: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) -> Vec<&'a Path> {
-    let socket = RunDir::new(fixture.base(), spec.instance).qmp();
-    let (monitor, _) = QmpClient::connect(&socket, PATIENCE).await.expect("connects");
+async fn readable_files<'a>(
+    fixture: &KvmFixture,
+    spec: &GuestSpec,
+    files: &[&'a Path],
+) -> Vec<&'a Path> {
+    let socket = RunDir::new(fixture.base(), spec.instance).qmp_socket();
+    let (monitor, _) = QmpClient::connect(&socket, TEST_TIMEOUT).await.expect("connects");
     let mut opened = Vec::new();
     for (index, file) in files.iter().enumerate() {
         let secret = json!({ "qom-type": "secret", "id": format!("s{index}"), "file": file });
-        if monitor.execute_raw("object-add", Some(secret), PATIENCE).await.is_ok() {
+        if monitor.execute_raw("object-add", Some(secret), TEST_TIMEOUT).await.is_ok() {
             opened.push(*file);
         }
     }
@@ -63,15 +70,15 @@ async fn readable<'a>(fixture: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) 
 #[ignore = "needs QEMU and root"]
 async fn by_default_each_guest_has_its_own_unprivileged_user() {
     let mut fixture = fixture();
-    let first = booted(&mut fixture, |_| {}).await.1;
-    let second = booted(&mut fixture, |_| {}).await.1;
+    let first = boot_guest(&mut fixture, |_| {}).await.1;
+    let second = boot_guest(&mut fixture, |_| {}).await.1;
     for field in ["Uid:", "Gid:"] {
-        let ids = status(first, field).join(" ");
+        let ids = proc_status(first, field).join(" ");
         assert!(
             ids.split_whitespace().all(|id| id.parse::<u32>().expect("an id") >= 0x7000_0000),
             "{ids}"
         );
-        assert_ne!(status(first, field), status(second, field));
+        assert_ne!(proc_status(first, field), proc_status(second, field));
     }
     for (field, expected) in [
         ("CapPrm:", "0000000000000000"),
@@ -79,7 +86,7 @@ async fn by_default_each_guest_has_its_own_unprivileged_user() {
         ("NoNewPrivs:", "1"),
         ("Seccomp:", "2"),
     ] {
-        assert_eq!(status(first, field), [expected], "{field}");
+        assert_eq!(proc_status(first, field), [expected], "{field}");
     }
 }
 
@@ -87,7 +94,7 @@ async fn by_default_each_guest_has_its_own_unprivileged_user() {
 #[ignore = "needs QEMU and root"]
 async fn the_root_directory_of_qemu_is_empty_and_read_only() {
     let mut fixture = fixture();
-    let pid = booted(&mut fixture, |_| {}).await.1;
+    let pid = boot_guest(&mut fixture, |_| {}).await.1;
     for dir in ["root", "cwd"].map(|link| format!("/proc/{pid}/{link}/")) {
         assert_eq!(std::fs::read_dir(&dir).expect("reads").count(), 0, "{dir}");
         let metadata = std::fs::metadata(&dir).expect("is there");
@@ -118,10 +125,10 @@ async fn each_security_model_can_read_only_the_expected_files() {
             params.security_domain = user.into();
             params.use_chroot = use_chroot;
         };
-        let spec = booted(&mut fixture, change).await.0;
+        let spec = boot_guest(&mut fixture, change).await.0;
         fixture.crash();
         assert_eq!(
-            readable(&fixture, &spec, &[public, &private]).await,
+            readable_files(&fixture, &spec, &[public, &private]).await,
             expected,
             "{model} {use_chroot}"
         );
@@ -133,7 +140,7 @@ async fn each_security_model_can_read_only_the_expected_files() {
 #[ignore = "needs QEMU and root"]
 async fn a_disk_that_is_unplugged_from_an_isolated_guest_is_closed() {
     let mut fixture = fixture();
-    let (spec, pid) = booted(&mut fixture, |_| {}).await;
+    let (spec, pid) = boot_guest(&mut fixture, |_| {}).await;
     let (mut other, devices) = fixture.guest();
     let hv = fixture.hypervisor();
     let Device::Path(path) = &devices[0] else { panic!("a file") };

@@ -6,7 +6,7 @@
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::{Device, HvError};
 use gantry_model::config::{FirmwareDisk, GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
@@ -15,15 +15,15 @@ use gantry_model::units::MiB;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{boot, with_params};
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_grows_up_to_its_limits_and_still_matches_its_configuration() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| (params.max_vcpus, params.max_memory) = (4, 300));
+    let spec = with_params(spec, |params| (params.max_vcpus, params.max_memory) = (4, 300));
     boot(&fixture, &spec, &disks).await;
     let instance = spec.instance;
     for _ in 0..2 {
@@ -55,7 +55,7 @@ async fn a_guest_grows_up_to_its_limits_and_still_matches_its_configuration() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let spec = GuestSpec { balloon: Some(MiB(8)), ..spec };
     boot(&fixture, &spec, &disks).await;
@@ -66,7 +66,7 @@ async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
 }
 
 /// Returns a guest with UEFI, its disks, and the path of its variable store.
-fn with_uefi(fixture: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
+fn with_uefi(fixture: &mut KvmFixture) -> (GuestSpec, Vec<Device>, PathBuf) {
     let (mut spec, mut disks) = fixture.guest();
     let (mut other, mut other_disks) = fixture.guest();
     let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
@@ -78,13 +78,13 @@ fn with_uefi(fixture: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
     });
     let Device::Path(store) = other_disks[0].clone() else { panic!("a file") };
     disks.append(&mut other_disks);
-    (with(spec, |params| params.firmware = Firmware::Uefi), disks, store)
+    (with_params(spec, |params| params.firmware = Firmware::Uefi), disks, store)
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks, store) = with_uefi(&mut fixture);
     let hv = fixture.hypervisor();
     hv.start_paused(&spec, &disks).await.expect("starts");
@@ -93,13 +93,13 @@ async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
     file.write_all_at(b"a variable", 9_000).expect("written");
     let before = std::fs::read(&store).expect("reads");
     assert_eq!(&before[0x28..0x2c], b"_FVH");
-    let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
+    let secure = with_params(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
     assert!(notes.iter().any(|note| note.starts_with("secure boot is not enforced")), "{notes:?}");
     assert!(std::fs::read(&store).expect("reads") == before);
 
     let (spec, disks, _) = with_uefi(&mut fixture);
-    let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
+    let secure = with_params(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
     assert!(!notes.iter().any(|note| note.contains("secure boot")), "{notes:?}");
 }
@@ -107,7 +107,7 @@ async fn uefi_variables_are_initialized_once_and_missing_keys_are_reported() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_large_disk_is_never_overwritten_with_variables() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (mut spec, disks, store) = with_uefi(&mut fixture);
     spec.disks[1].size = MiB(1_024);
     let before = std::fs::read(&store).expect("reads");
@@ -131,7 +131,7 @@ async fn vnc_response(password: &str, challenge: &[u8], scratch: PathBuf) -> Vec
 }
 
 /// Connects to the guest's VNC display. Returns `None` if the password is rejected.
-async fn log_in(fixture: &KvmBench, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
+async fn log_in(fixture: &KvmFixture, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
     let socket = fixture.base().join(format!("{}.vnc", spec.name));
     let mut viewer = UnixStream::connect(socket).await.expect("listens");
     let mut buffer = [0; 16];
@@ -152,10 +152,10 @@ async fn log_in(fixture: &KvmBench, spec: &GuestSpec, password: &str) -> Option<
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_one_time_password_opens_the_display_once() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let directory = fixture.base().to_string_lossy().into_owned();
-    let spec = with(spec, |params| {
+    let spec = with_params(spec, |params| {
         (params.vnc_bind_address, params.one_time_password) = (directory, true)
     });
     boot(&fixture, &spec, &disks).await;
@@ -179,11 +179,11 @@ async fn a_one_time_password_opens_the_display_once() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     for wants_tickets in [false, true] {
         let (spec, disks) = fixture.guest();
         let directory = fixture.base().to_string_lossy().into_owned();
-        let spec = with(spec, |params| {
+        let spec = with_params(spec, |params| {
             (params.spice_bind, params.one_time_password) = (directory, wants_tickets)
         });
         boot(&fixture, &spec, &disks).await;

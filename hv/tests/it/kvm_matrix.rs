@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, TcpListener};
 use std::path::PathBuf;
 
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::{Device, HvError};
 use gantry_model::config::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::ids::{DiskUuid, NicUuid};
@@ -26,15 +26,15 @@ use gantry_model::params::{
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{boot, with_params};
 use crate::kvm_media;
 
 /// The ports for VNC displays. Display 0 would be port 5900.
 const VNC_PORTS: std::ops::Range<u16> = 11_100..11_900;
 
 /// Parameters that share buses, slots, sockets or the boot order.
-const NEIGHBOURS: [&str; 20] = [
+const INTERACTING_PARAMS: [&str; 20] = [
     "boot_order",
     "cdrom2_image_path",
     "cdrom_disk_type",
@@ -62,10 +62,10 @@ const ALL_PAIRS: &str = "GANTRY_ALL_PAIRS";
 
 /// By default every Nth pair is tested: about a hundred guests in ten seconds. N is prime, so that
 /// no parameter value is always skipped.
-const SAMPLE: usize = 31;
+const SAMPLE_STEP: usize = 31;
 
 /// Values that the node rejects, because the disks are files and KVM is not used.
-const REFUSED: [&str; 3] = ["disk_type=scsi-block", "disk_type=scsi-generic", "kvm_flag=enabled"];
+const REJECTED: [&str; 3] = ["disk_type=scsi-block", "disk_type=scsi-generic", "kvm_flag=enabled"];
 
 /// Paths of the files that parameters refer to.
 struct Media {
@@ -79,27 +79,27 @@ struct Media {
 }
 
 struct Matrix {
-    fixture: KvmBench,
+    fixture: KvmFixture,
     media: Media,
     n_started: usize,
-    refused: BTreeSet<String>,
+    rejected: BTreeSet<String>,
 }
 
 impl Matrix {
     fn new() -> Self {
-        let fixture = KvmBench::new();
+        let fixture = KvmFixture::new();
         let dir = fixture.base();
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let media = Media {
             cd: text(kvm_media::cd(dir)),
             floppy: text(kvm_media::floppy(dir)),
             kernel: text(kvm_media::kernel(dir)),
-            initrd: text(kvm_media::text(dir, "initrd", "a RAM disk")),
-            password: text(kvm_media::text(dir, "password", "secret7\n")),
+            initrd: text(kvm_media::text_file(dir, "initrd", "a RAM disk")),
+            password: text(kvm_media::text_file(dir, "password", "secret7\n")),
             certificates: text(kvm_media::certificates(dir)),
             directory: text(dir.to_owned()),
         };
-        Self { fixture, media, n_started: 0, refused: BTreeSet::new() }
+        Self { fixture, media, n_started: 0, rejected: BTreeSet::new() }
     }
 
     /// The values to try for a parameter: all of them if it is an enumeration, otherwise a sample.
@@ -245,7 +245,7 @@ impl Matrix {
         match hv.validate(&spec).await {
             Ok(_) => {}
             Err(HvError::Invalid { .. }) => {
-                self.refused.insert(case.to_owned());
+                self.rejected.insert(case.to_owned());
                 return;
             }
             Err(error) => panic!("{case}: {error}"),
@@ -266,8 +266,8 @@ impl Matrix {
     }
 
     #[expect(clippy::print_stderr, reason = "prints a summary of a long test")]
-    fn say(&self) {
-        eprintln!("{} guests started, {} refused", self.n_started, self.refused.len());
+    fn print_summary(&self) {
+        eprintln!("{} guests started, {} refused", self.n_started, self.rejected.len());
     }
 }
 
@@ -280,16 +280,16 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
             matrix.try_values(&[(spec.name, &value)]).await;
         }
     }
-    matrix.say();
+    matrix.print_summary();
     // Only root can isolate a guest or give it a TPM, and not every QEMU has SPICE and QXL.
     let depends_on_host = |case: &str| {
         case.starts_with("security_") || matches!(case, "tpm=true" | "use_chroot=true" | "vga=qxl")
     };
-    let lacks_spice = matrix.refused.contains("vga=qxl");
+    let lacks_spice = matrix.rejected.contains("vga=qxl");
     matrix
-        .refused
+        .rejected
         .retain(|case| !(depends_on_host(case) || lacks_spice && case.starts_with("spice_")));
-    assert_eq!(matrix.refused, REFUSED.map(str::to_owned).into());
+    assert_eq!(matrix.rejected, REJECTED.map(str::to_owned).into());
 }
 
 #[tokio::test]
@@ -330,8 +330,8 @@ async fn a_guest_starts_with_the_maximum_number_of_devices() {
             matrix.try_guest(&format!("{values:?}, {n_disks} disks"), guest).await;
         }
     }
-    matrix.say();
-    assert_eq!(matrix.refused, BTreeSet::new());
+    matrix.print_summary();
+    assert_eq!(matrix.rejected, BTreeSet::new());
 }
 
 #[tokio::test]
@@ -339,9 +339,9 @@ async fn a_guest_starts_with_the_maximum_number_of_devices() {
 async fn a_guest_starts_with_pairs_of_values_that_share_something() {
     let mut matrix = Matrix::new();
     let specs: Vec<&ParamSpec> =
-        KvmParams::SPECS.iter().filter(|spec| NEIGHBOURS.contains(&spec.name)).collect();
-    assert_eq!(specs.len(), NEIGHBOURS.len());
-    let step = if std::env::var_os(ALL_PAIRS).is_some() { 1 } else { SAMPLE };
+        KvmParams::SPECS.iter().filter(|spec| INTERACTING_PARAMS.contains(&spec.name)).collect();
+    assert_eq!(specs.len(), INTERACTING_PARAMS.len());
+    let step = if std::env::var_os(ALL_PAIRS).is_some() { 1 } else { SAMPLE_STEP };
     let mut n_pairs = 0;
     for (index, first) in specs.iter().enumerate() {
         for second in &specs[index + 1..] {
@@ -357,20 +357,20 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
             }
         }
     }
-    matrix.say();
+    matrix.print_summary();
     let is_expected = |case: &String| {
-        REFUSED.iter().any(|refused| case.split(' ').any(|word| word == *refused))
+        REJECTED.iter().any(|refused| case.split(' ').any(|word| word == *refused))
             // The firmware cannot boot from this NIC.
             || (case.contains("boot_order=network") && case.contains("nic_type=ne2k_isa"))
     };
-    matrix.refused.retain(|case| !is_expected(case));
-    assert_eq!(matrix.refused, BTreeSet::new());
+    matrix.rejected.retain(|case| !is_expected(case));
+    assert_eq!(matrix.rejected, BTreeSet::new());
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_firmware_boots_from_what_the_boot_order_names() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
     let cd = text(kvm_media::cd(fixture.base()));
     let floppy = text(kvm_media::floppy(fixture.base()));
@@ -383,7 +383,7 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
             let (spec, disks) = fixture.guest();
             let Device::Path(disk) = &disks[0] else { panic!("a file") };
             std::fs::write(disk, vec![0; 1 << 20]).expect("nothing to boot from there");
-            let spec = with(spec, |params| {
+            let spec = with_params(spec, |params| {
                 params.machine_version = machine.into();
                 params.boot_order = order;
                 params.cdrom_disk_type = drive;
@@ -401,11 +401,11 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_display_without_a_password_in_its_file_is_refused() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     for text in ["", "\nsecret7\n", "  \n"] {
-        let file = kvm_media::text(fixture.base(), "password", text);
+        let file = kvm_media::text_file(fixture.base(), "password", text);
         let (spec, disks) = fixture.guest();
-        let spec = with(spec, |params| {
+        let spec = with_params(spec, |params| {
             params.vnc_bind_address = "/tmp".into();
             params.vnc_password_file = file.to_string_lossy().into_owned();
         });

@@ -59,7 +59,7 @@ pub(crate) fn kernel(dir: &Path) -> PathBuf {
 }
 
 /// Writes a text file.
-pub(crate) fn text(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub(crate) fn text_file(dir: &Path, name: &str, text: &str) -> PathBuf {
     write(dir, name, text.as_bytes())
 }
 

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use gantry_hv::conformance::Bench;
-use gantry_hv::conformance::migration::Pair;
-use gantry_hv::{Departure, Device, Endpoint, HvError, Hypervisor, Progress, Urge};
+use gantry_hv::conformance::Fixture;
+use gantry_hv::conformance::migration::MigrationFixture;
+use gantry_hv::{
+    DeadlineHandle, Device, Endpoint, HvError, Hypervisor, OutgoingMigration, Progress,
+};
 use gantry_model::config::GuestSpec;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
@@ -16,18 +18,18 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{PATIENCE, boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{TEST_TIMEOUT, boot, with_params};
 
-struct KvmPair([KvmBench; 2]);
+struct KvmPair([KvmFixture; 2]);
 
 impl KvmPair {
     fn new() -> Self {
-        Self([KvmBench::new(), KvmBench::new()])
+        Self([KvmFixture::new(), KvmFixture::new()])
     }
 }
 
-impl Pair for KvmPair {
+impl MigrationFixture for KvmPair {
     fn hypervisors(&self) -> [Arc<dyn Hypervisor>; 2] {
         [self.0[0].hypervisor(), self.0[1].hypervisor()]
     }
@@ -39,14 +41,14 @@ impl Pair for KvmPair {
 
 gantry_hv::migration_conformance_tests!(KvmPair::new, ignore = "needs QEMU");
 
-fn departure(spec: &GuestSpec, live: bool) -> Departure {
-    Departure {
+fn outgoing_migration(spec: &GuestSpec, live: bool) -> OutgoingMigration {
+    OutgoingMigration {
         instance: spec.instance,
         epoch: spec.epoch.next(),
         live,
         with_disks: false,
         limits: MigrationLimits::of(&spec.hvparams),
-        patience: Urge::default().patience(),
+        timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }
 }
@@ -57,11 +59,11 @@ async fn migrate(nodes: [&dyn Hypervisor; 2], spec: &GuestSpec, disks: &[Device]
     let (source, target) = source.zip(target).expect("kvm moves guests");
     let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
     let endpoint = target.accept(&incoming, disks).await.expect("accepted");
-    source.migrate(departure(spec, true), &endpoint).await.expect("sent");
+    source.migrate(outgoing_migration(spec, true), &endpoint).await.expect("sent");
     target.resume(spec.instance, incoming.epoch).await.expect("arrived");
 }
 
-async fn console_says(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> String {
+async fn read_console_until(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> String {
     let mut console = hv.console(spec.instance).await.expect("has a console");
     let mut output = String::new();
     let read = async {
@@ -69,7 +71,7 @@ async fn console_says(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> Stri
             output.push(char::from(console.read_u8().await.expect("goes on")));
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.expect("the text appears");
+    tokio::time::timeout(TEST_TIMEOUT, read).await.expect("the text appears");
     output
 }
 
@@ -81,7 +83,7 @@ async fn a_guest_continues_on_the_target_without_booting() {
         let (spec, disks) = pair.guest();
         boot(&pair.0[0], &spec, &disks).await;
         let [old, new] = pair.hypervisors();
-        console_says(&*old, &spec, "TICK 1").await;
+        read_console_until(&*old, &spec, "TICK 1").await;
         let [source, target] = [&old, &new].map(|hv| hv.capabilities().live_migration);
         let (source, target) = source.zip(target).expect("kvm moves guests");
         let movable = source.movable(&spec).await.expect("asks").expect("it is there");
@@ -89,12 +91,12 @@ async fn a_guest_continues_on_the_target_without_booting() {
         assert!(machine.starts_with("pc-i440fx-"), "{machine}");
         let incoming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
         let endpoint = target.accept(&incoming, &disks).await.expect("accepted");
-        let outgoing = departure(&spec, live);
+        let outgoing = outgoing_migration(&spec, live);
         let progress = outgoing.progress.subscribe();
         source.migrate(outgoing, &endpoint).await.expect("sent");
         assert!(progress.borrow().total_bytes >= MiB(16).bytes(), "live: {live}");
         target.resume(spec.instance, incoming.epoch).await.expect("arrived");
-        let output = console_says(&*new, &spec, "TICK").await;
+        let output = read_console_until(&*new, &spec, "TICK").await;
         assert!(!output.contains("UP"), "it has not booted: {output}");
         old.kill(spec.instance).await.expect("killed");
         new.kill(spec.instance).await.expect("killed");
@@ -111,12 +113,13 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
         std::fs::write(&path, vec![0; 1_474_560]).expect("written");
         path.to_string_lossy().into_owned()
     });
-    let spec =
-        with(spec, |params| (params.floppy_image_path, params.cdrom_image_path) = (floppy, cd));
+    let spec = with_params(spec, |params| {
+        (params.floppy_image_path, params.cdrom_image_path) = (floppy, cd)
+    });
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
     migrate([&*old, &*new], &spec, &disks).await;
-    console_says(&*new, &spec, "TICK").await;
+    read_console_until(&*new, &spec, "TICK").await;
 }
 
 // The source may not notice: it may have sent everything before the target finds the mismatch.
@@ -132,13 +135,13 @@ async fn a_failed_incoming_migration_reports_qemus_error_and_the_source_resumes(
     // The target lacks the disk, whose state is sent last.
     let other = GuestSpec { epoch: spec.epoch.next(), disks: Vec::new(), ..spec.clone() };
     let endpoint = target.accept(&other, &[]).await.expect("accepted");
-    if let Err(error) = source.migrate(departure(&spec, true), &endpoint).await {
+    if let Err(error) = source.migrate(outgoing_migration(&spec, true), &endpoint).await {
         // The target's QEMU may have exited before the source had sent everything.
         assert!(matches!(error, HvError::NotSent { .. }), "{error}");
     }
     let error = target.resume(spec.instance, other.epoch).await.expect_err("another machine");
     assert!(
-        matches!(&error, HvError::NotArrived { why, .. } if !why.contains("without a message")),
+        matches!(&error, HvError::NotArrived { reason, .. } if !reason.contains("without a message")),
         "{error}"
     );
     assert_eq!(new.query(spec.instance).await.expect("asks"), None);
@@ -156,9 +159,9 @@ async fn only_guest_visible_changes_prevent_a_migration() {
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
     let source = old.capabilities().live_migration.expect("kvm moves guests");
-    let host_only = with(spec.clone(), |params| params.disk_cache = DiskCache::None);
+    let host_only = with_params(spec.clone(), |params| params.disk_cache = DiskCache::None);
     assert!(source.movable(&host_only).await.expect("not refused").is_some());
-    let guest_visible = with(spec.clone(), |params| params.disk_type = DiskType::Ide);
+    let guest_visible = with_params(spec.clone(), |params| params.disk_type = DiskType::Ide);
     let error = source.movable(&guest_visible).await.expect_err("it has a virtio disk");
     assert!(matches!(error, HvError::Changed { .. }), "{error}");
     old.kill(spec.instance).await.expect("killed");
@@ -176,14 +179,15 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
     let listener = UnixListener::bind(&path).expect("a socket");
     let endpoint = Endpoint::Socket(path);
     for (live, cancels) in [(true, true), (false, true), (true, false), (false, false)] {
-        let handle = Urge::default();
-        let outgoing = Departure { patience: handle.patience(), ..departure(&spec, live) };
+        let handle = DeadlineHandle::default();
+        let outgoing =
+            OutgoingMigration { timeout: handle.deadline(), ..outgoing_migration(&spec, live) };
         // The listener reads a single byte, so the migration cannot complete.
         let interrupt = async {
             let (mut connection, _) = listener.accept().await.expect("it connects");
             connection.read_u8().await.expect("it sends");
             if cancels {
-                handle.give_up();
+                handle.cancel();
                 std::future::pending::<()>().await;
             }
         };
@@ -195,7 +199,7 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
             () = interrupt => migrate.await,
         };
         let error = sent.expect_err("it cannot end");
-        assert_eq!(matches!(error, HvError::Stays { .. }), cancels, "{error}");
+        assert_eq!(matches!(error, HvError::MigrationCanceled { .. }), cancels, "{error}");
         let report = old.query(spec.instance).await.expect("asks").expect("it is there");
         assert_eq!((report.state, report.epoch), (GuestState::Running, RunEpoch(5)));
     }
@@ -222,18 +226,19 @@ async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
     let path = pair.0[1].base().join("silent");
     let listener = UnixListener::bind(&path).expect("a socket");
     let endpoint = Endpoint::Socket(path);
-    let handle = Urge::default();
-    let outgoing = Departure { patience: handle.patience(), ..departure(&spec, true) };
+    let handle = DeadlineHandle::default();
+    let outgoing =
+        OutgoingMigration { timeout: handle.deadline(), ..outgoing_migration(&spec, true) };
     let mut progress = outgoing.progress.subscribe();
     let interrupt = async {
         let connection = listener.accept().await.expect("it connects");
         progress.changed().await.expect("it sends");
         hang(&*old, &spec).await;
-        handle.give_up();
+        handle.cancel();
         connection
     };
     let (sent, _connection) = tokio::join!(source.migrate(outgoing, &endpoint), interrupt);
-    assert!(matches!(sent, Err(HvError::Stays { .. })), "{sent:?}");
+    assert!(matches!(sent, Err(HvError::MigrationCanceled { .. })), "{sent:?}");
     old.kill(spec.instance).await.expect("killed");
 }
 

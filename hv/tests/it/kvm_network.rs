@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, RealRunner, check_tap_support};
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_hv::{Hypervisor, Pause};
 use gantry_model::config::{GuestSpec, Nic, NicMode, NicOverrides};
@@ -14,15 +14,15 @@ use gantry_model::ids::NicUuid;
 use gantry_model::params::KvmParams;
 use uuid::Uuid;
 
-use crate::kvm_bench::KvmBench;
+use crate::kvm_bench::KvmFixture;
 
 /// An environment variable that is set in the process inside the namespace.
 const INSIDE: &str = "GANTRY_TEST_NETNS";
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs `test` again in a new network namespace. Returns true in the process that is inside.
-async fn inside(test: &str) -> bool {
+async fn run_in_namespace(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -35,7 +35,7 @@ async fn inside(test: &str) -> bool {
         .arg(test_binary)
         .arg(format!("kvm_network::{test}"))
         .env(INSIDE, "1")
-        .timeout(PATIENCE);
+        .timeout(TEST_TIMEOUT);
     let output = RealRunner.run(command).await.expect("passes in its namespace").text();
     assert!(output.contains(" 1 passed"), "there is no test {test}: {output}");
     false
@@ -61,44 +61,47 @@ fn nic(number: u32, mode: NicMode, link: &str) -> Nic {
     }
 }
 
-fn with(spec: GuestSpec, nics: Vec<Nic>, change: impl FnOnce(&mut KvmParams)) -> GuestSpec {
+fn with_nics(spec: GuestSpec, nics: Vec<Nic>, change: impl FnOnce(&mut KvmParams)) -> GuestSpec {
     let mut params = KvmParams::default();
     change(&mut params);
     GuestSpec { hvparams: params.into(), nics, ..spec }
 }
 
-fn net(name: &str) -> PathBuf {
+fn sysfs_net(name: &str) -> PathBuf {
     Path::new("/sys/class/net").join(name)
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
-    let mut fixture = KvmBench::new();
-    if !inside("an_interface_is_on_its_bridge_while_the_guest_runs").await {
+    let mut fixture = KvmFixture::new();
+    if !run_in_namespace("an_interface_is_on_its_bridge_while_the_guest_runs").await {
         return;
     }
     let hv = fixture.hypervisor();
     let (spec, disks) = fixture.guest();
     let nics = vec![nic(1, NicMode::Bridged, "br0"), nic(2, NicMode::Routed, "")];
-    let spec = with(spec, nics, |params| params.virtio_net_queues = 2);
+    let spec = with_nics(spec, nics, |params| params.virtio_net_queues = 2);
     let error = hv.validate(&spec).await.expect_err("no such bridge yet");
     assert!(error.to_string().starts_with("link \"br0\""), "{error}");
     ip(&["link", "add", "br0", "type", "bridge"]).await;
     ip(&["link", "set", "br0", "up"]).await;
     let started = hv.start(&spec, &disks).await.expect("starts");
     assert!(!started.notes.iter().any(|note| note.contains("user mode")), "{:?}", started.notes);
-    assert!(net("br0/brif/tap000000010000").exists(), "on the bridge");
-    assert!(net("tap000000020000").exists(), "routed");
+    assert!(sysfs_net("br0/brif/tap000000010000").exists(), "on the bridge");
+    assert!(sysfs_net("tap000000020000").exists(), "routed");
     hv.kill(spec.instance).await.expect("killed");
-    assert!(!net("tap000000010000").exists() && !net("tap000000020000").exists(), "gone");
+    assert!(
+        !sysfs_net("tap000000010000").exists() && !sysfs_net("tap000000020000").exists(),
+        "gone"
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_connects_with_ganetis_environment() {
-    let mut fixture = KvmBench::new();
-    if !inside("a_script_connects_with_ganetis_environment").await {
+    let mut fixture = KvmFixture::new();
+    if !run_in_namespace("a_script_connects_with_ganetis_environment").await {
         return;
     }
     use std::os::unix::fs::PermissionsExt;
@@ -110,7 +113,7 @@ async fn a_script_connects_with_ganetis_environment() {
     std::fs::set_permissions(&script, executable).expect("permitted");
     let hv = KvmHypervisor::new(KvmConfig { network_script: Some(script), ..fixture.config() });
     let (spec, disks) = fixture.guest();
-    let mut spec = with(spec, vec![nic(3, NicMode::Bridged, "anything")], |_| {});
+    let mut spec = with_nics(spec, vec![nic(3, NicMode::Bridged, "anything")], |_| {});
     spec.tags = vec!["a".into(), "b".into()];
     hv.start_paused(&spec, &disks).await.expect("starts");
     let output = std::fs::read_to_string(&output).expect("the script ran");
@@ -137,16 +140,16 @@ async fn a_script_connects_with_ganetis_environment() {
 #[tokio::test]
 #[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
-    let mut fixture = KvmBench::new();
-    if !inside("a_script_that_fails_ends_the_start_and_leaves_nothing").await {
+    let mut fixture = KvmFixture::new();
+    if !run_in_namespace("a_script_that_fails_ends_the_start_and_leaves_nothing").await {
         return;
     }
     let script = Some(PathBuf::from("/bin/false"));
     let hv = KvmHypervisor::new(KvmConfig { network_script: script, ..fixture.config() });
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, vec![nic(4, NicMode::Bridged, "br0")], |_| {});
+    let spec = with_nics(spec, vec![nic(4, NicMode::Bridged, "br0")], |_| {});
     let error = hv.start(&spec, &disks).await.expect_err("not connected");
     assert!(error.to_string().contains("could not connect"), "{error}");
-    assert!(!net("tap000000040000").exists(), "gone");
+    assert!(!sysfs_net("tap000000040000").exists(), "gone");
     assert_eq!(hv.list().await.expect("lists").guests, []);
 }

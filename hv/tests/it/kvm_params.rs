@@ -2,15 +2,15 @@
 //!
 //! covers: H9 H13 H14 H27 H28 H33 H35 H41 H43 H44 H53 H54 H56 H59 H60 H61 H62 H153 H154
 
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_model::params::{
     DiskCache, DiskDiscard, DiskType, GraphicsCard, KvmParams, ScsiController, UsbMouse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{boot, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{boot, with_params};
 
 /// Modifies the parameters for one test case.
 type Change = Box<dyn Fn(&mut KvmParams)>;
@@ -21,7 +21,7 @@ type PlainChange = fn(&mut KvmParams);
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn all_kinds_of_devices_boot() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let image = fixture.base().join("medium.img");
     std::fs::write(&image, vec![0; 1_474_560]).expect("writes");
     let medium = image.to_string_lossy().into_owned();
@@ -81,7 +81,7 @@ async fn all_kinds_of_devices_boot() {
     for (case, change) in changes {
         eprintln!("{case}");
         let (spec, disks) = fixture.guest();
-        let spec = with(spec, change);
+        let spec = with_params(spec, change);
         boot(&fixture, &spec, &disks).await;
         fixture.hypervisor().kill(spec.instance).await.expect("killed");
     }
@@ -90,7 +90,7 @@ async fn all_kinds_of_devices_boot() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn unknown_machine_and_cpu_types_are_rejected_with_qemus_error() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let cases: [(&str, &str, PlainChange); 5] = [
         ("machine_version", "unsupported machine type", |params| {
             params.machine_version = "pc-i440fx-99.0".into();
@@ -102,7 +102,7 @@ async fn unknown_machine_and_cpu_types_are_rejected_with_qemus_error() {
     ];
     for (field, reason, change) in cases {
         let (spec, _) = fixture.guest();
-        let result = fixture.hypervisor().validate(&with(spec, change)).await;
+        let result = fixture.hypervisor().validate(&with_params(spec, change)).await;
         let text = result.expect_err(field).to_string();
         assert!(text.starts_with(field) && text.contains(reason), "{text}");
     }
@@ -111,11 +111,11 @@ async fn unknown_machine_and_cpu_types_are_rejected_with_qemus_error() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_display_asks_for_its_password() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let password = fixture.base().join("vnc-password");
     std::fs::write(&password, "secret7\n").expect("writes");
     let (spec, disks) = fixture.guest();
-    let mut spec = with(spec, |params| {
+    let mut spec = with_params(spec, |params| {
         params.vnc_bind_address = "127.0.0.1".into();
         params.vnc_password_file = password.to_string_lossy().into_owned();
     });
@@ -143,10 +143,10 @@ async fn free_port() -> u16 {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn the_display_and_the_guest_agent_listen_on_unix_sockets() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
     let directory = fixture.base().to_owned();
-    let spec = with(spec, |params| {
+    let spec = with_params(spec, |params| {
         params.vnc_bind_address = directory.to_string_lossy().into_owned();
         params.use_guest_agent = true;
     });
@@ -165,9 +165,9 @@ async fn the_display_and_the_guest_agent_listen_on_unix_sockets() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn a_guest_runs_on_the_processors_of_its_mask() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let (spec, disks) = fixture.guest();
-    let spec = with(spec, |params| params.cpu_mask = "0".into());
+    let spec = with_params(spec, |params| params.cpu_mask = "0".into());
     boot(&fixture, &spec, &disks).await;
     let report = fixture.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
     let status = format!("/proc/{}/status", report.pid.expect("a process"));
@@ -180,7 +180,7 @@ async fn a_guest_runs_on_the_processors_of_its_mask() {
 #[tokio::test]
 #[ignore = "needs QEMU"]
 async fn missing_files_are_rejected_before_a_start() {
-    let mut fixture = KvmBench::new();
+    let mut fixture = KvmFixture::new();
     let hv = fixture.hypervisor();
     let (spec, _) = fixture.guest();
     let cases: [(&str, PlainChange); 4] = [
@@ -190,7 +190,7 @@ async fn missing_files_are_rejected_before_a_start() {
         ("kernel_path", |params| params.kernel_path = "/nonexistent/vmlinuz".into()),
     ];
     for (field, change) in cases {
-        let error = hv.validate(&with(spec.clone(), change)).await.expect_err(field);
+        let error = hv.validate(&with_params(spec.clone(), change)).await.expect_err(field);
         assert!(error.to_string().starts_with(field), "{error}");
         assert!(error.to_string().contains("on this node"), "{error}");
     }

@@ -6,8 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_hv::conformance::Bench;
-use gantry_hv::{Departure, Device, Endpoint, HvError, Hypervisor, Passage, Progress, Urge};
+use gantry_hv::conformance::Fixture;
+use gantry_hv::{
+    DeadlineHandle, Device, Endpoint, HvError, Hypervisor, MigrationChannel, OutgoingMigration,
+    Progress,
+};
 use gantry_model::config::GuestSpec;
 use gantry_model::params::SecurityModel;
 use gantry_model::rpc::calls::MigrationLimits;
@@ -18,8 +21,8 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::kvm_bench::KvmBench;
-use crate::kvm_guest::{PATIENCE, with};
+use crate::kvm_bench::KvmFixture;
+use crate::kvm_guest::{TEST_TIMEOUT, with_params};
 
 /// The delay per chunk once the budget is spent, until the guest has started on the target.
 const THROTTLE: Duration = Duration::from_millis(50);
@@ -36,7 +39,7 @@ struct Network {
     is_broken: watch::Sender<bool>,
 }
 
-impl Passage for Network {
+impl MigrationChannel for Network {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         Box::pin(async {
             let migration = self.target.capabilities().live_migration.expect("kvm moves guests");
@@ -79,14 +82,14 @@ impl Passage for Network {
     }
 }
 
-fn departure(incoming: &GuestSpec) -> Departure {
-    Departure {
+fn outgoing_migration(incoming: &GuestSpec) -> OutgoingMigration {
+    OutgoingMigration {
         instance: incoming.instance,
         epoch: incoming.epoch,
         live: true,
         with_disks: false,
         limits: MigrationLimits::of(&incoming.hvparams),
-        patience: Urge::default().patience(),
+        timeout: DeadlineHandle::default().deadline(),
         progress: watch::Sender::new(Progress::default()),
     }
 }
@@ -95,7 +98,7 @@ fn departure(incoming: &GuestSpec) -> Departure {
 async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
     let mut lines = BufReader::new(hv.console(spec.instance).await.expect("a console")).lines();
     for _ in 0..3 {
-        let line = timeout(PATIENCE, lines.next_line()).await.expect("it goes on");
+        let line = timeout(TEST_TIMEOUT, lines.next_line()).await.expect("it goes on");
         let line = line.expect("reads").expect("it runs");
         assert!("BUSY".ends_with(&line), "{line}");
     }
@@ -105,14 +108,14 @@ async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
 #[tokio::test]
 #[ignore = "needs QEMU and root"]
 async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
-    let mut first = KvmBench::new();
-    let second = KvmBench::new();
+    let mut first = KvmFixture::new();
+    let second = KvmFixture::new();
     let (spec, disks) = first.guest();
     let Device::Path(disk) = &disks[0] else { panic!("a file") };
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
     disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
     // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
-    let spec = with(GuestSpec { memory: MiB(32), ..spec }, |params| {
+    let spec = with_params(GuestSpec { memory: MiB(32), ..spec }, |params| {
         params.migration_caps = "postcopy-ram".into();
         params.security_model = SecurityModel::None;
         params.migration_bandwidth = 32;
@@ -137,12 +140,12 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
         is_broken: watch::Sender::new(false),
     };
 
-    let outgoing = departure(&incoming);
+    let outgoing = outgoing_migration(&incoming);
     let mut progress = outgoing.progress.subscribe();
     tokio::select! {
         biased;
         sent = source.migrate(outgoing, &network) => panic!("it has ended early: {sent:?}"),
-        _ = progress.wait_for(|current| current.is_behind) => {}
+        _ = progress.wait_for(|current| current.should_switch) => {}
     }
     sender.switch(instance).await.expect("switches");
     network.budget.store(8 << 20, Ordering::Relaxed);
@@ -155,7 +158,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     target.resume(instance, incoming.epoch).await.expect("repeated, it changes nothing");
     assert!(receiver.lacks_memory(instance).await.expect("asks"));
 
-    sender.send_rest(departure(&incoming), &network).await.expect("complete");
+    sender.send_rest(outgoing_migration(&incoming), &network).await.expect("complete");
     assert!(network.n_opened.into_inner() > 1);
     assert_busy(&*new, &spec).await;
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Cgroup, Command, CommandRunner, RealRunner};
-use gantry_hv::conformance::Bench;
+use gantry_hv::conformance::Fixture;
 use gantry_hv::{Device, Hypervisor, Managed, ManagedConfig};
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
@@ -37,7 +37,7 @@ fn lab(make: fn(ManagedConfig) -> Managed, hvparams: HvParams) -> Lab {
     lab
 }
 
-impl Bench for Lab {
+impl Fixture for Lab {
     fn hypervisor(&self) -> Arc<dyn Hypervisor> {
         Arc::clone(self.hypervisor.as_ref().expect("not crashed"))
     }
@@ -87,7 +87,7 @@ impl Bench for Lab {
         self.hypervisor = Some(Arc::new((self.make)(ManagedConfig::new(self.dir.path()))));
     }
 
-    fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
+    fn kill_externally(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
         let name = report.name.clone();
         let cgroup = Cgroup::new(format!("gantry/{}", report.instance));
         Box::pin(async move {

@@ -21,7 +21,7 @@ async fn with_deaf_guest() -> (SimCluster, InstanceUuid) {
     let cluster = SimCluster::new(31, 2).await;
     cluster.client().done(ops::create("web1", NODE)).await;
     let instance = *cluster.state().instances.keys().next().expect("one instance");
-    cluster.guests().set_deaf(instance, true).await.expect("an in-memory fake");
+    cluster.guests().set_ignores_power_button(instance, true).await.expect("an in-memory fake");
     (cluster, instance)
 }
 

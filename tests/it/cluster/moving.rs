@@ -1,6 +1,6 @@
 //! Tests of migration and failover while the primary node is healthy, dead, or only presumed dead.
 
-use gantry_hv::fake::FakeRunning;
+use gantry_hv::fake::FakeGuestInfo;
 use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, JobStatus, NodeSetParams};
 use gantry_model::query::{Cell, Resource};
 use gantry_node::{CrashAt, CrashSpec};
@@ -166,7 +166,7 @@ fn a_guest_whose_target_dies_during_the_migration_is_restarted() {
             cluster.disks().power_cut("node2_example").await.expect("an in-memory fake");
             cluster.client().done(offline(SECOND, true)).await;
             assert_eq!(migration.await.expect("no panic").status, JobStatus::Error);
-            let executes = |guests: Vec<FakeRunning>| guests.iter().any(|guest| guest.executes);
+            let executes = |guests: Vec<FakeGuestInfo>| guests.iter().any(|guest| guest.executes);
             while !executes(cluster.guests().running().await.expect("an in-memory fake")) {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }

@@ -63,7 +63,7 @@ fn only_transitions_are_logged_and_a_crash_differs_from_a_stop() {
         let before = cluster.state().revision;
         tokio::time::sleep(std::time::Duration::from_secs(120)).await;
         assert_eq!(cluster.state().revision, before, "samples are not written");
-        cluster.guests().die(instance).await.expect("dies");
+        cluster.guests().crash_guest(instance).await.expect("dies");
         cluster.wait_for_state("it died", has_cause(TransitionCause::Died)).await;
         client.done(ops::startup("web1")).await;
         cluster.wait_for_state("it runs", has_cause(TransitionCause::Started)).await;

@@ -66,7 +66,7 @@ fn a_finding_is_dated_in_the_background_and_cleared_by_its_repair() {
         let client = cluster.client();
         client.pause_watcher(Some(Millis(3_600_000))).await.expect("pauses");
         let instance = client.instance_uuid("web1").await.expect("it exists");
-        cluster.guests().die(instance).await.expect("dies");
+        cluster.guests().crash_guest(instance).await.expect("dies");
         tokio::time::sleep(Duration::from_secs(600)).await;
         let now = client.health(None).await.expect("the master answers").now;
         let since = finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");

@@ -34,7 +34,7 @@ fn a_guest_that_dies_is_started_again() {
     simulate(async {
         let cluster = with_web1(1, SECOND).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
-        cluster.guests().die(instance).await.expect("dies");
+        cluster.guests().crash_guest(instance).await.expect("dies");
         wait_until_it_runs(&cluster).await;
         let state = cluster.state();
         let job = state.jobs.values().next_back().expect("there are some");
@@ -69,7 +69,7 @@ fn a_paused_watcher_starts_nothing_and_stopped_instances_stay_down() {
         let instance = client.instance_uuid("web1").await.expect("it exists");
         let until = client.pause_watcher(Some(Millis(3_600_000))).await.expect("a pause");
         assert!(until.is_some());
-        cluster.guests().die(instance).await.expect("dies");
+        cluster.guests().crash_guest(instance).await.expect("dies");
         tokio::time::sleep(LONG).await;
         assert!(!runs(&cluster).await);
         assert_eq!(client.pause_watcher(None).await.expect("no pause"), None);

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use gantry_hv::fake::FakeRunning;
+use gantry_hv::fake::FakeGuestInfo;
 
 /// Checks the invariant. It holds at all times.
 #[must_use]
-pub fn check(running: &[FakeRunning]) -> Vec<String> {
+pub fn check(running: &[FakeGuestInfo]) -> Vec<String> {
     let mut nodes_by_instance: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for guest in running.iter().filter(|guest| guest.executes) {
         nodes_by_instance.entry(guest.instance).or_default().push(&guest.node);

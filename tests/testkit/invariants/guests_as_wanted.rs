@@ -2,7 +2,7 @@
 //! other instance runs.
 
 use gantry_engine::state::ClusterState;
-use gantry_hv::fake::FakeRunning;
+use gantry_hv::fake::FakeGuestInfo;
 use gantry_model::config::AdminState;
 
 use super::name_in_worlds;
@@ -10,7 +10,7 @@ use super::name_in_worlds;
 /// Checks the invariant. It only holds once all jobs have ended, and if no guest has stopped on its
 /// own.
 #[must_use]
-pub fn check(state: &ClusterState, running: &[FakeRunning]) -> Vec<String> {
+pub fn check(state: &ClusterState, running: &[FakeGuestInfo]) -> Vec<String> {
     let mut violations = Vec::new();
     for instance in state.instances.values() {
         let found: Vec<_> =

@@ -2,14 +2,14 @@
 //! A disk is exempt if a job has told the operator that it could not be removed.
 
 use gantry_engine::state::ClusterState;
-use gantry_hv::fake::FakeRunning;
+use gantry_hv::fake::FakeGuestInfo;
 use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;
 
 /// Checks the invariant. It only holds once all jobs have ended.
 #[must_use]
-pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeRunning]) -> Vec<String> {
+pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeGuestInfo]) -> Vec<String> {
     let mut violations = Vec::new();
     for found in disks {
         let is_configured = state.instances.values().any(|instance| {

@@ -12,7 +12,7 @@ use gantry_backup::{
     Archive, BackupError, BackupOperation, Progress, PruneOperation, RestoreOperation,
     VerifyOperation,
 };
-use gantry_hv::Left;
+use gantry_hv::DeadlineState;
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
@@ -140,7 +140,7 @@ async fn advance(
         env.backups.all().insert(place(call), (call.work, work));
     }
     loop {
-        if deadline.as_mut().is_some_and(|deadline| deadline.left() == Left::GivenUp) {
+        if deadline.as_mut().is_some_and(|deadline| deadline.state() == DeadlineState::Canceled) {
             return Err(Canceled.into());
         }
         if uses_scratch(&call.action) {

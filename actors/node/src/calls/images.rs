@@ -156,7 +156,7 @@ async fn make_raw(
         let mut reporter = crate::call_output::Reporter::new(&env.remarks, instance);
         while let Some(progress) = download::wait(env, image, &source, SPACE_PAUSE).await? {
             reporter.report(progress);
-            if deadline.left() == gantry_hv::Left::GivenUp {
+            if deadline.state() == gantry_hv::DeadlineState::Canceled {
                 return Err(Canceled.into());
             }
             // curl aborts a download that stalls.

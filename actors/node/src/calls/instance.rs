@@ -183,7 +183,7 @@ pub(super) async fn refuse_second(
         if report.epoch != spec.epoch {
             let error = HvError::OtherEpochRuns {
                 instance: spec.instance,
-                asked: spec.epoch,
+                requested: spec.epoch,
                 running: report.epoch,
             };
             return Err(guest_fault(&error, attempted));
@@ -214,7 +214,7 @@ impl CallHandler for InstanceStop {
             }
             let stopped = stopped.map_err(|error| match error {
                 // The guest's state is the whole message, so no context is added.
-                HvError::StillRuns { .. } => Fault::new(error.code(), error.to_string()),
+                HvError::StopCanceled { .. } => Fault::new(error.code(), error.to_string()),
                 error => guest_fault(&error, &attempted),
             })?;
             let mut notes: Vec<String> = note(stopped).map(str::to_owned).into_iter().collect();
@@ -242,7 +242,7 @@ impl CallHandler for InstanceStop {
 fn note(stopped: StoppedBy) -> Option<&'static str> {
     match stopped {
         // As in Ganeti, there is no note for a guest that was already down.
-        StoppedBy::Guest | StoppedBy::KilledUnasked | StoppedBy::AlreadyDown => None,
+        StoppedBy::Guest | StoppedBy::KilledImmediately | StoppedBy::AlreadyDown => None,
         StoppedBy::KilledAfterTimeout => Some("it did not shut down in time and was killed"),
     }
 }

@@ -301,7 +301,7 @@ async fn watch(
     let mut deadline = env.stops.patience(call.instance, TIME_MAX);
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
-        if matches!(deadline.left(), gantry_hv::Left::GivenUp) {
+        if matches!(deadline.state(), gantry_hv::DeadlineState::Canceled) {
             return (FaultCode::Canceled, "was killed".to_owned());
         }
         let disks = disks.to_vec();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry, read_quietly};
+use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry, read_chunk};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
@@ -207,7 +207,7 @@ impl Console {
         &self,
         mut reader: ReadHalf<Box<dyn ConsoleStream>>,
     ) -> std::io::Result<()> {
-        while read_quietly(&mut reader, |bytes| self.push(bytes)).await? {}
+        while read_chunk(&mut reader, |bytes| self.push(bytes)).await? {}
         Ok(())
     }
 

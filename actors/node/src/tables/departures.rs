@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{Departure, Progress, Urge};
+use gantry_hv::{DeadlineHandle, OutgoingMigration, Progress};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
@@ -18,7 +18,7 @@ pub(crate) type Work = BoxFuture<'static, Result<(), Fault>>;
 struct Leaving {
     /// Identifies the calls that continue this migration.
     call: (RunEpoch, MigrationStage),
-    urge: Urge,
+    urge: DeadlineHandle,
     progress: watch::Receiver<Progress>,
     /// `None` while a call is polling the future.
     work: Option<Work>,
@@ -34,7 +34,7 @@ impl Departures {
     pub(crate) async fn advance(
         &self,
         call: &InstanceMigrate,
-        start: impl FnOnce(Departure) -> Work,
+        start: impl FnOnce(OutgoingMigration) -> Work,
     ) -> Result<Option<Progress>, Fault> {
         let instance = call.instance;
         let parked = self.with(|migrations| {
@@ -50,7 +50,7 @@ impl Departures {
                 self.end(instance);
                 return sent.map(|()| None);
             }
-            Ok(()) = progress.wait_for(|sent| sent.is_behind).map(|result| result.map(drop)) => {}
+            Ok(()) = progress.wait_for(|sent| sent.should_switch).map(|result| result.map(drop)) => {}
             () = tokio::time::sleep(call.report_after.into()) => {}
         }
         let park = |migration: &mut Leaving| migration.work = Some(work);
@@ -63,20 +63,20 @@ impl Departures {
     fn begin(
         &self,
         call: &InstanceMigrate,
-        start: impl FnOnce(Departure) -> Work,
+        start: impl FnOnce(OutgoingMigration) -> Work,
     ) -> (Work, watch::Receiver<Progress>) {
-        let handle = Urge::default();
+        let handle = DeadlineHandle::default();
         let progress = watch::Sender::new(Progress::default());
         let key = (call.epoch, call.stage);
         let receiver = progress.subscribe();
         let migration = Leaving { call: key, progress: receiver.clone(), urge: handle, work: None };
-        let request = Departure {
+        let request = OutgoingMigration {
             instance: call.instance,
             epoch: call.epoch,
             live: call.live,
             with_disks: call.with_disks,
             limits: call.limits,
-            patience: migration.urge.patience(),
+            timeout: migration.urge.deadline(),
             progress,
         };
         self.with(|migrations| migrations.insert(call.instance, migration));
@@ -86,7 +86,7 @@ impl Departures {
     /// Cancels a migration, so that the guest stays here. Returns false if there is none.
     pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
         self.with(|migrations| {
-            migrations.get(&instance).map(|migration| migration.urge.give_up()).is_some()
+            migrations.get(&instance).map(|migration| migration.urge.cancel()).is_some()
         })
     }
 

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use gantry_hv::{Patience, Urge};
+use gantry_hv::{DeadlineHandle, ShutdownDeadline};
 use gantry_model::ids::InstanceUuid;
 
 /// At most one stop per guest, because the guest's actor runs one call at a time.
 #[derive(Default)]
-pub(crate) struct Stops(Mutex<BTreeMap<InstanceUuid, Urge>>);
+pub(crate) struct Stops(Mutex<BTreeMap<InstanceUuid, DeadlineHandle>>);
 
 impl Stops {
     /// Registers a stop. From now on it can be shortened or canceled, even before it has taken its
     /// deadline.
     pub(crate) fn begin(&self, instance: InstanceUuid) {
-        self.with(|stops| stops.insert(instance, Urge::default()));
+        self.with(|stops| stops.insert(instance, DeadlineHandle::default()));
     }
 
     /// Unregisters a stop.
@@ -27,11 +27,11 @@ impl Stops {
     }
 
     /// Returns the deadline for a stop that may take up to `timeout`.
-    pub(crate) fn patience(&self, instance: InstanceUuid, timeout: Duration) -> Patience {
+    pub(crate) fn patience(&self, instance: InstanceUuid, timeout: Duration) -> ShutdownDeadline {
         self.with(|stops| match stops.get(&instance) {
             Some(handle) => {
-                handle.hurry(timeout);
-                handle.patience()
+                handle.shorten(timeout);
+                handle.deadline()
             }
             // The caller is not a call of the guest's actor, so nothing can shorten the deadline.
             None => timeout.into(),
@@ -40,15 +40,15 @@ impl Stops {
 
     /// Shortens the deadline to at most `timeout` from now. Returns false if there is no stop.
     pub(crate) fn hurry(&self, instance: InstanceUuid, timeout: Duration) -> bool {
-        self.with(|stops| stops.get(&instance).map(|handle| handle.hurry(timeout)).is_some())
+        self.with(|stops| stops.get(&instance).map(|handle| handle.shorten(timeout)).is_some())
     }
 
     /// Stops waiting for the guest. Returns false if there is no stop.
     pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
-        self.with(|stops| stops.get(&instance).map(Urge::give_up).is_some())
+        self.with(|stops| stops.get(&instance).map(DeadlineHandle::cancel).is_some())
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Urge>) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, DeadlineHandle>) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

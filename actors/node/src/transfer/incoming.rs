@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use gantry_hv::{Endpoint, HvError, Passage};
+use gantry_hv::{Endpoint, HvError, MigrationChannel};
 use gantry_link::{BulkError, BulkStream};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};

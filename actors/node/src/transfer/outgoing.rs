@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress};
+use gantry_hv::{HvError, Hypervisor, MigrationChannel, OutgoingMigration, Progress};
 use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
@@ -45,7 +45,7 @@ pub(crate) async fn send(
     hypervisor: Arc<dyn Hypervisor>,
 ) -> Result<Option<Progress>, Fault> {
     let tunnels = Tunnels::of(env);
-    let start = move |request: Departure| -> Work {
+    let start = move |request: OutgoingMigration| -> Work {
         let (opened, connection) = oneshot::channel();
         let channel = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
         match call.stage {
@@ -63,13 +63,13 @@ struct LinkPassage {
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
 }
 
-impl Passage for LinkPassage {
+impl MigrationChannel for LinkPassage {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         async move {
             let instance = self.call.instance;
             let not_sent = |error: &(dyn std::error::Error + 'static)| HvError::NotSent {
                 instance,
-                why: ErrorChain(error).to_string(),
+                reason: ErrorChain(error).to_string(),
             };
             let node = self.call.target;
             let address = &*self.call.target_address;
@@ -96,7 +96,7 @@ impl Passage for LinkPassage {
 /// Runs the last stage of post-copy, which sends the remaining memory.
 async fn finish(
     hypervisor: Arc<dyn Hypervisor>,
-    request: Departure,
+    request: OutgoingMigration,
     channel: LinkPassage,
 ) -> Result<(), Fault> {
     let attempted = format!("move instance {} to another node", request.instance);
@@ -107,7 +107,7 @@ async fn finish(
 /// Sends a guest. The stream is finished cleanly only if the hypervisor reports success.
 async fn depart(
     hypervisor: Arc<dyn Hypervisor>,
-    request: Departure,
+    request: OutgoingMigration,
     channel: LinkPassage,
     connection: oneshot::Receiver<(UnixStream, BulkStream)>,
 ) -> Result<(), Fault> {

@@ -177,7 +177,7 @@ fn a_guest_has_one_call_at_a_time_and_a_node_many() {
         let fixture = Bench::new();
         let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
-        fixture.world.set_deaf(WEB1, true).await.expect("set");
+        fixture.world.set_ignores_power_button(WEB1, true).await.expect("set");
         let started_at = Instant::now();
         let stopped = message(2, stop(10_000));
         let again = message(3, start(2));
@@ -381,7 +381,7 @@ fn a_stop_detaches_the_disks_even_if_the_guest_has_already_exited() {
             };
             assert_eq!(attached().await, [true]);
             if dies {
-                fixture.world.die(WEB1).await.expect("dies");
+                fixture.world.crash_guest(WEB1).await.expect("dies");
             }
             node.done(&message(3, InstanceStop { disks: vec![disk], ..stop(0) })).await;
             assert_eq!(attached().await, [false], "dies: {dies}");

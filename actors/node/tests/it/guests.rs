@@ -37,7 +37,7 @@ fn a_guest_that_died_while_the_agent_was_down_is_not_reported() {
         node.done(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
         node.crash().await;
-        fixture.world.die(WEB1).await.expect("dies");
+        fixture.world.crash_guest(WEB1).await.expect("dies");
         let _node = fixture.boot().await;
         eventually("it is gone", || fixture.leader.epoch(WEB1).is_none()).await;
     });
@@ -90,7 +90,7 @@ fn a_guest_that_dies_is_reported_at_once() {
         let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         eventually("it is reported", || fixture.leader.epoch(WEB1).is_some()).await;
-        fixture.world.die(WEB1).await.expect("dies");
+        fixture.world.crash_guest(WEB1).await.expect("dies");
         // Much shorter than the intervals of full listings and measurements.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(fixture.leader.epoch(WEB1), None);
@@ -141,7 +141,7 @@ fn the_actor_of_a_guest_lives_as_long_as_the_guest() {
         node.done(&message(1, start(1))).await;
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert!(node.system.is_live(&instance_path(WEB1)));
-        fixture.world.die(WEB1).await.expect("dies");
+        fixture.world.crash_guest(WEB1).await.expect("dies");
         let ended = || !node.system.is_live(&instance_path(WEB1));
         eventually("it is passivated", ended).await;
         // The next start spawns the actor again.

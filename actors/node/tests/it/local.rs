@@ -172,7 +172,7 @@ async fn stopped_by_two(
     let fixture = Bench::new();
     let node = fixture.boot().await;
     node.done(&message(1, start(1))).await;
-    fixture.world.set_deaf(WEB1, true).await.expect("fault is injected");
+    fixture.world.set_ignores_power_button(WEB1, true).await.expect("fault is injected");
     let begun = tokio::time::Instant::now();
     tokio::join!(first(&node), async {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;

@@ -7,7 +7,7 @@ use gantry_host::NodeResources;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_hv::{
     Capabilities, Device, GuestIntent, HvError, HvEvent, HvFacts, Hypervisor, HypervisorRegistry,
-    KernelView, Listing, Patience, Resources, Started, StoppedBy,
+    KernelView, Listing, Resources, ShutdownDeadline, Started, StoppedBy,
 };
 use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
@@ -96,7 +96,7 @@ impl Hypervisor for Minimal {
     fn stop(
         &self,
         instance: InstanceUuid,
-        timeout: Patience,
+        timeout: ShutdownDeadline,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         self.fake.stop(instance, timeout)
     }

@@ -19,13 +19,13 @@ use futures_util::future::BoxFuture;
 use gantry_daemon::{NodeFile, StateDir};
 use gantry_framework::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
-use gantry_hv::kvm::{TrialError, try_kvm};
+use gantry_hv::kvm::{ProbeError, try_kvm};
 use gantry_model::config::DiskTemplate;
 
 use self::limits::Limits;
 
 /// Runs a test guest under KVM.
-type KvmProbe = fn(&Host) -> BoxFuture<'_, Result<(), TrialError>>;
+type KvmProbe = fn(&Host) -> BoxFuture<'_, Result<(), ProbeError>>;
 
 /// The machine to check.
 pub(crate) struct Host {

@@ -73,11 +73,11 @@ async fn kvm_gives_a_warning_if_the_test_guest_does_not_run() {
     let root = tempfile::tempdir().expect("a directory");
     create_file(root.path(), "dev/kvm");
     create_file(root.path(), "usr/bin/qemu-system-x86_64");
-    let kvm_probe: KvmProbe = |_| std::future::ready(Err(TrialError::TooSlow)).boxed();
+    let kvm_probe: KvmProbe = |_| std::future::ready(Err(ProbeError::TooSlow)).boxed();
     let host = Host { kvm_probe, ..fake_host(root.path(), ScriptedRunner::new()) };
     let finding = devices::kvm(&host).await;
     assert_eq!(finding.verdict, Verdict::Warning);
-    assert!(finding.detail.contains(&TrialError::TooSlow.to_string()), "{}", finding.detail);
+    assert!(finding.detail.contains(&ProbeError::TooSlow.to_string()), "{}", finding.detail);
 }
 
 #[test]

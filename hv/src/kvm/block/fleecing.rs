@@ -14,13 +14,13 @@ use futures_util::future::BoxFuture;
 use gantry_model::config::DiskMode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 
-use super::mirror::node_of;
+use super::mirror::current_disk_node;
 use super::resize::virtual_size;
-use crate::contract::fleecing::{OpenViews, ViewRequest, ViewedDisk, Views};
+use crate::contract::fleecing::{Fleecing, FleecingDisk, FleecingExports, FleecingRequest};
 use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::close_image;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::block::{
     BlockDeviceInfo, BlockDirtyBitmapAdd, BlockDirtyBitmapMerge, BlockDirtyBitmapRemove,
     BlockExportAdd, BlockdevAdd, NbdServerStop, QueryBlock,
@@ -37,7 +37,7 @@ const GRANULARITY: u32 = 8192;
 
 /// How long a guest write may wait for the scratch file before the fleecing image is invalidated.
 /// Linux resets a disk after 30 s.
-const SCRATCH_SECONDS: u32 = 20;
+const SCRATCH_TIMEOUT_SECONDS: u32 = 20;
 
 /// The unit in which the filter copies.
 const CLUSTER_BYTES: u64 = 64 << 10;
@@ -45,17 +45,17 @@ const CLUSTER_BYTES: u64 = 64 << 10;
 /// QEMU 7 returns data from the live disk if a read begins in a cluster that the guest has
 /// overwritten and extends into an unchanged one (`findings/qemu-snapshot-access-live-data.sh`).
 /// QEMU 8 is untested and treated like 7.
-const FIRST_SOUND_VERSION: u64 = 9;
+const FIRST_FIXED_VERSION: u64 = 9;
 
 /// The name of the bitmap with the changes up to the time of the fleecing image.
-const CHANGES: &str = "changes";
+const CHANGES_BITMAP: &str = "changes";
 
 /// Returns the name of a disk's auxiliary block node. QEMU allows at most 31 characters.
-pub(crate) fn node(role: &str, disk: DiskUuid) -> String {
+pub(crate) fn aux_node_name(role: &str, disk: DiskUuid) -> String {
     format!("{role}-{:.25}", disk.0.simple().to_string())
 }
 
-fn bitmaps_of<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
+fn bitmap_names<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
     let matching = nodes.iter().filter(|node| node.is_named(name));
     matching
         .flat_map(|node| &node.dirty_bitmaps)
@@ -63,12 +63,16 @@ fn bitmaps_of<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-async fn remove_bitmap(guest: &Attached, node: &str, name: &str) -> Result<(), HvError> {
+async fn remove_bitmap(guest: &AttachedGuest, node: &str, name: &str) -> Result<(), HvError> {
     guest.execute(BlockDirtyBitmapRemove { node, name }).await
 }
 
 /// Switches the device that uses block node `from` to `to`. Returns false if no device uses `from`.
-pub(crate) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<bool, HvError> {
+pub(crate) async fn redirect_device(
+    guest: &AttachedGuest,
+    from: &str,
+    to: &str,
+) -> Result<bool, HvError> {
     let devices = guest.execute_slow(QueryBlock).await?;
     let Some(device) = devices.iter().find(|device| device.uses(from)) else { return Ok(false) };
     let path = match device.qdev.as_deref().unwrap_or_default() {
@@ -81,9 +85,9 @@ pub(crate) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<b
 
 /// Creates the new checkpoint and removes older ones of the series, except `since`. Returns whether
 /// it could also create the bitmap of the changes after `since`.
-async fn mark(
-    guest: &Attached,
-    request: &ViewRequest<'_>,
+async fn create_checkpoint(
+    guest: &AttachedGuest,
+    request: &FleecingRequest<'_>,
     disk: &str,
     bitmaps: Vec<&str>,
     since: Option<&str>,
@@ -99,10 +103,10 @@ async fn mark(
         let new = BlockDirtyBitmapAdd { node: disk, name, granularity: GRANULARITY, disabled };
         guest.execute_slow(new).await
     };
-    add(&name(request.mark), false).await?;
+    add(&name(request.checkpoint), false).await?;
     let Some(since) = since else { return Ok(false) };
-    add(CHANGES, true).await?;
-    let merge = BlockDirtyBitmapMerge { node: disk, target: CHANGES, bitmaps: vec![since] };
+    add(CHANGES_BITMAP, true).await?;
+    let merge = BlockDirtyBitmapMerge { node: disk, target: CHANGES_BITMAP, bitmaps: vec![since] };
     guest.execute_slow(merge).await.map(|()| true)
 }
 
@@ -111,13 +115,13 @@ impl KvmHypervisor {
     /// cannot outlive QEMU.
     pub(crate) async fn add_scratch(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         path: &std::path::Path,
         name: &str,
         bytes: u64,
     ) -> Result<(), HvError> {
         use std::os::unix::fs::OpenOptionsExt;
-        let dir = self.dir(guest.instance());
+        let dir = self.run_dir(guest.instance());
         let owned_path = path.to_owned();
         let create = move |_: &RunDir| {
             let file = std::fs::File::options()
@@ -128,7 +132,7 @@ impl KvmHypervisor {
                 .open(&owned_path);
             file.and_then(|file| file.set_len(bytes)).map_err(io_error("create", &owned_path))
         };
-        self.on_disk(&dir, create).await?;
+        self.in_run_dir(&dir, create).await?;
         let image = Blockdev {
             discard: Some(Discard::Unmap),
             cache: Some(CacheOptions { direct: false, no_flush: true }),
@@ -139,20 +143,20 @@ impl KvmHypervisor {
         let remove = move |_: &RunDir| {
             std::fs::remove_file(&owned_path).map_err(io_error("remove", &owned_path))
         };
-        opened.and(self.on_disk(&dir, remove).await)
+        opened.and(self.in_run_dir(&dir, remove).await)
     }
 
-    async fn open_view(
+    async fn open_fleecing_image(
         &self,
-        guest: &Attached,
-        request: &ViewRequest<'_>,
-        ViewedDisk { disk, since }: &ViewedDisk,
+        guest: &AttachedGuest,
+        request: &FleecingRequest<'_>,
+        FleecingDisk { disk, since }: &FleecingDisk,
     ) -> Result<bool, HvError> {
         let record = guest.record();
         let nodes = guest.block_nodes().await?;
-        let disk_node = node_of(&record, *disk)?;
+        let disk_node = current_disk_node(&record, *disk)?;
         let [filter_node, image_node, scratch] =
-            ["guard", "view", "old"].map(|role| node(role, *disk));
+            ["guard", "view", "old"].map(|role| aux_node_name(role, *disk));
         let export = BlockExportAdd {
             id: &image_node,
             node_name: &disk_node,
@@ -176,21 +180,22 @@ impl KvmHypervisor {
             .filter(|(_, length)| *length == bytes)
             .map(|(checkpoint, _)| checkpoint.as_str());
         let has_changes =
-            mark(guest, request, &disk_node, bitmaps_of(&nodes, &disk_node), since).await?;
+            create_checkpoint(guest, request, &disk_node, bitmap_names(&nodes, &disk_node), since)
+                .await?;
         self.add_scratch(guest, request.scratch, &scratch, bytes).await?;
-        let bitmap =
-            has_changes.then(|| DirtyBitmap { node: disk_node.clone(), name: CHANGES.to_owned() });
+        let bitmap = has_changes
+            .then(|| DirtyBitmap { node: disk_node.clone(), name: CHANGES_BITMAP.to_owned() });
         let driver = BlockDriver::CopyBeforeWrite {
             file: disk_node.clone(),
             target: scratch,
             on_cbw_error: OnCbwError::BreakSnapshot,
-            cbw_timeout: SCRATCH_SECONDS,
+            cbw_timeout: SCRATCH_TIMEOUT_SECONDS,
             bitmap: bitmap.clone(),
         };
         let filter =
             Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(driver).named(&filter_node) };
         guest.execute_slow(BlockdevAdd(filter)).await?;
-        if !redirect(guest, &disk_node, &filter_node).await? {
+        if !redirect_device(guest, &disk_node, &filter_node).await? {
             return Err(missing());
         }
         let access =
@@ -203,46 +208,46 @@ impl KvmHypervisor {
 
     /// Closes all fleecing images. Operations that they would block call this first, because the
     /// backup job may have been lost while the node was unreachable.
-    pub(crate) async fn close_views(&self, guest: &Attached) -> Result<(), HvError> {
+    pub(crate) async fn close_fleecing_images(&self, guest: &AttachedGuest) -> Result<(), HvError> {
         let record = guest.record();
-        if !record.work.is_viewed {
+        if !record.disk_ops.is_fleecing {
             return Ok(());
         }
         // If a running server fails to stop, closing the images below fails too.
         let _not_running = guest.execute_slow(NbdServerStop).await;
         for disk in record.spec.disks.iter().filter(|disk| disk.firmware.is_none()) {
-            let disk_node = node_of(&record, disk.uuid)?;
+            let disk_node = current_disk_node(&record, disk.uuid)?;
             let [filter_node, image_node, scratch] =
-                ["guard", "view", "old"].map(|role| node(role, disk.uuid));
+                ["guard", "view", "old"].map(|role| aux_node_name(role, disk.uuid));
             close_image(guest, &image_node).await?;
-            redirect(guest, &filter_node, &disk_node).await?;
+            redirect_device(guest, &filter_node, &disk_node).await?;
             close_image(guest, &filter_node).await?;
             close_image(guest, &scratch).await?;
-            if bitmaps_of(&guest.block_nodes().await?, &disk_node).contains(&CHANGES) {
-                remove_bitmap(guest, &disk_node, CHANGES).await?;
+            if bitmap_names(&guest.block_nodes().await?, &disk_node).contains(&CHANGES_BITMAP) {
+                remove_bitmap(guest, &disk_node, CHANGES_BITMAP).await?;
             }
         }
-        self.remember(guest, |record| record.work.is_viewed = false).await
+        self.update_record(guest, |record| record.disk_ops.is_fleecing = false).await
     }
 }
 
-impl Views for KvmHypervisor {
+impl Fleecing for KvmHypervisor {
     fn open<'a>(
         &'a self,
         instance: InstanceUuid,
-        request: &'a ViewRequest<'a>,
-    ) -> BoxFuture<'a, Result<OpenViews, HvError>> {
-        Box::pin(self.on_guest(instance, async move |guest| {
-            self.remember(guest, |record| record.work.is_viewed = true).await?;
+        request: &'a FleecingRequest<'a>,
+    ) -> BoxFuture<'a, Result<FleecingExports, HvError>> {
+        Box::pin(self.with_guest(instance, async move |guest| {
+            self.update_record(guest, |record| record.disk_ops.is_fleecing = true).await?;
             let major = guest.execute(QueryVersion).await?.qemu.major;
-            let mut images = OpenViews {
+            let mut images = FleecingExports {
                 socket: self.serve_nbd(guest).await?,
                 bitmaps: Vec::new(),
-                piece_bytes: (major < FIRST_SOUND_VERSION).then_some(CLUSTER_BYTES),
+                piece_bytes: (major < FIRST_FIXED_VERSION).then_some(CLUSTER_BYTES),
             };
             for disk in request.disks {
-                let has_changes = self.open_view(guest, request, disk).await?;
-                images.bitmaps.push(has_changes.then(|| CHANGES.to_owned()));
+                let has_changes = self.open_fleecing_image(guest, request, disk).await?;
+                images.bitmaps.push(has_changes.then(|| CHANGES_BITMAP.to_owned()));
             }
             Ok(images)
         }))
@@ -250,7 +255,10 @@ impl Views for KvmHypervisor {
 
     fn close(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            match self.on_guest(instance, async |guest| self.close_views(guest).await).await {
+            match self
+                .with_guest(instance, async |guest| self.close_fleecing_images(guest).await)
+                .await
+            {
                 Err(HvError::NotRunning { .. }) => Ok(()),
                 closed => closed,
             }

@@ -18,15 +18,15 @@ use super::resize::virtual_size;
 use crate::contract::live_copy::{CopyTarget, DiskCopy, LiveCopy};
 use crate::contract::migration::{Endpoint, Progress};
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::devices::{blockdev, disk_node, placed_disks};
-use crate::kvm::cmdline::firmware::{STORE_BYTES, is_store_of};
+use crate::kvm::cmdline::devices::{blockdev, disk_node, disks_with_positions};
+use crate::kvm::cmdline::firmware::{STORE_BYTES, is_firmware_store_by_id};
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::hotplug::{close_image, with_fixed_places};
+use crate::kvm::lifecycle::hotplug::{close_image, with_fixed_positions};
 use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::lifecycle::start::disk_path;
-use crate::kvm::lifecycle::watch::Attached;
-use crate::kvm::migration::until_loaded;
+use crate::kvm::lifecycle::watch::AttachedGuest;
+use crate::kvm::migration::wait_until_loaded;
 use crate::kvm::qmp::QmpCommand;
 use crate::kvm::qmp::block::{
     BlockExportAdd, BlockJobCancel, BlockdevMirror, JobComplete, JobDismiss, JobInfo, JobStatus,
@@ -36,17 +36,17 @@ use crate::kvm::qmp::block::{
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, Discard, SocketAddress};
 use crate::kvm::qmp::machine::Stop;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+type HvFuture<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
 /// How long a job may take to end, including the flush of its target. The guest may be paused
 /// meanwhile, so a higher value means more downtime if the storage hangs.
-const END_TIME_MAX: Duration = Duration::from_secs(120);
+const JOB_END_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval at which jobs are polled. It adds to the time that the guest is paused.
-const LOOK_PAUSE: Duration = Duration::from_millis(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// The name under which an NBD socket is passed to QEMU.
-const SOCKET: &str = "nbd";
+const NBD_FD_NAME: &str = "nbd";
 
 /// Returns the name of a copy's block node and job. QEMU allows at most 31 characters.
 fn copy_node(id: Uuid) -> String {
@@ -54,65 +54,68 @@ fn copy_node(id: Uuid) -> String {
 }
 
 /// Returns the name of the block node that currently backs a disk of the guest.
-pub(crate) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
-    if record.work.replaced.contains_key(&disk) {
+pub(crate) fn current_disk_node(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
+    if record.disk_ops.replaced.contains_key(&disk) {
         return Ok(copy_node(disk.0));
     }
-    let known = placed_disks(&record.spec).find(|(_, known)| known.uuid == disk);
+    let known = disks_with_positions(&record.spec).find(|(_, known)| known.uuid == disk);
     let missing = HvError::NoSuchDisk { instance: record.spec.instance, disk };
     Ok(disk_node(known.ok_or(missing)?.0))
 }
 
-pub(crate) fn failure(reason: impl Into<String>) -> HvError {
-    HvError::NotCopied { why: reason.into() }
+pub(crate) fn copy_error(reason: impl Into<String>) -> HvError {
+    HvError::NotCopied { reason: reason.into() }
 }
 
 /// Returns the state of a job, or `None` if QEMU has no such job.
-pub(crate) async fn job(guest: &Attached, name: &str) -> Result<Option<JobInfo>, HvError> {
+pub(crate) async fn query_job(
+    guest: &AttachedGuest,
+    name: &str,
+) -> Result<Option<JobInfo>, HvError> {
     let jobs = guest.execute_slow(QueryJobs).await?;
     Ok(jobs.into_iter().find(|job| job.id == name))
 }
 
 /// Sends `command`, waits for the job to conclude and dismisses it. Returns the job's error.
 pub(crate) async fn end_job(
-    guest: &Attached,
+    guest: &AttachedGuest,
     id: &str,
     command: impl QmpCommand<Answer = ()>,
 ) -> Result<Option<String>, HvError> {
     // A concluded job rejects the command. Its state below tells the outcome.
     let command_error = guest.execute_slow(command).await.err();
     let started = Instant::now();
-    while let Some(job) = job(guest, id).await? {
+    while let Some(job) = query_job(guest, id).await? {
         if job.status == JobStatus::Concluded {
             guest.execute(JobDismiss { id }).await?;
             return Ok(job.error);
         }
-        if started.elapsed() > END_TIME_MAX {
-            let message = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
-            return Err(command_error.unwrap_or(failure(message)));
+        if started.elapsed() > JOB_END_TIMEOUT {
+            let message = format!("QEMU did not end a copy within {} s", JOB_END_TIMEOUT.as_secs());
+            return Err(command_error.unwrap_or(copy_error(message)));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(Some("QEMU has no such copy".to_owned()))
 }
 
 /// Whether a device of the guest uses this block node.
-pub(crate) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
+pub(crate) async fn is_in_use(guest: &AttachedGuest, node: &str) -> Result<bool, HvError> {
     let devices = guest.execute_slow(QueryBlock).await?;
     Ok(devices.iter().any(|device| device.uses(node)))
 }
 
 /// Returns the total progress of the mirror jobs, or `None` once all of them are ready.
-async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
-    let gone = || failure("the guest's disks are not being copied any more");
+async fn progress(guest: &AttachedGuest) -> Result<Option<Progress>, HvError> {
+    let gone = || copy_error("the guest's disks are not being copied any more");
     let record = guest.record();
     let mut sum = Progress::default();
     let mut all_ready = true;
-    for id in record.work.copies.values() {
-        let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
+    for id in record.disk_ops.copies.values() {
+        let job = query_job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
         if job.status == JobStatus::Concluded {
             let message = job.error.ok_or_else(gone)?;
-            return Err(failure(format!(
+            return Err(copy_error(format!(
                 "QEMU could not read a disk or write its copy: {message}"
             )));
         }
@@ -120,28 +123,28 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
         sum.total_bytes += job.total_progress;
         all_ready &= job.status == JobStatus::Ready;
     }
-    if record.work.copies.is_empty() { Err(gone()) } else { Ok((!all_ready).then_some(sum)) }
+    if record.disk_ops.copies.is_empty() { Err(gone()) } else { Ok((!all_ready).then_some(sum)) }
 }
 
 /// Whether the jobs have dirty blocks that they have not begun to copy.
-async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
+async fn has_dirty_blocks(guest: &AttachedGuest) -> Result<bool, HvError> {
     let nodes = guest.block_nodes().await?;
     let bitmaps = nodes.iter().flat_map(|node| &node.dirty_bitmaps);
     let counts: Vec<_> = bitmaps.filter(|map| map.name.is_none()).map(|map| map.count).collect();
-    if counts.len() < guest.record().work.copies.len() {
-        return Err(failure("QEMU does not say how much it still has to copy"));
+    if counts.len() < guest.record().disk_ops.copies.len() {
+        return Err(copy_error("QEMU does not say how much it still has to copy"));
     }
     Ok(counts.iter().any(|count| *count > 0))
 }
 
 /// Waits until the copies contain all writes of the paused guest and are flushed.
-pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
+pub(crate) async fn catch_up(guest: &AttachedGuest) -> Result<(), HvError> {
     let started = Instant::now();
     let mut is_flushed = false;
-    while started.elapsed() < END_TIME_MAX {
-        if progress(guest).await?.is_some() || are_behind(guest).await? {
+    while started.elapsed() < JOB_END_TIMEOUT {
+        if progress(guest).await?.is_some() || has_dirty_blocks(guest).await? {
             is_flushed = false;
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         } else if is_flushed {
             return Ok(());
         } else {
@@ -150,21 +153,22 @@ pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
             is_flushed = true;
         }
     }
-    Err(failure("the copies did not catch up with the paused guest"))
+    Err(copy_error("the copies did not catch up with the paused guest"))
 }
 
 /// Ends the mirror jobs of a paused guest. The copies stay in its record, so that nothing mistakes
 /// them for up to date once the guest has resumed.
-pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
+pub(crate) async fn finish(guest: &AttachedGuest) -> Result<(), HvError> {
     progress(guest).await?;
-    for id in guest.record().work.copies.values() {
+    for id in guest.record().disk_ops.copies.values() {
         // Canceling a job that is not ready would report no error.
-        if job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready) {
-            return Err(failure("a copy is not current"));
+        if query_job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready)
+        {
+            return Err(copy_error("a copy is not current"));
         }
         let cancel = BlockJobCancel { device: &copy_node(*id), force: false };
         if let Some(message) = end_job(guest, &copy_node(*id), cancel).await? {
-            return Err(failure(format!("QEMU could not finish a copy: {message}")));
+            return Err(copy_error(format!("QEMU could not finish a copy: {message}")));
         }
         close_image(guest, &copy_node(*id)).await?;
     }
@@ -172,23 +176,23 @@ pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
 }
 
 /// Returns the `blockdev-add` options for the target of a copy.
-async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvError> {
+async fn target_blockdev(guest: &AttachedGuest, copy: &DiskCopy<'_>) -> Result<Blockdev, HvError> {
     let record = guest.record();
     let params = kvm_params(&record.spec)?;
     Ok(match &copy.target {
         CopyTarget::Remote(channel) => {
             let socket = channel.open().await?.into_std();
-            let socket = socket.map_err(io_error("pass on", SOCKET.as_ref()))?;
-            guest.give_file(SOCKET, socket.into()).await?;
+            let socket = socket.map_err(io_error("pass on", NBD_FD_NAME.as_ref()))?;
+            guest.pass_fd(NBD_FD_NAME, socket.into()).await?;
             let nbd = BlockDriver::Nbd {
-                server: SocketAddress::Fd { str: SOCKET.to_owned() },
+                server: SocketAddress::Fd { str: NBD_FD_NAME.to_owned() },
                 export: Some(copy.id.to_string()),
                 reconnect_delay: 0,
             };
             Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(nbd) }
         }
         CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
-        CopyTarget::File(path) if is_store_of(&record.spec, params, copy.from) => {
+        CopyTarget::File(path) if is_firmware_store_by_id(&record.spec, params, copy.from) => {
             let file = Box::new(Blockdev::file(path));
             Blockdev::new(BlockDriver::Raw { file, size: Some(STORE_BYTES) })
         }
@@ -200,22 +204,22 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvErro
     })
 }
 
-async fn begin_one(
+async fn start_mirror(
     kvm: &KvmHypervisor,
-    guest: &Attached,
+    guest: &AttachedGuest,
     copy: &DiskCopy<'_>,
 ) -> Result<(), HvError> {
-    let from = node_of(&guest.record(), copy.from)?;
+    let from = current_disk_node(&guest.record(), copy.from)?;
     let to = copy_node(copy.id);
     // An earlier attempt may have got this far.
     close_image(guest, &to).await?;
-    let image = image(guest, copy).await?.named(&to);
+    let image = target_blockdev(guest, copy).await?.named(&to);
     kvm.open_image(guest, image).await?;
     let nodes = guest.block_nodes().await?;
     if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
         && old != new
     {
-        return Err(failure(format!(
+        return Err(copy_error(format!(
             "the guest sees a disk of {} MiB, but its copy has {} MiB; run `gnt-instance grow-disk \
              --absolute` with the larger size, or shut the instance down first",
             old >> 20,
@@ -235,97 +239,112 @@ async fn begin_one(
 impl KvmHypervisor {
     pub(crate) async fn abandon_copies(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         unwanted: &[Uuid],
     ) -> Result<(), HvError> {
         let record = guest.record();
-        if record.work.copies.is_empty() {
+        if record.disk_ops.copies.is_empty() {
             return Ok(());
         }
-        if record.work.is_switching && record.work.copies.values().any(|id| !unwanted.contains(id))
+        if record.disk_ops.is_switching
+            && record.disk_ops.copies.values().any(|id| !unwanted.contains(id))
         {
             return Err(HvError::Switching);
         }
-        for id in record.work.copies.values() {
+        for id in record.disk_ops.copies.values() {
             let cancel = BlockJobCancel { device: &copy_node(*id), force: true };
             end_job(guest, &copy_node(*id), cancel).await?;
             close_image(guest, &copy_node(*id)).await?;
         }
-        self.remember(guest, |record| {
-            record.work.copies.clear();
-            record.work.is_switching = false;
+        self.update_record(guest, |record| {
+            record.disk_ops.copies.clear();
+            record.disk_ops.is_switching = false;
         })
         .await
     }
 
-    async fn begin_copies(&self, guest: &Attached, copies: &[DiskCopy<'_>]) -> Result<(), HvError> {
-        crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |disk| {
+    async fn begin_copies(
+        &self,
+        guest: &AttachedGuest,
+        copies: &[DiskCopy<'_>],
+    ) -> Result<(), HvError> {
+        crate::kvm::lifecycle::tpm::check_copyable(&guest.record().spec, |disk| {
             copies.iter().any(|copy| copy.from == disk)
         })?;
         let wanted = copies.iter().map(|copy| (copy.from, copy.id)).collect();
-        if guest.record().work.copies != wanted {
+        if guest.record().disk_ops.copies != wanted {
             self.abandon_copies(guest, &[]).await?;
-            self.remember(guest, |record| record.work.copies = wanted).await?;
+            self.update_record(guest, |record| record.disk_ops.copies = wanted).await?;
         }
         for copy in copies {
-            if job(guest, &copy_node(copy.id)).await?.is_none() {
-                begin_one(self, guest, copy).await?;
+            if query_job(guest, &copy_node(copy.id)).await?.is_none() {
+                start_mirror(self, guest, copy).await?;
             }
         }
         Ok(())
     }
 
-    async fn switch_one(
+    async fn switch_disk(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         from: DiskUuid,
         to: &Volume,
     ) -> Result<(), HvError> {
-        let old = node_of(&guest.record(), from)?;
+        let old = current_disk_node(&guest.record(), from)?;
         let new = copy_node(to.uuid.0);
         let job_error = end_job(guest, &new, JobComplete { id: &new }).await?;
         // An earlier attempt may have completed the job, so only the device shows the outcome.
         if !is_in_use(guest, &new).await? {
             let job_error = job_error.unwrap_or_default();
-            return Err(failure(format!("QEMU did not switch to disk {}: {job_error}", to.index)));
+            return Err(copy_error(format!(
+                "QEMU did not switch to disk {}: {job_error}",
+                to.index
+            )));
         }
         close_image(guest, &old).await?;
-        self.remember(guest, |record| {
-            let mut spec = with_fixed_places(&record.spec);
+        self.update_record(guest, |record| {
+            let mut spec = with_fixed_positions(&record.spec);
             let position = spec.places.remove(&from.0);
             spec.places.extend(position.map(|position| (to.uuid.0, position)));
             for disk in spec.disks.iter_mut().filter(|disk| disk.uuid == from) {
                 disk.clone_from(to);
             }
             record.spec = spec;
-            record.work.copies.remove(&from);
-            record.work.is_switching = !record.work.copies.is_empty();
-            let original = record.work.replaced.remove(&from).unwrap_or(from);
-            record.work.replaced.insert(to.uuid, original);
+            record.disk_ops.copies.remove(&from);
+            record.disk_ops.is_switching = !record.disk_ops.copies.is_empty();
+            let original = record.disk_ops.replaced.remove(&from).unwrap_or(from);
+            record.disk_ops.replaced.insert(to.uuid, original);
         })
         .await
     }
 
     /// Starts QEMU's NBD server, and returns the path of its socket.
-    pub(crate) async fn serve_nbd(&self, guest: &Attached) -> Result<std::path::PathBuf, HvError> {
+    pub(crate) async fn serve_nbd(
+        &self,
+        guest: &AttachedGuest,
+    ) -> Result<std::path::PathBuf, HvError> {
         // A server runs only if an earlier attempt started it.
         let _not_running = guest.execute(NbdServerStop).await;
         // The daemon binds the socket, because QEMU's user may not be allowed to.
         let listen = |dir: &crate::kvm::RunDir| {
-            let path = dir.exports();
+            let path = dir.nbd_socket();
             let bound = gantry_host::fs::durable::remove(&path)
                 .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
             bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
         };
-        guest.give_file(SOCKET, self.on_disk(&self.dir(guest.instance()), listen).await?).await?;
-        guest.execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: SOCKET } }).await?;
-        Ok(self.dir(guest.instance()).exports())
+        guest
+            .pass_fd(NBD_FD_NAME, self.in_run_dir(&self.run_dir(guest.instance()), listen).await?)
+            .await?;
+        guest
+            .execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: NBD_FD_NAME } })
+            .await?;
+        Ok(self.run_dir(guest.instance()).nbd_socket())
     }
 
-    async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
-        crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |_| true)?;
+    async fn export_disks(&self, guest: &AttachedGuest) -> Result<Endpoint, HvError> {
+        crate::kvm::lifecycle::tpm::check_copyable(&guest.record().spec, |_| true)?;
         let path = self.serve_nbd(guest).await?;
-        for (position, disk) in placed_disks(&guest.record().spec) {
+        for (position, disk) in disks_with_positions(&guest.record().spec) {
             let export = BlockExportAdd {
                 id: &copy_node(disk.uuid.0),
                 node_name: &disk_node(position),
@@ -340,52 +359,56 @@ impl KvmHypervisor {
 }
 
 /// Removes the NBD exports. The guest's devices cannot use their disks while these exist.
-async fn end_export(guest: &Attached) -> Result<(), HvError> {
-    until_loaded(guest).await?;
+async fn end_export(guest: &AttachedGuest) -> Result<(), HvError> {
+    wait_until_loaded(guest).await?;
     let stopped = guest.execute_slow(NbdServerStop).await;
     let remaining = guest.execute(QueryBlockExports).await?;
     if remaining.is_empty() { Ok(()) } else { stopped }
 }
 
 impl LiveCopy for KvmHypervisor {
-    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a> {
-        Box::pin(self.on_guest(instance, async |guest| {
-            self.close_views(guest).await?;
+    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> HvFuture<'a> {
+        Box::pin(self.with_guest(instance, async |guest| {
+            self.close_fleecing_images(guest).await?;
             self.begin_copies(guest, copies).await
         }))
     }
 
-    fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>> {
-        Box::pin(self.on_guest(instance, progress))
+    fn progress(&self, instance: InstanceUuid) -> HvFuture<'_, Option<Progress>> {
+        Box::pin(self.with_guest(instance, progress))
     }
 
-    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64> {
-        Box::pin(self.on_guest(instance, async move |guest| {
-            let node = node_of(&guest.record(), disk)?;
+    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> HvFuture<'_, u64> {
+        Box::pin(self.with_guest(instance, async move |guest| {
+            let node = current_disk_node(&guest.record(), disk)?;
             let length = virtual_size(&guest.block_nodes().await?, &node);
             length.ok_or(HvError::NoSuchDisk { instance, disk })
         }))
     }
 
-    fn finish(&self, instance: InstanceUuid) -> Done<'_> {
-        Box::pin(self.on_guest(instance, finish))
+    fn finish(&self, instance: InstanceUuid) -> HvFuture<'_> {
+        Box::pin(self.with_guest(instance, finish))
     }
 
-    fn switch<'a>(&'a self, instance: InstanceUuid, disks: &'a [(DiskUuid, Volume)]) -> Done<'a> {
-        Box::pin(self.on_guest(instance, async move |guest| {
+    fn switch<'a>(
+        &'a self,
+        instance: InstanceUuid,
+        disks: &'a [(DiskUuid, Volume)],
+    ) -> HvFuture<'a> {
+        Box::pin(self.with_guest(instance, async move |guest| {
             for (from, to) in disks {
-                if !guest.record().work.replaced.contains_key(&to.uuid) {
-                    self.switch_one(guest, *from, to).await?;
+                if !guest.record().disk_ops.replaced.contains_key(&to.uuid) {
+                    self.switch_disk(guest, *from, to).await?;
                 }
             }
             Ok(())
         }))
     }
 
-    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a> {
+    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> HvFuture<'a> {
         Box::pin(async move {
             match self
-                .on_guest(instance, async |guest| self.abandon_copies(guest, unwanted).await)
+                .with_guest(instance, async |guest| self.abandon_copies(guest, unwanted).await)
                 .await
             {
                 Err(HvError::NotRunning { .. }) => Ok(()),
@@ -394,11 +417,11 @@ impl LiveCopy for KvmHypervisor {
         })
     }
 
-    fn export(&self, instance: InstanceUuid) -> Done<'_, Endpoint> {
-        Box::pin(self.on_guest(instance, async |guest| self.export_disks(guest).await))
+    fn export(&self, instance: InstanceUuid) -> HvFuture<'_, Endpoint> {
+        Box::pin(self.with_guest(instance, async |guest| self.export_disks(guest).await))
     }
 
-    fn end_export(&self, instance: InstanceUuid) -> Done<'_> {
-        Box::pin(self.on_guest(instance, end_export))
+    fn end_export(&self, instance: InstanceUuid) -> HvFuture<'_> {
+        Box::pin(self.with_guest(instance, end_export))
     }
 }

@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 
-use super::fleecing::{node, redirect};
-use super::mirror::{end_job, failure, is_in_use, job, node_of};
+use super::fleecing::{aux_node_name, redirect_device};
+use super::mirror::{copy_error, current_disk_node, end_job, is_in_use, query_job};
 use super::resize::virtual_size;
 use crate::contract::migration::Progress;
 use crate::contract::overlays::Overlays;
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::devices::placed_disks;
+use crate::kvm::cmdline::devices::disks_with_positions;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::close_image;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::block::{
     BlockdevAdd, BlockdevCreate, BlockdevMirror, CreateOptions, JobCancel, JobComplete, JobStatus,
     MirrorSyncMode,
@@ -30,39 +30,43 @@ use crate::kvm::qmp::block::{
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, SocketAddress};
 use crate::kvm::run_dir::RunDir;
 
-type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+type HvFuture<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 
 /// How long reads wait for the daemon to come back. The guest gets I/O errors afterwards, so this
 /// is longer than any job waits for its node.
 const RECONNECT_SECONDS: u32 = 30 * 24 * 60 * 60;
 
 /// Returns the names of an overlay's block nodes from the top down, the order for closing them.
-fn layers(disk: DiskUuid) -> [String; 3] {
-    ["top", "file", "lent"].map(|role| node(role, disk))
+fn layer_names(disk: DiskUuid) -> [String; 3] {
+    ["top", "file", "lent"].map(|role| aux_node_name(role, disk))
 }
 
 impl KvmHypervisor {
     /// Returns the path of the NBD socket for the daemon and for QEMU. QEMU reconnects by path, so
     /// the socket has to be inside its jail.
-    fn socket(&self, guest: &Attached, disk: DiskUuid) -> Result<[PathBuf; 2], HvError> {
+    fn overlay_socket_paths(
+        &self,
+        guest: &AttachedGuest,
+        disk: DiskUuid,
+    ) -> Result<[PathBuf; 2], HvError> {
         let record = guest.record();
         let instance = guest.instance();
-        let position = placed_disks(&record.spec).find(|(_, volume)| volume.uuid == disk);
+        let position = disks_with_positions(&record.spec).find(|(_, volume)| volume.uuid == disk);
         let name = position.ok_or(HvError::NoSuchDisk { instance, disk })?.0.to_string();
-        let host_path = self.dir(instance).jail().join(&name);
+        let host_path = self.run_dir(instance).jail().join(&name);
         let qemu_path =
             if record.isolation.is_jailed { Path::new("/").join(name) } else { host_path.clone() };
         Ok([host_path, qemu_path])
     }
 
-    async fn cover_disk(
+    async fn add_overlay(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         disk: DiskUuid,
         scratch: &Path,
     ) -> Result<(), HvError> {
-        let disk_node = node_of(&guest.record(), disk)?;
-        let [top, file, backing_node] = layers(disk);
+        let disk_node = current_disk_node(&guest.record(), disk)?;
+        let [top, file, backing_node] = layer_names(disk);
         if is_in_use(guest, &top).await? {
             return Ok(());
         }
@@ -75,9 +79,9 @@ impl KvmHypervisor {
         let options = CreateOptions::Qcow2 { file: &file, size: bytes };
         let create = BlockdevCreate { job_id: &file, options };
         if let Some(message) = end_job(guest, &file, create).await? {
-            return Err(failure(format!("QEMU could not create an overlay: {message}")));
+            return Err(copy_error(format!("QEMU could not create an overlay: {message}")));
         }
-        let [_, socket] = self.socket(guest, disk)?;
+        let [_, socket] = self.overlay_socket_paths(guest, disk)?;
         let nbd = BlockDriver::Nbd {
             server: SocketAddress::Unix { path: socket.display().to_string() },
             export: None,
@@ -87,22 +91,22 @@ impl KvmHypervisor {
         guest.execute_slow(BlockdevAdd(backup)).await?;
         let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: backing_node }).named(&top);
         guest.execute_slow(BlockdevAdd(overlay)).await?;
-        if redirect(guest, &disk_node, &top).await? { Ok(()) } else { Err(missing()) }
+        if redirect_device(guest, &disk_node, &top).await? { Ok(()) } else { Err(missing()) }
     }
 }
 
-async fn close_layers(guest: &Attached, disk: DiskUuid) -> Result<(), HvError> {
-    for layer in layers(disk) {
+async fn close_layers(guest: &AttachedGuest, disk: DiskUuid) -> Result<(), HvError> {
+    for layer in layer_names(disk) {
         close_image(guest, &layer).await?;
     }
     Ok(())
 }
 
-async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvError> {
-    let disk_node = node_of(&guest.record(), disk)?;
-    let [top, ..] = layers(disk);
-    let name = node("merge", disk);
-    let job_error = match job(guest, &name).await? {
+async fn merge(guest: &AttachedGuest, disk: DiskUuid) -> Result<Option<Progress>, HvError> {
+    let disk_node = current_disk_node(&guest.record(), disk)?;
+    let [top, ..] = layer_names(disk);
+    let name = aux_node_name("merge", disk);
+    let job_error = match query_job(guest, &name).await? {
         None if is_in_use(guest, &disk_node).await? => None,
         None => {
             let mirror = BlockdevMirror {
@@ -122,13 +126,13 @@ async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvE
             return Ok(Some(Progress {
                 sent_bytes: job.current_progress,
                 total_bytes: job.total_progress,
-                is_behind: false,
+                should_switch: false,
             }));
         }
     };
     if !is_in_use(guest, &disk_node).await? {
         let job_error = job_error.unwrap_or_default();
-        return Err(failure(format!(
+        return Err(copy_error(format!(
             "QEMU could not copy the guest's writes to its disk: {job_error}"
         )));
     }
@@ -136,9 +140,9 @@ async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvE
 }
 
 impl Overlays for KvmHypervisor {
-    fn listen(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, UnixListener> {
-        Box::pin(self.on_guest(instance, async move |guest| {
-            let [path, _] = self.socket(guest, disk)?;
+    fn listen(&self, instance: InstanceUuid, disk: DiskUuid) -> HvFuture<'_, UnixListener> {
+        Box::pin(self.with_guest(instance, async move |guest| {
+            let [path, _] = self.overlay_socket_paths(guest, disk)?;
             let user = guest.record().isolation.user();
             let listen = move |dir: &RunDir| {
                 let bind = || {
@@ -149,17 +153,24 @@ impl Overlays for KvmHypervisor {
                 };
                 bind().map_err(io_error("listen at", &path))
             };
-            self.on_disk(&self.dir(instance), listen).await
+            self.in_run_dir(&self.run_dir(instance), listen).await
         }))
     }
 
-    fn cover<'a>(&'a self, instance: InstanceUuid, disk: DiskUuid, scratch: &'a Path) -> Done<'a> {
+    fn insert_overlay<'a>(
+        &'a self,
+        instance: InstanceUuid,
+        disk: DiskUuid,
+        scratch: &'a Path,
+    ) -> HvFuture<'a> {
         Box::pin(
-            self.on_guest(instance, async move |guest| self.cover_disk(guest, disk, scratch).await),
+            self.with_guest(instance, async move |guest| {
+                self.add_overlay(guest, disk, scratch).await
+            }),
         )
     }
 
-    fn merge(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, Option<Progress>> {
-        Box::pin(self.on_guest(instance, async move |guest| merge(guest, disk).await))
+    fn merge(&self, instance: InstanceUuid, disk: DiskUuid) -> HvFuture<'_, Option<Progress>> {
+        Box::pin(self.with_guest(instance, async move |guest| merge(guest, disk).await))
     }
 }

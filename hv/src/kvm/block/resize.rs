@@ -7,11 +7,11 @@ use gantry_model::config::Volume;
 
 use crate::contract::capabilities::DiskResize;
 use crate::error::{HvError, QmpError};
-use crate::kvm::block::mirror::node_of;
-use crate::kvm::cmdline::firmware::is_store;
+use crate::kvm::block::mirror::current_disk_node;
+use crate::kvm::cmdline::firmware::is_firmware_store;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::QmpCommand;
 use crate::kvm::qmp::block::{BlockDeviceInfo, BlockResize, QueryNamedBlockNodes};
 
@@ -21,26 +21,26 @@ impl DiskResize for KvmHypervisor {
         disk: &'a Volume,
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(self.on_guest(disk.instance, async move |guest| {
-            self.close_views(guest).await?;
+        Box::pin(self.with_guest(disk.instance, async move |guest| {
+            self.close_fleecing_images(guest).await?;
             resize(guest, disk, size_bytes).await
         }))
     }
 }
 
-async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvError> {
-    if is_store(kvm_params(&guest.record().spec)?, disk) {
+async fn resize(guest: &AttachedGuest, disk: &Volume, bytes: u64) -> Result<(), HvError> {
+    if is_firmware_store(kvm_params(&guest.record().spec)?, disk) {
         // The flash memory has a fixed size.
         return Ok(());
     }
     let instance = disk.instance;
     let disk = disk.uuid;
-    let node = node_of(&guest.record(), disk)?;
+    let node = current_disk_node(&guest.record(), disk)?;
     let nodes = guest.block_nodes().await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {
         instance,
         command: QueryNamedBlockNodes::NAME.to_owned(),
-        source: QmpError::Garbage { reason: format!("no size of {node}") },
+        source: QmpError::Protocol { reason: format!("no size of {node}") },
     })?;
     match bytes.cmp(&seen_bytes) {
         Ordering::Equal => Ok(()),

@@ -12,7 +12,7 @@ use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
 use gantry_model::config::{GuestSpec, Nic};
 use serde_json::{Value, json};
 
-use super::{LaunchPlan, escaped};
+use super::{LaunchPlan, escape_commas};
 
 /// Fixed, because a migration cannot change the size. JSON may escape one byte as six.
 const SEED_BYTES: usize = 8 * CLOUD_INIT_BYTES_MAX;
@@ -26,7 +26,7 @@ pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
     if plan.spec.cloud_init.is_none() {
         return command;
     }
-    let file = escaped(&plan.dir.seed().to_string_lossy());
+    let file = escape_commas(&plan.dir.seed_file().to_string_lossy());
     command
         .arg("-drive")
         .arg(format!("if=none,id=seed,media=cdrom,readonly=on,format=raw,file={file}"))
@@ -35,7 +35,7 @@ pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
 }
 
 /// Returns a NIC's address in CIDR notation and its gateway. The NIC must belong to a network.
-fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
+fn static_address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
     let ip = nic.ip?;
     let network = spec.networks.get(&nic.network?)?;
     let family = if ip.is_ipv6() { "6" } else { "" };
@@ -50,7 +50,7 @@ fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
     let mut has_v4_route = false;
     let mut has_v6_route = false;
     let interface = |(index, nic): (usize, &Nic)| {
-        let subnet = match address(spec, nic) {
+        let subnet = match static_address(spec, nic) {
             Some((address, gateway)) => {
                 let is_v6 = address.contains(':');
                 let kind = if is_v6 { "static6" } else { "static" };
@@ -80,7 +80,7 @@ fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
 
 /// Returns the name and content of each file. Gantry's own settings are vendor data, so that the
 /// user data can override them.
-fn files(spec: &GuestSpec, cloud_init: &CloudInit) -> [(&'static str, String); 4] {
+fn seed_files(spec: &GuestSpec, cloud_init: &CloudInit) -> [(&'static str, String); 4] {
     let meta = json!({
         "instance-id": spec.instance,
         "local-hostname": spec.name,
@@ -99,13 +99,13 @@ fn files(spec: &GuestSpec, cloud_init: &CloudInit) -> [(&'static str, String); 4
 }
 
 /// Builds the image of the seed CD.
-pub(crate) fn seed(spec: &GuestSpec, cloud_init: &CloudInit) -> io::Result<Vec<u8>> {
+pub(crate) fn build_seed_image(spec: &GuestSpec, cloud_init: &CloudInit) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; SEED_BYTES];
     let options = FormatVolumeOptions::new().bytes_per_sector(SECTOR_BYTES);
     let options = options.bytes_per_cluster(SECTOR_BYTES.into()).volume_label(*b"CIDATA     ");
     fatfs::format_volume(Cursor::new(&mut bytes[..]), options)?;
     let volume = FileSystem::new(Cursor::new(&mut bytes[..]), FsOptions::new())?;
-    for (name, text) in files(spec, cloud_init) {
+    for (name, text) in seed_files(spec, cloud_init) {
         volume.root_dir().create_file(name)?.write_all(text.as_bytes())?;
     }
     volume.unmount()?;

@@ -60,7 +60,7 @@ fn enforced_model(cpu_type: &str) -> Option<String> {
 }
 
 /// Returns the maximum number of vCPUs, including those that can be hot-plugged.
-pub(crate) fn most(spec: &GuestSpec, params: &KvmParams) -> u32 {
+pub(crate) fn vcpus_max(spec: &GuestSpec, params: &KvmParams) -> u32 {
     spec.vcpus.max(params.max_vcpus)
 }
 

@@ -7,8 +7,8 @@ use gantry_model::params::{
     ScsiController,
 };
 
-use super::firmware::{STORE_BYTES, is_store};
-use super::{DiskPath, LaunchPlan, device_id, escaped, invalid, is_q35};
+use super::firmware::{STORE_BYTES, is_firmware_store};
+use super::{DiskPath, LaunchPlan, device_id, escape_commas, invalid, is_q35};
 use crate::error::HvError;
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard};
 use crate::kvm::qmp::to_json;
@@ -24,7 +24,7 @@ pub(crate) const DISK_SLOTS_END: usize = 28;
 const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
 
 /// Returns the `-device` properties that put a disk or NIC into this PCI slot.
-pub(crate) fn pci_place(params: &KvmParams, slot: usize) -> String {
+pub(crate) fn pci_address(params: &KvmParams, slot: usize) -> String {
     format!("{}addr={slot:#x}", if is_q35(params) { "bus=pci.1," } else { "" })
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     {
         command = command.args(["-device", &format!("{},id=scsi", scsi_controller(params))]);
     }
-    let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
+    let mut disks: Vec<_> = disks_with_positions(plan.spec).zip(plan.disks).collect();
     disks.sort_by_key(|((slot, _), _)| *slot);
     for ((slot, disk), path) in disks {
         if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
@@ -154,7 +154,7 @@ pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         }
         command =
             command.args(["-blockdev", &to_json(&blockdev(params, disk, path, slot)).to_string()]);
-        if !is_store(params, disk) {
+        if !is_firmware_store(params, disk) {
             command = command.args(["-device", &disk_device(params, disk, slot)]);
         }
     }
@@ -175,7 +175,7 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
         command = command.args(["-global", "isa-fdc.bootindexA=1"]);
     }
     // With auto-read-only, a migration opens the image again, which an isolated QEMU cannot.
-    let file = escaped(&params.floppy_image_path);
+    let file = escape_commas(&params.floppy_image_path);
     command
         .args(["-drive", &format!("if=none,id=fd0,format=raw,file={file},auto-read-only=off")])
         .args(["-device", "floppy,drive=fd0"])
@@ -184,14 +184,16 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
 fn scsi_controller(params: &KvmParams) -> String {
     match params.scsi_controller_type {
         ScsiController::Lsi => "lsi53c895a".to_owned(),
-        ScsiController::VirtioScsiPci => format!("virtio-scsi-pci{}", queues(params, "num_queues")),
+        ScsiController::VirtioScsiPci => {
+            format!("virtio-scsi-pci{}", queues_property(params, "num_queues"))
+        }
         other => other.to_string(),
     }
 }
 
 /// Pins the number of queues if vCPUs can be hot-plugged. QEMU defaults to one queue per vCPU at
 /// start, so after a hotplug a migration target would choose another number and reject the guest.
-fn queues(params: &KvmParams, property: &str) -> String {
+fn queues_property(params: &KvmParams, property: &str) -> String {
     match params.max_vcpus {
         0 => String::new(),
         max_vcpus => format!(",{property}={}", max_vcpus.min(QUEUES_MAX)),
@@ -205,7 +207,7 @@ pub(crate) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> 
 }
 
 /// Returns the disks of a guest, each with its position on its bus.
-pub(crate) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
+pub(crate) fn disks_with_positions(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
     let position = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
     spec.disks.iter().map(move |disk| (position(disk) as usize, disk))
 }
@@ -238,8 +240,8 @@ pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
             let slot = disk_slot(params, disk_idx).unwrap_or_default();
             format!(
                 "virtio-blk-pci,{}{}{zeroes}",
-                pci_place(params, slot),
-                queues(params, "num-queues")
+                pci_address(params, slot),
+                queues_property(params, "num-queues")
             )
         }
     };
@@ -283,7 +285,7 @@ pub(crate) fn blockdev(
     let cache = direct.then_some(CacheOptions { direct, no_flush: false });
     let discard = (params.disk_discard == DiskDiscard::Unmap).then_some(Discard::Unmap);
     let file = Box::new(Blockdev { cache, discard, ..Blockdev::new(driver) });
-    let size = is_store(params, disk).then_some(STORE_BYTES);
+    let size = is_firmware_store(params, disk).then_some(STORE_BYTES);
     Blockdev {
         read_only: Some(disk.mode == DiskMode::Ro),
         cache,
@@ -295,7 +297,7 @@ pub(crate) fn blockdev(
 fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
     let scsi = cdrom_is_scsi(params);
     for (nth, (cd_idx, path)) in cdroms(params).enumerate() {
-        let file = escaped(path);
+        let file = escape_commas(path);
         // CD drives take the highest addresses, because disks fill the buses from the lowest.
         let device = if scsi {
             format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))

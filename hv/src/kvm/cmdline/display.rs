@@ -8,7 +8,7 @@ use gantry_model::params::{
     GraphicsCard, KvmParams, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression,
 };
 
-use super::{LaunchPlan, escaped, invalid};
+use super::{LaunchPlan, escape_commas, invalid};
 use crate::error::HvError;
 use crate::kvm::qmp::machine::DisplayProtocol;
 
@@ -28,15 +28,15 @@ pub enum Display {
 
 /// The configured listen address of a display, before an interface name is resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted<'a> {
+pub(crate) enum DisplayBind<'a> {
     /// Needs no resolution.
-    Known(Display),
+    Resolved(Display),
     /// On the address of this network interface, and this port.
     Interface(&'a str, u16),
 }
 
 /// Returns the protocol, and the name and value of the parameter with its bind address.
-pub(crate) fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str) {
+pub(crate) fn server_settings(params: &KvmParams) -> (DisplayProtocol, &'static str, &str) {
     match params.spice_bind.as_str() {
         "" => (DisplayProtocol::Vnc, "vnc_bind_address", &params.vnc_bind_address),
         bind => (DisplayProtocol::Spice, "spice_bind", bind),
@@ -44,26 +44,26 @@ pub(crate) fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str
 }
 
 /// Parses the bind address of the display from the parameters.
-pub(crate) fn wanted<'a>(
+pub(crate) fn parse_bind<'a>(
     params: &'a KvmParams,
     guest: &str,
     port: Option<u16>,
-) -> Result<Wanted<'a>, HvError> {
-    let (protocol, field, bind) = server(params);
+) -> Result<DisplayBind<'a>, HvError> {
+    let (protocol, field, bind) = server_settings(params);
     if bind.is_empty() {
-        return Ok(Wanted::Known(Display::None));
+        return Ok(DisplayBind::Resolved(Display::None));
     }
     if bind.starts_with('/') {
         let socket = PathBuf::from(bind).join(format!("{guest}.{protocol}"));
-        return Ok(Wanted::Known(Display::Socket(socket)));
+        return Ok(DisplayBind::Resolved(Display::Socket(socket)));
     }
     let Some(port) = port.filter(|port| *port >= VNC_BASE_PORT) else {
         let accepted = "empty, because no network port is reserved for this instance";
         return Err(invalid(field, bind, accepted));
     };
     Ok(match bind.parse() {
-        Ok(address) => Wanted::Known(Display::Tcp(address, port)),
-        Err(_) => Wanted::Interface(bind, port),
+        Ok(address) => DisplayBind::Resolved(Display::Tcp(address, port)),
+        Err(_) => DisplayBind::Interface(bind, port),
     })
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<Stri
         format!(
             "anyone who reaches port {port} of {address}, including every user of the node, gets \
          the guest's screen and keyboard; set one_time_password=true, or empty {}",
-            server(params).1
+            server_settings(params).1
         )
     })
 }
@@ -102,7 +102,7 @@ fn with_vnc(mut command: Command, params: &KvmParams, display: &Display) -> Comm
         Display::Tcp(address, port) => {
             std::net::SocketAddr::new(*address, port.saturating_sub(VNC_BASE_PORT)).to_string()
         }
-        Display::Socket(path) => format!("unix:{}", escaped(&path.to_string_lossy())),
+        Display::Socket(path) => format!("unix:{}", escape_commas(&path.to_string_lossy())),
     };
     // Without a bind address the socket is private to the daemon and needs no authentication.
     if params.vnc_bind_address.is_empty() {
@@ -124,7 +124,7 @@ fn vnc_credentials(params: &KvmParams) -> String {
         return "tls-creds-anon,id=vnctls0,endpoint=server".to_owned();
     }
     let verify = if params.vnc_x509_verify { "on" } else { "off" };
-    let dir = escaped(&params.vnc_x509_path);
+    let dir = escape_commas(&params.vnc_x509_path);
     format!("tls-creds-x509,id=vnctls0,endpoint=server,verify-peer={verify},dir={dir}")
 }
 
@@ -140,10 +140,10 @@ fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Co
     }
     let listen = match display {
         Display::None => return command,
-        Display::Socket(path) => format!("unix=on,addr={}", escaped(&path.to_string_lossy())),
+        Display::Socket(path) => format!("unix=on,addr={}", escape_commas(&path.to_string_lossy())),
         Display::Tcp(address, port) if params.spice_use_tls => {
-            let [dir, ciphers] =
-                [&params.spice_x509_path, &params.spice_tls_ciphers].map(|value| escaped(value));
+            let [dir, ciphers] = [&params.spice_x509_path, &params.spice_tls_ciphers]
+                .map(|value| escape_commas(value));
             format!("addr={address},tls-port={port},x509-dir={dir},tls-ciphers={ciphers}")
         }
         Display::Tcp(address, port) => format!("addr={address},port={port}"),

@@ -13,7 +13,7 @@ use gantry_model::config::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volu
 use gantry_model::ids::DiskUuid;
 use gantry_model::params::{Firmware, KvmParams};
 
-use super::devices::{disk_node, placed_disks};
+use super::devices::{disk_node, disks_with_positions};
 use super::{DiskPath, LaunchPlan, invalid};
 use crate::error::{HvError, io_error};
 use crate::kvm::qmp::blockdev::Blockdev;
@@ -37,7 +37,7 @@ fn is_secure(params: &KvmParams) -> bool {
 
 /// Returns the paths of the firmware code and of the template for a new variable store. The
 /// template for secure boot contains Microsoft's keys.
-fn files(params: &KvmParams) -> [&'static str; 2] {
+fn ovmf_files(params: &KvmParams) -> [&'static str; 2] {
     if is_secure(params) {
         ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"]
     } else {
@@ -46,17 +46,18 @@ fn files(params: &KvmParams) -> [&'static str; 2] {
 }
 
 /// Whether this disk holds the state of the machine's flash memory or TPM.
-pub(crate) fn is_store(params: &KvmParams, disk: &Volume) -> bool {
+pub(crate) fn is_firmware_store(params: &KvmParams, disk: &Volume) -> bool {
     disk.firmware.is_some_and(|kind| params.uses(kind))
 }
 
-/// Like [`is_store`], for the disk with this UUID.
-pub(crate) fn is_store_of(spec: &GuestSpec, params: &KvmParams, id: DiskUuid) -> bool {
-    spec.disks.iter().any(|disk| disk.uuid == id && is_store(params, disk))
+/// Like [`is_firmware_store`], for the disk with this UUID.
+pub(crate) fn is_firmware_store_by_id(spec: &GuestSpec, params: &KvmParams, id: DiskUuid) -> bool {
+    spec.disks.iter().any(|disk| disk.uuid == id && is_firmware_store(params, disk))
 }
 
 pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
-    match files(params).into_iter().find(|file| params.has_uefi() && !Path::new(file).exists()) {
+    match ovmf_files(params).into_iter().find(|file| params.has_uefi() && !Path::new(file).exists())
+    {
         Some(file) => Err(HvError::ProgramMissing { program: file.into(), package: "ovmf" }),
         None => Ok(()),
     }
@@ -65,7 +66,7 @@ pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
 /// Adds the flash devices for the firmware's code and variables.
 pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
-    let mut disks = placed_disks(plan.spec).filter(|_| params.has_uefi());
+    let mut disks = disks_with_positions(plan.spec).filter(|_| params.has_uefi());
     let Some((position, _)) =
         disks.find(|(_, disk)| disk.firmware == Some(FirmwareDisk::Variables))
     else {
@@ -73,7 +74,7 @@ pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
     };
     let code = Blockdev {
         read_only: Some(true),
-        ..Blockdev::file(files(params)[0].as_ref()).named("firmware")
+        ..Blockdev::file(ovmf_files(params)[0].as_ref()).named("firmware")
     };
     if is_secure(params) {
         // Only the firmware's own code may then write to the variables.
@@ -86,7 +87,7 @@ pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
 }
 
 /// Returns the path of the firmware disk of this kind, after checking that it is safe to overwrite.
-pub(crate) fn path_of<'a>(
+pub(crate) fn firmware_disk_path<'a>(
     kind: FirmwareDisk,
     spec: &GuestSpec,
     paths: &'a [DiskPath],
@@ -110,15 +111,16 @@ pub(crate) fn prepare_store(
     params: &KvmParams,
     paths: &[DiskPath],
 ) -> Result<Option<String>, HvError> {
-    let path = path_of(FirmwareDisk::Variables, spec, paths)?;
-    let template_path = Path::new(files(params)[1]);
+    let path = firmware_disk_path(FirmwareDisk::Variables, spec, paths)?;
+    let template_path = Path::new(ovmf_files(params)[1]);
     let template = std::fs::read(template_path).map_err(io_error("read", template_path))?;
     if template.len() as u64 != STORE_BYTES {
         let accepted =
             format!("bios, because {} does not have {STORE_BYTES} bytes", template_path.display());
         return Err(invalid("firmware", params.firmware, &accepted));
     }
-    let store = fill(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
+    let store =
+        init_store(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
     let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);
     Ok((is_secure(params) && !has_key).then(|| {
         format!(
@@ -130,7 +132,7 @@ pub(crate) fn prepare_store(
 }
 
 /// Writes `template` to the disk unless it already holds a store. Returns the resulting store.
-fn fill(path: &Path, template: Vec<u8>) -> io::Result<Vec<u8>> {
+fn init_store(path: &Path, template: Vec<u8>) -> io::Result<Vec<u8>> {
     let disk = File::options().read(true).write(true).open(path)?;
     // Drop cached pages, because another node may have written to the disk.
     nix::fcntl::posix_fadvise(&disk, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;

@@ -12,13 +12,13 @@ use crate::error::HvError;
 use crate::kvm::cmdline::invalid;
 
 /// The directory with QEMU's keyboard layouts in distribution packages.
-const KEYMAPS: &str = "/usr/share/qemu/keymaps";
+const KEYMAPS_DIR: &str = "/usr/share/qemu/keymaps";
 
 /// The files that QEMU reads from a display's certificate directory.
-const CERTIFICATES: [&str; 3] = ["ca-cert.pem", "server-cert.pem", "server-key.pem"];
+const CERTIFICATE_FILES: [&str; 3] = ["ca-cert.pem", "server-cert.pem", "server-key.pem"];
 
 /// Checks that the paths, CPUs and addresses in the parameters exist on this node and are usable.
-pub(crate) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<(), HvError> {
+pub(crate) fn check_host_resources(params: &KvmParams, images: &ImagePaths) -> Result<(), HvError> {
     let files = [
         ("kernel_path", &params.kernel_path),
         ("initrd_path", &params.initrd_path),
@@ -97,17 +97,17 @@ fn check_display(params: &KvmParams) -> Result<(), HvError> {
     let is_missing = |file: &&&str| !Path::new(certificates).join(file).is_file();
     if uses_tls
         && !certificates.is_empty()
-        && let Some(missing) = CERTIFICATES.iter().find(is_missing)
+        && let Some(missing) = CERTIFICATE_FILES.iter().find(is_missing)
     {
         let accepted =
-            format!("a directory with {}, but {missing} is missing", CERTIFICATES.join(", "));
+            format!("a directory with {}, but {missing} is missing", CERTIFICATE_FILES.join(", "));
         return Err(invalid(field, certificates, &accepted));
     }
     if !params.keymap.is_empty()
-        && is_dir(KEYMAPS)
-        && !Path::new(KEYMAPS).join(&params.keymap).is_file()
+        && is_dir(KEYMAPS_DIR)
+        && !Path::new(KEYMAPS_DIR).join(&params.keymap).is_file()
     {
-        let accepted = format!("one of the layouts in {KEYMAPS}, such as de or en-us");
+        let accepted = format!("one of the layouts in {KEYMAPS_DIR}, such as de or en-us");
         return Err(invalid("keymap", &params.keymap, &accepted));
     }
     Ok(())

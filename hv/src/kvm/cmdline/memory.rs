@@ -17,7 +17,7 @@ use crate::kvm::qmp::to_json;
 pub(crate) const DIMMS_MAX: usize = 16;
 
 /// Returns the boot memory in MiB, which excludes the DIMMs.
-fn base(spec: &GuestSpec) -> u64 {
+fn boot_memory_mib(spec: &GuestSpec) -> u64 {
     spec.dimms.iter().fold(spec.memory.0, |remaining, dimm| remaining.saturating_sub(dimm.0))
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn is_plain(spec: &GuestSpec, params: &KvmParams) -> bool {
 
 pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
     let minimum = 1.max(2 * host_nodes(params).len() as u64);
-    if base(spec) < minimum {
+    if boot_memory_mib(spec) < minimum {
         return Err(invalid("memory", spec.memory, &format!("at least {}", MiB(minimum))));
     }
     Ok(())
@@ -43,7 +43,7 @@ pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError>
 /// An emulated guest gets 8 KiB extra, because QEMU before 9.0 loses its writes during a migration
 /// if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`). Later
 /// versions get the same size, because both ends of a migration must agree on it.
-fn size(plan: &LaunchPlan<'_>) -> String {
+fn size_option(plan: &LaunchPlan<'_>) -> String {
     let LaunchPlan { spec, params, .. } = plan;
     // Huge pages cannot be divided.
     let is_padded = plan.accelerator == Accelerator::Tcg
@@ -56,7 +56,7 @@ fn size(plan: &LaunchPlan<'_>) -> String {
             format!("{mebibytes}M")
         }
     };
-    let base = base(spec);
+    let base = boot_memory_mib(spec);
     let max_memory = u64::from(params.max_memory);
     if max_memory > base {
         format!("size={},slots={DIMMS_MAX},maxmem={}", format_size(base), format_size(max_memory))
@@ -66,7 +66,12 @@ fn size(plan: &LaunchPlan<'_>) -> String {
 }
 
 /// Returns a memory backend for `-object` and `object-add`.
-fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> MemoryBackend {
+fn memory_backend(
+    params: &KvmParams,
+    id: &str,
+    size: MiB,
+    host_node: Option<u16>,
+) -> MemoryBackend {
     let source = if params.mem_path.is_empty() {
         MemorySource::Ram
     } else {
@@ -82,7 +87,7 @@ pub(crate) fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBacken
     let id = format!("dimm{index}");
     let node = index % nodes.len().max(1);
     let memdev = format!("ram-{id}");
-    let backend = backend(params, &memdev, size, nodes.get(node).copied());
+    let backend = memory_backend(params, &memdev, size, nodes.get(node).copied());
     let device = [
         ("driver", Property::Text("pc-dimm".to_owned())),
         ("id", Property::Text(id)),
@@ -96,25 +101,32 @@ pub(crate) fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBacken
 /// Adds the memory, the NUMA nodes and the balloon.
 pub(crate) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let LaunchPlan { spec, params, .. } = plan;
-    command = command.args(["-m", &size(plan)]);
+    command = command.args(["-m", &size_option(plan)]);
     let nodes = host_nodes(params);
     if nodes.is_empty() && !params.mem_path.is_empty() {
         // Without preallocation, the guest would be killed if the node ran out of huge pages.
         command = command.args(["-mem-path", &params.mem_path, "-mem-prealloc"]);
     }
     let n_nodes = nodes.len() as u64;
-    let n_cpus = u64::from(cpu::most(spec, params));
+    let n_cpus = u64::from(cpu::vcpus_max(spec, params));
     for (index, host_node) in (0..).zip(nodes) {
         // Each NUMA node gets whole huge pages, and the last one gets the remainder.
         let start = |index| {
-            if index == n_nodes { base(spec) } else { base(spec) / n_nodes / 2 * 2 * index }
+            if index == n_nodes {
+                boot_memory_mib(spec)
+            } else {
+                boot_memory_mib(spec) / n_nodes / 2 * 2 * index
+            }
         };
         let id = format!("ram{index}");
         let size = MiB(start(index + 1) - start(index));
         let [first, end] = [index, index + 1].map(|index| (n_cpus * index).div_ceil(n_nodes));
         let cpus = if first < end { format!(",cpus={first}-{}", end - 1) } else { String::new() };
         command = command
-            .args(["-object", &to_json(&backend(params, &id, size, Some(host_node))).to_string()])
+            .args([
+                "-object",
+                &to_json(&memory_backend(params, &id, size, Some(host_node))).to_string(),
+            ])
             .args(["-numa", &format!("node,nodeid={index},memdev={id}{cpus}")]);
     }
     for (index, size) in spec.dimms.iter().enumerate() {

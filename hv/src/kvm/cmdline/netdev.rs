@@ -5,13 +5,13 @@ use gantry_model::config::{GuestSpec, NICS_MAX, Nic};
 use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use serde::{Deserialize, Serialize};
 
-use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_place};
+use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_address};
 use super::{LaunchPlan, device_id, invalid};
 use crate::error::HvError;
 
 /// The PCI slots of the first NICs, which follow the 16 disk slots. Further NICs take disk slots,
 /// from the last one downwards.
-const SLOTS: [usize; 4] = [28, 29, 30, 31];
+const NIC_SLOTS: [usize; 4] = [28, 29, 30, 31];
 
 /// The I/O port and IRQ of each ISA card; cards cannot share them. The serial console has IRQ 4.
 const ISA_CARDS: [(u32, u32); 5] = [(0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x380, 5)];
@@ -19,9 +19,9 @@ const ISA_CARDS: [(u32, u32); 5] = [(0x300, 9), (0x320, 10), (0x340, 11), (0x360
 /// The netdev backend that a NIC of a guest is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Cable {
+pub enum NetdevBackend {
     /// Not connected: the NIC comes from a version without networking.
-    Nowhere,
+    Unconnected,
     /// QEMU's user-mode networking: the guest can open connections as a user of the node, but is
     /// not reachable itself.
     User,
@@ -41,7 +41,7 @@ pub fn tap_name(nic: &Nic) -> String {
 }
 
 /// Returns QEMU's device model for a NIC type.
-fn device(nic_type: NicType) -> &'static str {
+fn device_model(nic_type: NicType) -> &'static str {
     match nic_type {
         NicType::Paravirtual => "virtio-net-pci",
         other => other.as_str(),
@@ -72,12 +72,12 @@ pub(crate) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
             return Err(invalid("boot_order", "network", accepted));
         }
     }
-    let n_extra_nics = nics.len().saturating_sub(SLOTS.len());
+    let n_extra_nics = nics.len().saturating_sub(NIC_SLOTS.len());
     let n_pci_disks = if params.disk_type == DiskType::Paravirtual { n_disks } else { 0 };
     if n_pci_disks + n_extra_nics > n_disk_slots(params) {
         let accepted = format!(
             "at most {} together with {n_disks} disks",
-            (SLOTS.len() + n_disk_slots(params)).saturating_sub(n_pci_disks)
+            (NIC_SLOTS.len() + n_disk_slots(params)).saturating_sub(n_pci_disks)
         );
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
@@ -97,24 +97,24 @@ fn is_mac(text: &str) -> bool {
 }
 
 /// Returns the `-device` properties with the bus address of a NIC.
-fn place(params: &KvmParams, nic_idx: usize) -> String {
+fn bus_address(params: &KvmParams, nic_idx: usize) -> String {
     if params.nic_type == NicType::Ne2kIsa {
         let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
         return format!("iobase={port:#x},irq={interrupt}");
     }
-    pci_place(params, nic_slot(nic_idx))
+    pci_address(params, nic_slot(nic_idx))
 }
 
 /// Returns the PCI slot of the NIC at this position.
 pub(crate) fn nic_slot(position: usize) -> usize {
-    SLOTS
+    NIC_SLOTS
         .get(position)
         .copied()
-        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(position - SLOTS.len()))
+        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(position - NIC_SLOTS.len()))
 }
 
 /// Returns the NICs of a guest, each with its position.
-pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
+pub(crate) fn nics_with_positions(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
     let position_of = |(index, nic): (usize, &Nic)| {
         spec.places.get(&nic.uuid.0).map_or(index, |position| *position as usize)
     };
@@ -123,7 +123,7 @@ pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic
 
 /// Adds all NICs and their backends.
 pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
-    let mut nics: Vec<_> = placed_nics(plan.spec).zip(plan.cables).collect();
+    let mut nics: Vec<_> = nics_with_positions(plan.spec).zip(plan.netdevs).collect();
     nics.sort_by_key(|((position, _), _)| *position);
     for ((position, nic), backend) in nics {
         command = command
@@ -134,11 +134,16 @@ pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
 }
 
 /// Returns the `-device` value for a NIC.
-pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, backend: Cable, nic_idx: usize) -> String {
+pub(crate) fn nic_device(
+    params: &KvmParams,
+    nic: &Nic,
+    backend: NetdevBackend,
+    nic_idx: usize,
+) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
-    let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
-    if queues > 1 && matches!(backend, Cable::Tap { .. }) {
+    let mut card = format!("{},{}", device_model(params.nic_type), bus_address(params, nic_idx));
+    if queues > 1 && matches!(backend, NetdevBackend::Tap { .. }) {
         // Two MSI-X vectors per queue, one for configuration changes and one for the control queue.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
@@ -155,14 +160,19 @@ pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, backend: Cable, nic_idx:
 }
 
 /// Returns the `-netdev` value for the backend of a NIC.
-pub(crate) fn netdev(params: &KvmParams, nic: &Nic, backend: Cable, position: usize) -> String {
+pub(crate) fn netdev(
+    params: &KvmParams,
+    nic: &Nic,
+    backend: NetdevBackend,
+    position: usize,
+) -> String {
     let id = device_id("nic", &nic.uuid.to_string());
     let queues = n_queues(params);
     let vhost = match backend {
         // An otherwise empty hub acts like an unplugged cable.
-        Cable::Nowhere => return format!("hubport,id=net-{id},hubid={position}"),
-        Cable::User => return format!("user,id=net-{id}"),
-        Cable::Tap { vhost } => vhost,
+        NetdevBackend::Unconnected => return format!("hubport,id=net-{id},hubid={position}"),
+        NetdevBackend::User => return format!("user,id=net-{id}"),
+        NetdevBackend::Tap { vhost } => vhost,
     };
     let mut option = format!("tap,id=net-{id},ifname={},script=no,downscript=no", tap_name(nic));
     if queues > 1 {

@@ -13,7 +13,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::*;
-use crate::kvm::cmdline::display::{Wanted, wanted};
+use crate::kvm::cmdline::display::{DisplayBind, parse_bind};
 
 fn disk(index: u32) -> Volume {
     Volume {
@@ -64,7 +64,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
     }
 }
 
-fn line_of(spec: &GuestSpec) -> String {
+fn command_line(spec: &GuestSpec) -> String {
     let disk_path = |disk: &Volume| {
         let path = PathBuf::from(format!("/disks/{}.raw", disk.index));
         if disk.index == 1 { DiskPath::BlockDevice(path) } else { DiskPath::File(path) }
@@ -73,13 +73,13 @@ fn line_of(spec: &GuestSpec) -> String {
     let dir = RunDir::new(Path::new("/s,1"), spec.instance);
     let params = kvm_params(spec).expect("kvm");
     let accelerator = Accelerator::Tcg;
-    let cables: Vec<Cable> = spec.nics.iter().map(|_| Cable::Nowhere).collect();
-    let bind = wanted(params, spec.name.as_str(), spec.network_port).expect("accepted");
-    let Wanted::Known(display) = bind else { panic!("an interface is looked up") };
+    let cables: Vec<NetdevBackend> = spec.nics.iter().map(|_| NetdevBackend::Unconnected).collect();
+    let bind = parse_bind(params, spec.name.as_str(), spec.network_port).expect("accepted");
+    let DisplayBind::Resolved(display) = bind else { panic!("an interface is looked up") };
     let disks = &disks;
-    let cables = &cables;
+    let netdevs = &cables;
     let display = &display;
-    command(&LaunchPlan { spec, params, disks, cables, display, dir: &dir, accelerator }).line()
+    command(&LaunchPlan { spec, params, disks, netdevs, display, dir: &dir, accelerator }).line()
 }
 
 fn check_error(spec: &GuestSpec) -> String {
@@ -103,15 +103,18 @@ fn complete_command_line_of_a_default_guest() {
          -m size=131080K -device virtio-balloon-pci,id=balloon0 -vga std \
          -device virtio-rng-pci,id=gantry-rng"
     );
-    assert_eq!(line_of(&spec(0, KvmParams::default())), expected);
+    assert_eq!(command_line(&spec(0, KvmParams::default())), expected);
 }
 
 #[test]
 fn memory_and_hotpluggable_cpus_are_split_among_numa_nodes() {
     let params = KvmParams { numa_nodes: "1:3:1".into(), max_vcpus: 4, ..KvmParams::default() };
-    let line = line_of(&spec(0, params));
-    has(&line, &["memdev=ram0,cpus=0-1", "memdev=ram1,cpus=2-2", "memdev=ram2,cpus=3-3"]);
-    has(&line, &[r#""host-nodes":[3]"#, r#""policy":"bind""#, "cpus=2,maxcpus=4"]);
+    let line = command_line(&spec(0, params));
+    assert_contains_all(
+        &line,
+        &["memdev=ram0,cpus=0-1", "memdev=ram1,cpus=2-2", "memdev=ram2,cpus=3-3"],
+    );
+    assert_contains_all(&line, &[r#""host-nodes":[3]"#, r#""policy":"bind""#, "cpus=2,maxcpus=4"]);
     let count = |mebibytes: u64| line.matches(&format!("\"size\":{}", mebibytes << 20)).count();
     assert_eq!((count(42), count(44)), (2, 1), "{line}");
 }
@@ -120,19 +123,19 @@ fn memory_and_hotpluggable_cpus_are_split_among_numa_nodes() {
 #[test]
 fn pci_reservations_shift_and_reduce_the_disk_slots() {
     let params = KvmParams { kvm_pci_reservations: 26, ..KvmParams::default() };
-    has(&line_of(&spec(2, params.clone())), &["addr=0x1a", "addr=0x1b"]);
+    assert_contains_all(&command_line(&spec(2, params.clone())), &["addr=0x1a", "addr=0x1b"]);
     assert!(check_error(&spec(3, params)).contains("at most 2"));
 }
 
 #[test]
 fn memory_in_huge_pages_has_its_exact_size() {
     let params = KvmParams { mem_path: "/dev/hugepages".into(), ..KvmParams::default() };
-    assert!(line_of(&spec(0, params)).contains(" -m size=128M "));
+    assert!(command_line(&spec(0, params)).contains(" -m size=128M "));
 }
 
 #[test]
 fn paravirtual_disks_have_fixed_slots_and_the_first_boots() {
-    let line = line_of(&spec(2, KvmParams::default()));
+    let line = command_line(&spec(2, KvmParams::default()));
     let node0 = r#""node-name":"node-disk0""#;
     assert!(line.contains(node0) && line.contains(r#""filename":"/disks/0.raw""#), "{line}");
     let device0 = "virtio-blk-pci,addr=0xc,drive=node-disk0,id=disk-d15c0000-0000-0000,bootindex=1";
@@ -145,13 +148,13 @@ fn paravirtual_disks_have_fixed_slots_and_the_first_boots() {
 #[test]
 fn ide_bus_layout_depends_on_the_machine_type() {
     let ide = KvmParams { disk_type: DiskType::Ide, ..KvmParams::default() };
-    let line = line_of(&spec(4, ide.clone()));
+    let line = command_line(&spec(4, ide.clone()));
     for address in ["bus=ide.0,unit=0", "bus=ide.0,unit=1", "bus=ide.1,unit=0", "bus=ide.1,unit=1"]
     {
         assert!(line.contains(&format!("ide-hd,{address},drive=")), "{address}: {line}");
     }
     let q35 = KvmParams { machine_version: "pc-q35-7.2".into(), ..ide.clone() };
-    let line = line_of(&spec(2, q35));
+    let line = command_line(&spec(2, q35));
     assert!(line.contains("-machine type=pc-q35-7.2,acpi=on"), "{line}");
     assert!(line.contains("ide-hd,bus=ide.1,unit=0,drive="), "{line}");
     assert!(check(&spec(4, ide.clone())).is_ok());
@@ -166,13 +169,13 @@ fn a_kernel_gets_its_arguments_and_the_console() {
         kernel_args: "ro quiet".into(),
         ..KvmParams::default()
     };
-    let line = line_of(&spec(1, params.clone()));
+    let line = command_line(&spec(1, params.clone()));
     let boot = "-kernel /boot/vmlinuz -initrd /boot/initrd \
                 -append 'root=/dev/vda1 ro quiet console=ttyS0,38400'";
     assert!(line.contains(boot), "{line}");
     assert!(!line.contains("bootindex"), "{line}");
     let silent = KvmParams { serial_console: false, initrd_path: String::new(), ..params };
-    let line = line_of(&spec(0, silent));
+    let line = command_line(&spec(0, silent));
     assert!(line.contains("-kernel /boot/vmlinuz -append 'root=/dev/vda1 ro quiet'"), "{line}");
     assert!(!line.contains("serial"), "{line}");
 }
@@ -181,7 +184,7 @@ fn a_kernel_gets_its_arguments_and_the_console() {
 fn acpi_off_sets_the_machine_property_and_warns() {
     let params = KvmParams { acpi: false, ..KvmParams::default() };
     let spec = spec(0, params);
-    assert!(line_of(&spec).contains("-machine type=pc,acpi=off"));
+    assert!(command_line(&spec).contains("-machine type=pc,acpi=off"));
     let warnings = check(&spec).expect("accepted");
     assert!(warnings[0].starts_with("acpi is off"), "{warnings:?}");
 }
@@ -190,7 +193,7 @@ fn acpi_off_sets_the_machine_property_and_warns() {
 fn nics_without_a_mode_are_unconnected() {
     let mut spec = spec(0, KvmParams::default());
     spec.nics = vec![nic("aa:00:00:12:34:56")];
-    let line = line_of(&spec);
+    let line = command_line(&spec);
     assert!(line.contains("-netdev hubport,id=net-nic-41c00000-0000-0000,hubid=0"), "{line}");
     assert!(line.contains("virtio-net-pci,addr=0x1c,"), "{line}");
     assert!(line.contains(",mac=aa:00:00:12:34:56,"), "{line}");
@@ -246,16 +249,16 @@ fn zero_or_excessive_resources_are_rejected() {
     assert_eq!(check_error(&fake), "hypervisor \"fake\" is not valid: it must be kvm");
 }
 
-fn line_with(change: impl FnOnce(&mut KvmParams)) -> String {
+fn command_line_with(change: impl FnOnce(&mut KvmParams)) -> String {
     let mut params = KvmParams::default();
     change(&mut params);
     let mut spec = spec(2, params);
     spec.network_port = Some(11_002);
     check(&spec).expect("accepted");
-    line_of(&spec)
+    command_line(&spec)
 }
 
-fn has(line: &str, parts: &[&str]) {
+fn assert_contains_all(line: &str, parts: &[&str]) {
     for part in parts {
         assert!(line.contains(part), "{part} in {line}");
     }
@@ -264,9 +267,9 @@ fn has(line: &str, parts: &[&str]) {
 // covers: H9 H10 H11 H12 H36 H61
 #[test]
 fn vnc_uses_the_guest_port_with_a_graphics_card_and_a_tablet() {
-    let line = line_with(|params| params.vnc_bind_address = "127.0.0.1".into());
-    has(&line, &["-vnc 127.0.0.1:5102 ", "-vga std", "-usb -device usb-tablet"]);
-    let line = line_with(|params| {
+    let line = command_line_with(|params| params.vnc_bind_address = "127.0.0.1".into());
+    assert_contains_all(&line, &["-vnc 127.0.0.1:5102 ", "-vga std", "-usb -device usb-tablet"]);
+    let line = command_line_with(|params| {
         params.vnc_bind_address = "::1".into();
         params.vnc_tls = true;
         params.vnc_x509_path = "/x5,09".into();
@@ -276,22 +279,25 @@ fn vnc_uses_the_guest_port_with_a_graphics_card_and_a_tablet() {
         params.keymap = "de".into();
     });
     let object = "tls-creds-x509,id=vnctls0,endpoint=server,verify-peer=on,dir=/x5,,09";
-    has(&line, &[object, "[::1]:5102,password=on,tls-creds=vnctls0", "-vga qxl", "-k de"]);
-    let line = line_with(|params| params.vnc_bind_address = "/run/vnc".into());
-    has(&line, &["-vnc unix:/run/vnc/web1.example.vnc"]);
+    assert_contains_all(
+        &line,
+        &[object, "[::1]:5102,password=on,tls-creds=vnctls0", "-vga qxl", "-k de"],
+    );
+    let line = command_line_with(|params| params.vnc_bind_address = "/run/vnc".into());
+    assert_contains_all(&line, &["-vnc unix:/run/vnc/web1.example.vnc"]);
 }
 
 // covers: H14 H32 H34 H43 H44
 #[test]
 fn disk_bus_and_cache_follow_the_parameters() {
-    let line = line_with(|params| {
+    let line = command_line_with(|params| {
         params.disk_type = DiskType::ScsiHd;
         params.scsi_controller_type = ScsiController::Megasas;
         params.disk_cache = DiskCache::None;
         params.disk_aio = DiskAio::Native;
         params.disk_discard = DiskDiscard::Unmap;
     });
-    has(
+    assert_contains_all(
         &line,
         &[
             "-device megasas,id=scsi ",
@@ -302,8 +308,8 @@ fn disk_bus_and_cache_follow_the_parameters() {
             "write-cache=on",
         ],
     );
-    let line = line_with(|params| params.disk_cache = DiskCache::Writethrough);
-    has(&line, &["write-cache=off"]);
+    let line = command_line_with(|params| params.disk_cache = DiskCache::Writethrough);
+    assert_contains_all(&line, &["write-cache=off"]);
     assert!(!line.contains("direct"), "{line}");
 }
 
@@ -312,42 +318,45 @@ fn disk_bus_and_cache_follow_the_parameters() {
 fn shared_disks_are_never_cached() {
     let mut spec = spec(1, KvmParams::default());
     spec.disks[0].location = DiskLocation::SharedFile { path: "/shared/0.raw".into() };
-    has(&line_of(&spec), &[r#""direct":true"#]);
+    assert_contains_all(&command_line(&spec), &[r#""direct":true"#]);
 }
 
 // covers: H27 H28 H29 H30 H33
 #[test]
 fn boot_device_gets_the_boot_index() {
-    let line = line_with(|params| {
+    let line = command_line_with(|params| {
         params.boot_order = BootDevice::Cdrom;
         params.cdrom_image_path = "https://example/x.iso".into();
         params.cdrom2_image_path = "/iso/b".into();
     });
     let cd0 = "if=none,id=cd0,media=cdrom,readonly=on,format=raw,file=https://example/x.iso";
-    has(&line, &[cd0, "ide-cd,bus=ide.1,unit=1,drive=cd0,bootindex=1", "drive=cd1"]);
+    assert_contains_all(
+        &line,
+        &[cd0, "ide-cd,bus=ide.1,unit=1,drive=cd0,bootindex=1", "drive=cd1"],
+    );
     assert_eq!(line.matches("bootindex").count(), 1, "{line}");
-    let line = line_with(|params| {
+    let line = command_line_with(|params| {
         params.boot_order = BootDevice::Floppy;
         params.floppy_image_path = "/f".into();
         params.cdrom_image_path = "/iso/a".into();
         params.cdrom_disk_type = Some(DiskType::ScsiCd);
     });
     let parts = ["-global isa-fdc.bootindexA=1", "-device floppy,drive=fd0", "lsi53c895a"];
-    has(&line, &parts);
+    assert_contains_all(&line, &parts);
     assert!(!line.contains("-device isa-fdc"), "a second controller would hide the drive");
-    has(&line, &["scsi-cd,bus=scsi.0"]);
-    let line = line_with(|params| {
+    assert_contains_all(&line, &["scsi-cd,bus=scsi.0"]);
+    let line = command_line_with(|params| {
         params.boot_order = BootDevice::Floppy;
         params.floppy_image_path = "/f".into();
         params.machine_version = "q35".into();
     });
-    has(&line, &["-device isa-fdc,id=fdc0", "-global isa-fdc.bootindexA=1"]);
+    assert_contains_all(&line, &["-device isa-fdc,id=fdc0", "-global isa-fdc.bootindexA=1"]);
 }
 
 // covers: H41 H42 H52 H53 H55 H56 H57 H58 H59 H60 H62
 #[test]
 fn other_parameters_map_to_qemu_options() {
-    let line = line_with(|params| {
+    let line = command_line_with(|params| {
         params.cpu_type = "host,+vmx".into();
         params.cpu_sockets = 1;
         params.cpu_cores = 2;
@@ -361,7 +370,7 @@ fn other_parameters_map_to_qemu_options() {
         params.kvm_extra = "-a 'b c'".into();
         params.security_model = SecurityModel::None;
     });
-    has(
+    assert_contains_all(
         &line,
         &[
             "-cpu host,+vmx,enforce=on",
@@ -384,23 +393,26 @@ fn tap_queues_and_vnet_hdr_follow_the_parameters() {
     spec.nics = vec![nic("aa:00:00:12:34:56")];
     spec.nics[0].nicparams.mode = Some(NicMode::Bridged);
     let dir = RunDir::new(Path::new("/s"), spec.instance);
-    let cables = [Cable::Tap { vhost: true }];
+    let cables = [NetdevBackend::Tap { vhost: true }];
     let line = |spec: &GuestSpec| {
         let params = kvm_params(spec).expect("kvm");
         let display = &Display::None;
         let accelerator = Accelerator::Tcg;
         let disks = &[];
-        let cables = &cables;
+        let netdevs = &cables;
         let dir = &dir;
-        command(&LaunchPlan { spec, params, disks, cables, display, dir, accelerator }).line()
+        command(&LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator }).line()
     };
-    has(
+    assert_contains_all(
         &line(&spec),
         &["ifname=tap41c000000000,script=no,downscript=no,queues=4,vhost=on", ",mq=on,vectors=10,"],
     );
     let params = KvmParams { nic_type: NicType::E1000, vnet_hdr: false, ..KvmParams::default() };
     spec.hvparams = params.into();
-    has(&line(&spec), &["vnet_hdr=off", "-device e1000,addr=0x1c,romfile=,netdev="]);
+    assert_contains_all(
+        &line(&spec),
+        &["vnet_hdr=off", "-device e1000,addr=0x1c,romfile=,netdev="],
+    );
 }
 
 // covers: H146
@@ -409,7 +421,7 @@ fn eight_interfaces_fit_beside_twelve_disks() {
     let mut spec = spec(12, KvmParams::default());
     spec.nics = vec![nic("aa:00:00:12:34:56"); 8];
     assert!(check(&spec).is_ok());
-    let line = line_of(&spec);
+    let line = command_line(&spec);
     for slot in ["addr=0x1f", "addr=0x1b", "addr=0x18", "addr=0x17"] {
         assert_eq!(line.matches(slot).count(), 1, "{slot}: {line}");
     }
@@ -418,10 +430,12 @@ fn eight_interfaces_fit_beside_twelve_disks() {
 }
 
 /// Reads a file from the seed image, as cloud-init would.
-fn in_seed(spec: &GuestSpec, name: &str) -> String {
-    let bytes =
-        crate::kvm::cmdline::cloud_init_seed::seed(spec, spec.cloud_init.as_ref().expect("given"))
-            .expect("fits");
+fn read_seed_file(spec: &GuestSpec, name: &str) -> String {
+    let bytes = crate::kvm::cmdline::cloud_init_seed::build_seed_image(
+        spec,
+        spec.cloud_init.as_ref().expect("given"),
+    )
+    .expect("fits");
     let volume = fatfs::FileSystem::new(std::io::Cursor::new(bytes), fatfs::FsOptions::new());
     let volume = volume.expect("a file system");
     std::io::read_to_string(volume.root_dir().open_file(name).expect("there")).expect("text")
@@ -436,7 +450,7 @@ fn only_the_first_gateway_is_used_and_only_the_first_nic_uses_dhcp() {
     let nic_with_ip = |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa") };
     spec.nics = vec![nic("aa"), nic_with_ip("192.0.2.7"), nic_with_ip("192.0.2.8"), nic("aa")];
     let config: serde_json::Value =
-        serde_json::from_str(&in_seed(&spec, "network-config")).expect("JSON");
+        serde_json::from_str(&read_seed_file(&spec, "network-config")).expect("JSON");
     let subnets = [0, 1, 2, 3].map(|index| config["config"][index]["subnets"][0].to_string());
     assert_eq!(
         subnets,
@@ -459,5 +473,5 @@ fn the_longest_parameters_fit_into_the_seed() {
         ..CloudInit::default()
     };
     let spec = GuestSpec { cloud_init: Some(cloud_init.into()), ..spec(1, KvmParams::default()) };
-    assert!(in_seed(&spec, "user-data") == longest);
+    assert!(read_seed_file(&spec, "user-data") == longest);
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use gantry_host::{Command, accounts};
 use gantry_model::params::KvmParams;
 
-use super::{escaped, invalid};
+use super::{escape_commas, invalid};
 use crate::error::HvError;
 use crate::kvm::run_dir::RunDir;
 
@@ -13,8 +13,8 @@ use crate::kvm::run_dir::RunDir;
 pub(crate) const SWTPM: &str = "/usr/bin/swtpm";
 
 /// Returns the path of swtpm's control socket, which QEMU connects to.
-fn control(dir: &RunDir) -> PathBuf {
-    dir.tpm().join("c")
+fn control_socket(dir: &RunDir) -> PathBuf {
+    dir.tpm_dir().join("c")
 }
 
 pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
@@ -35,7 +35,8 @@ pub(crate) fn with_tpm(command: Command, params: &KvmParams, dir: &RunDir) -> Co
     if !params.tpm {
         return command;
     }
-    let socket = format!("socket,id=tpm0,path={}", escaped(&control(dir).to_string_lossy()));
+    let socket =
+        format!("socket,id=tpm0,path={}", escape_commas(&control_socket(dir).to_string_lossy()));
     let device = ["-tpmdev", "emulator,id=tpm,chardev=tpm0", "-device", "tpm-tis,tpmdev=tpm"];
     command.args(["-chardev", &socket]).args(device)
 }

@@ -37,8 +37,8 @@ fn record(n: u128) -> GuestRecord {
         notes: Vec::new(),
         paused: false,
         incoming: false,
-        work: crate::kvm::DiskWork::default(),
-        mark: Uuid::nil(),
+        disk_ops: crate::kvm::DiskOperations::default(),
+        marker: Uuid::nil(),
         isolation: Default::default(),
     }
 }
@@ -49,17 +49,17 @@ async fn oldest_exit_records_are_pruned() {
     let shm = Path::new("/dev/shm");
     let parent = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
     let base = tempfile::tempdir_in(parent).expect("tempdir");
-    let n_guests = ENDED_KEPT as u128 + 3;
+    let n_guests = ENDED_GUESTS_MAX as u128 + 3;
     for n in 0..n_guests {
         let record = record(n);
         let dir = RunDir::new(base.path(), record.spec.instance);
-        dir.begin(&record).expect("written");
-        dir.mark_ended(record.spec.epoch).expect("written");
+        dir.begin_start(&record).expect("written");
+        dir.record_exit(record.spec.epoch).expect("written");
     }
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
     assert_eq!(hv.list().await.expect("lists").guests, []);
-    let remaining = RunDir::all(base.path()).expect("lists");
-    assert_eq!(remaining.len(), ENDED_KEPT);
+    let remaining = RunDir::list(base.path()).expect("lists");
+    assert_eq!(remaining.len(), ENDED_GUESTS_MAX);
     let newest = InstanceUuid(Uuid::from_u128(n_guests - 1));
     assert!(remaining.iter().any(|dir| dir.instance() == newest));
     assert!(hv.slots.lock().expect("not poisoned").is_empty(), "nor are their locks kept");
@@ -81,10 +81,10 @@ fn unknown_run_state_counts_as_running() {
     clippy::disallowed_methods,
     reason = "the stand-in for QEMU must be an unsupervised process"
 )]
-fn running(base: &Path, n: u128) -> (RunDir, std::process::Child) {
+fn spawn_fake_guest(base: &Path, n: u128) -> (RunDir, std::process::Child) {
     let record = record(n);
     let dir = RunDir::new(base, record.spec.instance);
-    dir.begin(&record).expect("written");
+    dir.begin_start(&record).expect("written");
     let process = std::process::Command::new("sleep").arg("600").spawn().expect("runs");
     let identity = gantry_host::ProcessIdentity::from_pid(process.id()).expect("asks");
     dir.mark_executing(&identity.expect("lives")).expect("written");
@@ -94,7 +94,7 @@ fn running(base: &Path, n: u128) -> (RunDir, std::process::Child) {
 #[tokio::test]
 async fn unreadable_guests_are_reported_and_the_others_are_still_listed() {
     let base = tempfile::tempdir().expect("tempdir");
-    let guests: Vec<_> = (1..=5).map(|n| running(base.path(), n)).collect();
+    let guests: Vec<_> = (1..=5).map(|n| spawn_fake_guest(base.path(), n)).collect();
     let damage = |n: usize, file: &str| {
         std::fs::write(guests[n].0.path().join(file), b"\xc1").expect("written");
     };
@@ -130,14 +130,14 @@ async fn one_hung_monitor_neither_fails_a_list_nor_delays_it_for_long() {
     let mut processes = Vec::new();
     let mut listeners = Vec::new();
     for n in 1..=3 {
-        let (dir, process) = running(base.path(), n);
-        listeners.push(std::os::unix::net::UnixListener::bind(dir.qmp()).expect("binds"));
+        let (dir, process) = spawn_fake_guest(base.path(), n);
+        listeners.push(std::os::unix::net::UnixListener::bind(dir.qmp_socket()).expect("binds"));
         processes.push(process);
     }
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
     let started = tokio::time::Instant::now();
     let listed = hv.list().await.expect("a list").guests;
-    assert!(started.elapsed() < LISTED_TIME_MAX * 2, "not all at once: {:?}", started.elapsed());
+    assert!(started.elapsed() < LIST_TIMEOUT * 2, "not all at once: {:?}", started.elapsed());
     let listed: Vec<_> =
         listed.iter().map(|guest| (guest.instance.0.as_u128(), guest.pid)).collect();
     let expected: Vec<_> =
@@ -159,7 +159,7 @@ async fn a_guest_whose_directory_is_lost_is_found_by_its_process() {
     let dir = RunDir::new(base.path(), record(1).spec.instance);
     let mut process = std::process::Command::new("sh")
         .args(["-c", "read line", "sh", "-pidfile"])
-        .arg(dir.pid())
+        .arg(dir.pid_file())
         .stdin(std::process::Stdio::piped())
         .spawn()
         .expect("runs");

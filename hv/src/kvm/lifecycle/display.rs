@@ -12,38 +12,38 @@ use gantry_model::params::KvmParams;
 use gantry_model::units::Millis;
 use uuid::Uuid;
 
-use super::watch::Attached;
+use super::watch::AttachedGuest;
 use crate::contract::capabilities::GraphicalConsole;
 use crate::error::HvError;
-use crate::kvm::cmdline::display::{Display, Wanted, server, wanted};
+use crate::kvm::cmdline::display::{Display, DisplayBind, parse_bind, server_settings};
 use crate::kvm::cmdline::host_paths::display_password;
 use crate::kvm::cmdline::kvm_params;
-use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIMEOUT};
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::qmp::machine::{DisplayProtocol, ExpirePassword, SetPassword};
 
 /// How long a one-time password is valid. It must suffice to start a viewer and type the password,
 /// but a higher value gives more time to guess it.
-const TICKET_TIME: Duration = Duration::from_secs(60);
+const TICKET_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The characters of one-time passwords, without those that look alike.
-const TICKET_LETTERS: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
+const TICKET_ALPHABET: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
 
 /// Expires a one-time password that a viewer has used. A SPICE viewer gets a few more seconds,
 /// because it opens one connection per channel.
-pub(crate) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
+pub(crate) async fn expire_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
     let time = if protocol == DisplayProtocol::Vnc { "now" } else { "+5" };
     let expire = ExpirePassword { protocol, time };
-    if let Err(error) = monitor.execute(expire, None, MONITOR_TIME_MAX).await {
+    if let Err(error) = monitor.execute(expire, None, MONITOR_TIMEOUT).await {
         tracing::warn!(%error, "a one-time password stays valid until it expires");
     }
 }
 
-async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
+async fn open(guest: &AttachedGuest, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
     let spec = &guest.record().spec;
     let params = kvm_params(spec)?;
     let ticket = if params.one_time_password && params.has_display() {
-        Some(ticket(guest, server(params).0).await?)
+        Some(issue_ticket(guest, server_settings(params).0).await?)
     } else {
         None
     };
@@ -55,35 +55,43 @@ async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay
     })
 }
 
-async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTicket, HvError> {
+async fn issue_ticket(
+    guest: &AttachedGuest,
+    protocol: DisplayProtocol,
+) -> Result<DisplayTicket, HvError> {
     // VNC uses only eight characters. The low five bits of these UUID bytes are all random.
     let random = Uuid::new_v4().into_bytes();
-    let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
+    let letter = |byte: &u8| char::from(TICKET_ALPHABET[usize::from(byte % 32)]);
     let password: String = random[8..].iter().map(letter).collect();
 
     // Expire first, so that a crash cannot leave a password that is valid forever.
     guest.execute(ExpirePassword { protocol, time: "now" }).await?;
     guest.execute(SetPassword { protocol, password: &password }).await?;
-    let time = format!("+{}", TICKET_TIME.as_secs());
+    let time = format!("+{}", TICKET_LIFETIME.as_secs());
     guest.execute(ExpirePassword { protocol, time: &time }).await?;
-    guest.note_ticket();
-    Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
+    guest.mark_ticket_issued();
+    Ok(DisplayTicket { password, valid_for: Millis(TICKET_LIFETIME.as_secs() * 1000) })
 }
 
 impl KvmHypervisor {
     /// Resolves where the display of a guest will listen.
-    pub(crate) async fn place_of_display(
+    pub(crate) async fn resolve_display(
         &self,
         spec: &GuestSpec,
         params: &KvmParams,
     ) -> Result<Display, HvError> {
-        match wanted(params, spec.name.as_str(), spec.network_port)? {
-            Wanted::Known(Display::None) => Ok(Display::Socket(self.dir(spec.instance).display())),
-            Wanted::Known(display) => Ok(display),
-            Wanted::Interface(interface, port) => {
-                let field = server(params).1;
+        match parse_bind(params, spec.name.as_str(), spec.network_port)? {
+            DisplayBind::Resolved(Display::None) => {
+                Ok(Display::Socket(self.run_dir(spec.instance).display_socket()))
+            }
+            DisplayBind::Resolved(display) => Ok(display),
+            DisplayBind::Interface(interface, port) => {
+                let field = server_settings(params).1;
                 let version = params.spice_ip_version;
-                Ok(Display::Tcp(self.taps().address_of(field, interface, version).await?, port))
+                Ok(Display::Tcp(
+                    self.taps().interface_address(field, interface, version).await?,
+                    port,
+                ))
             }
         }
     }
@@ -91,10 +99,10 @@ impl KvmHypervisor {
     /// Sets the display's password over QMP, because any user of the node can read a command line.
     pub(crate) async fn set_password(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         params: &KvmParams,
     ) -> Result<(), HvError> {
-        let protocol = server(params).0;
+        let protocol = server_settings(params).0;
         let params = params.clone();
         let read = run_blocking(&*self.config.blocking, move || display_password(&params));
         let password = read.await.map_err(|source| HvError::NoThread { source })??;
@@ -105,7 +113,9 @@ impl KvmHypervisor {
 
 impl GraphicalConsole for KvmHypervisor {
     fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
-        let socket = self.dir(instance).display();
-        Box::pin(self.on_guest(instance, async move |guest: &Attached| open(guest, socket).await))
+        let socket = self.run_dir(instance).display_socket();
+        Box::pin(
+            self.with_guest(instance, async move |guest: &AttachedGuest| open(guest, socket).await),
+        )
     }
 }

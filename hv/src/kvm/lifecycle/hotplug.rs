@@ -16,14 +16,16 @@ use uuid::Uuid;
 
 use super::records::GuestRecord;
 use super::start::disk_path;
-use super::watch::Attached;
+use super::watch::AttachedGuest;
 use crate::contract::Device;
 use crate::contract::capabilities::{DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
-use crate::kvm::block::mirror::node_of;
-use crate::kvm::cmdline::devices::{blockdev, disk_device, disk_slot, placed_disks};
-use crate::kvm::cmdline::firmware::is_store_of;
-use crate::kvm::cmdline::netdev::{Cable, netdev, nic_device, nic_slot, placed_nics};
+use crate::kvm::block::mirror::current_disk_node;
+use crate::kvm::cmdline::devices::{blockdev, disk_device, disk_slot, disks_with_positions};
+use crate::kvm::cmdline::firmware::is_firmware_store_by_id;
+use crate::kvm::cmdline::netdev::{
+    NetdevBackend, netdev, nic_device, nic_slot, nics_with_positions,
+};
 use crate::kvm::cmdline::{check, device_id, kvm_params};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::block::BlockdevDel;
@@ -31,15 +33,15 @@ use crate::kvm::qmp::machine::{DeviceAdd, DeviceDel, NetdevDel, Properties, Prop
 
 /// How long a guest may take to release a device. Linux needs well under a second, plus the time to
 /// flush the disk. A higher value holds the job's locks longer for a guest that will never answer.
-const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+const UNPLUG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between unplug requests. A guest that is still booting misses the first one.
-const ASK_AGAIN: Duration = Duration::from_secs(6);
+const UNPLUG_RETRY_INTERVAL: Duration = Duration::from_secs(6);
 
 /// The interval at which QEMU is polled for the removal of a device.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-fn uuid_of(device: DeviceId) -> Uuid {
+fn device_uuid(device: DeviceId) -> Uuid {
     match device {
         DeviceId::Disk(id) => id.0,
         DeviceId::Nic(id) => id.0,
@@ -47,22 +49,24 @@ fn uuid_of(device: DeviceId) -> Uuid {
 }
 
 /// Returns QEMU's id of a device.
-fn name_of(guest: &Attached, device: DeviceId) -> String {
+fn qemu_device_id(guest: &AttachedGuest, device: DeviceId) -> String {
     match device {
         DeviceId::Disk(id) => {
-            device_id("disk", &guest.record().work.replaced.get(&id).unwrap_or(&id).to_string())
+            device_id("disk", &guest.record().disk_ops.replaced.get(&id).unwrap_or(&id).to_string())
         }
         DeviceId::Nic(id) => device_id("nic", &id.to_string()),
     }
 }
 
 /// Returns all disks and NICs of a guest with their positions.
-fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
-    let disks = placed_disks(spec).map(|(position, disk)| (DeviceId::Disk(disk.uuid), position));
-    disks.chain(placed_nics(spec).map(|(position, nic)| (DeviceId::Nic(nic.uuid), position)))
+fn devices_with_positions(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
+    let disks =
+        disks_with_positions(spec).map(|(position, disk)| (DeviceId::Disk(disk.uuid), position));
+    disks
+        .chain(nics_with_positions(spec).map(|(position, nic)| (DeviceId::Nic(nic.uuid), position)))
 }
 
-fn slot_of(params: &KvmParams, device: DeviceId, position: usize) -> Option<usize> {
+fn pci_slot(params: &KvmParams, device: DeviceId, position: usize) -> Option<usize> {
     match device {
         DeviceId::Disk(_) => disk_slot(params, position),
         DeviceId::Nic(_) => Some(nic_slot(position)),
@@ -70,12 +74,12 @@ fn slot_of(params: &KvmParams, device: DeviceId, position: usize) -> Option<usiz
 }
 
 /// Rejects a hotplug that QEMU cannot do, or whose result a migration target could not reproduce.
-fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
+fn check_hotpluggable(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
     let spec = &record.spec;
     let isolation = record.isolation;
     let params = kvm_params(spec)?;
     let is_disk = matches!(device, DeviceId::Disk(_));
-    let on_pci = slot_of(params, device, 0).is_some();
+    let on_pci = pci_slot(params, device, 0).is_some();
     let reason = if is_disk && params.disk_type == DiskType::Ide {
         "with disk_type=ide"
     } else if !is_disk && params.nic_type == NicType::Ne2kIsa {
@@ -90,17 +94,18 @@ fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError>
     } else {
         return Ok(());
     };
-    Err(HvError::NoHotplug { why: reason.to_owned() })
+    Err(HvError::NoHotplug { reason: reason.to_owned() })
 }
 
 /// Returns the spec with explicit positions for all devices, so that reordering cannot move them.
-pub(crate) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
-    let fixed = |(device, position)| (uuid_of(device), u32::try_from(position).unwrap_or(u32::MAX));
-    GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
+pub(crate) fn with_fixed_positions(spec: &GuestSpec) -> GuestSpec {
+    let fixed =
+        |(device, position)| (device_uuid(device), u32::try_from(position).unwrap_or(u32::MAX));
+    GuestSpec { places: devices_with_positions(spec).map(fixed).collect(), ..spec.clone() }
 }
 
 /// Returns the lowest unused position for a new device whose PCI slot is also free.
-fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
+fn free_position(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
     let is_disk = |device| matches!(device, DeviceId::Disk(_));
     let n_positions = if is_disk(device) {
         crate::kvm::cmdline::devices::DISKS_MAX
@@ -108,10 +113,10 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
         gantry_model::config::NICS_MAX
     };
     (0..n_positions).find(|position| {
-        let slot = slot_of(params, device, *position);
-        placed(spec).all(|(other, taken)| {
+        let slot = pci_slot(params, device, *position);
+        devices_with_positions(spec).all(|(other, taken)| {
             (is_disk(other) != is_disk(device) || taken != *position)
-                && (slot.is_none() || slot != slot_of(params, other, taken))
+                && (slot.is_none() || slot != pci_slot(params, other, taken))
         })
     })
 }
@@ -119,12 +124,13 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
 /// Returns the spec with the new device added, and the device's position.
 fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
     let spec = &record.spec;
-    let id = id_of(new);
-    let mut new_spec = with_fixed_places(spec);
-    check_possible(record, id)?;
-    let position = free_place(spec, kvm_params(spec)?, id);
-    let position = position.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
-    new_spec.places.insert(uuid_of(id), u32::try_from(position).unwrap_or(u32::MAX));
+    let id = new_device_id(new);
+    let mut new_spec = with_fixed_positions(spec);
+    check_hotpluggable(record, id)?;
+    let position = free_position(spec, kvm_params(spec)?, id);
+    let position =
+        position.ok_or(HvError::NoHotplug { reason: "without a free slot".to_owned() })?;
+    new_spec.places.insert(device_uuid(id), u32::try_from(position).unwrap_or(u32::MAX));
     match new {
         NewDevice::Disk(disk, _) => new_spec.disks.push(disk.clone()),
         NewDevice::Nic(nic, variables) => {
@@ -135,7 +141,7 @@ fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usiz
     check(&new_spec).map(|_| (new_spec, position))
 }
 
-fn id_of(new: &NewDevice) -> DeviceId {
+fn new_device_id(new: &NewDevice) -> DeviceId {
     match new {
         NewDevice::Disk(disk, _) => DeviceId::Disk(disk.uuid),
         NewDevice::Nic(nic, _) => DeviceId::Nic(nic.uuid),
@@ -144,7 +150,7 @@ fn id_of(new: &NewDevice) -> DeviceId {
 
 /// Converts a command-line option to typed QMP arguments. `implied_key` is the key of the value
 /// before the first comma. None of our values contains a comma.
-fn arguments(implied_key: &str, option: &str) -> Properties {
+fn qmp_arguments(implied_key: &str, option: &str) -> Properties {
     let parse_property = |part: &str| {
         let (key, text) = part.split_once('=').unwrap_or((implied_key, part));
         let value = match key {
@@ -160,22 +166,23 @@ fn arguments(implied_key: &str, option: &str) -> Properties {
 }
 
 /// Returns the ids of the devices that QEMU currently has.
-pub(crate) async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
+pub(crate) async fn list_devices(guest: &AttachedGuest) -> Result<BTreeSet<String>, HvError> {
     let listed = guest.execute(QomList { path: "/machine/peripheral" }).await?;
     Ok(listed.into_iter().map(|property| property.name).collect())
 }
 
 impl KvmHypervisor {
     /// Updates the record of a guest, first on disk and then in memory.
-    pub(crate) async fn remember(
+    pub(crate) async fn update_record(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         change: impl FnOnce(&mut GuestRecord),
     ) -> Result<(), HvError> {
         let mut record = GuestRecord::clone(&guest.record());
         change(&mut record);
         let written = record.clone();
-        self.on_disk(&self.dir(guest.instance()), move |dir| dir.rewrite(&written)).await?;
+        self.in_run_dir(&self.run_dir(guest.instance()), move |dir| dir.rewrite_record(&written))
+            .await?;
         guest.set_record(record);
         Ok(())
     }
@@ -183,36 +190,43 @@ impl KvmHypervisor {
     async fn plug_device(&self, instance: InstanceUuid, new: NewDevice) -> Result<(), HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        let guest = self.current(&self.dir(instance), &mut slot).await?;
+        let guest = self.refresh_slot(&self.run_dir(instance), &mut slot).await?;
         let guest = guest.ok_or(HvError::NotRunning { instance })?;
-        let id = id_of(&new);
+        let id = new_device_id(&new);
         // Firmware disks are not devices, and must never be exposed to the guest as disks.
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
-        if matches!(id, DeviceId::Disk(id) if is_store_of(spec, params, id))
-            || present(guest).await?.contains(&name_of(guest, id))
+        if matches!(id, DeviceId::Disk(id) if is_firmware_store_by_id(spec, params, id))
+            || list_devices(guest).await?.contains(&qemu_device_id(guest, id))
         {
             return Ok(());
         }
-        crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
+        crate::kvm::migration::post_copy::check_hotplug_allowed(guest).await?;
         // An earlier attempt may have left the backend of the device behind.
-        self.forget_device(guest, id).await?;
+        self.clean_up_device(guest, id).await?;
         let (spec, position) = with_device(&guest.record(), &new)?;
-        self.remember(guest, |record| record.spec = spec).await?;
+        self.update_record(guest, |record| record.spec = spec).await?;
         let added = match &new {
             NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, position).await,
             NewDevice::Nic(nic, _) => self.add_nic(guest, nic, position).await,
         };
         // QEMU may have added the device even though its reply timed out.
         if added.is_err()
-            && present(guest).await.is_ok_and(|devices| !devices.contains(&name_of(guest, id)))
+            && list_devices(guest)
+                .await
+                .is_ok_and(|devices| !devices.contains(&qemu_device_id(guest, id)))
         {
-            self.forget_device(guest, id).await?;
+            self.clean_up_device(guest, id).await?;
         }
         added
     }
 
-    async fn add_nic(&self, guest: &Attached, nic: &Nic, position: usize) -> Result<(), HvError> {
+    async fn add_nic(
+        &self,
+        guest: &AttachedGuest,
+        nic: &Nic,
+        position: usize,
+    ) -> Result<(), HvError> {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
         let single_nic_spec = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
@@ -220,38 +234,42 @@ impl KvmHypervisor {
             .taps()
             .plan(&single_nic_spec, params)
             .await?
-            .cables
+            .backends
             .pop()
-            .unwrap_or(Cable::Nowhere);
-        self.taps().make_one(&guest.record(), params, position, nic, netdev_kind).await?;
-        let backend = arguments("type", &netdev(params, nic, netdev_kind, position));
+            .unwrap_or(NetdevBackend::Unconnected);
+        self.taps().create_tap(&guest.record(), params, position, nic, netdev_kind).await?;
+        let backend = qmp_arguments("type", &netdev(params, nic, netdev_kind, position));
         self.open_tap(guest, backend).await?;
-        let device = arguments("driver", &nic_device(params, nic, netdev_kind, position));
+        let device = qmp_arguments("driver", &nic_device(params, nic, netdev_kind, position));
         guest.execute(DeviceAdd(device)).await
     }
 
     /// Removes the backend and the record of a device that the guest no longer has.
-    async fn forget_device(&self, guest: &Attached, device: DeviceId) -> Result<(), HvError> {
-        let mut spec = with_fixed_places(&guest.record().spec);
-        if spec.places.remove(&uuid_of(device)).is_none() {
+    async fn clean_up_device(
+        &self,
+        guest: &AttachedGuest,
+        device: DeviceId,
+    ) -> Result<(), HvError> {
+        let mut spec = with_fixed_positions(&guest.record().spec);
+        if spec.places.remove(&device_uuid(device)).is_none() {
             return Ok(());
         }
         match device {
             DeviceId::Disk(id) => {
-                close_image(guest, &node_of(&guest.record(), id)?).await?;
+                close_image(guest, &current_disk_node(&guest.record(), id)?).await?;
                 spec.disks.retain(|disk| disk.uuid != id);
             }
             DeviceId::Nic(id) => {
-                let delete = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
+                let delete = NetdevDel { id: &format!("net-{}", qemu_device_id(guest, device)) };
                 // QEMU cannot list netdevs, and this fails only if the netdev does not exist.
                 let _missing = guest.execute(delete).await;
                 let removed: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
-                self.taps().remove(&removed).await?;
+                self.taps().remove_taps(&removed).await?;
             }
         }
-        self.remember(guest, |record| {
+        self.update_record(guest, |record| {
             record.spec = spec;
-            record.work.replaced.retain(|disk, _| disk.0 != uuid_of(device));
+            record.disk_ops.replaced.retain(|disk, _| disk.0 != device_uuid(device));
         })
         .await
     }
@@ -259,27 +277,27 @@ impl KvmHypervisor {
     async fn unplug_device(&self, instance: InstanceUuid, device: DeviceId) -> Result<(), HvError> {
         let started = Instant::now();
         let mut requested_at: Option<Instant> = None;
-        while started.elapsed() < RELEASE_TIME_MAX {
+        while started.elapsed() < UNPLUG_TIMEOUT {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
-            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = self.refresh_slot(&self.run_dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
             if matches!(device, DeviceId::Disk(_)) {
-                self.close_views(guest).await?;
+                self.close_fleecing_images(guest).await?;
             }
-            let name = name_of(guest, device);
+            let name = qemu_device_id(guest, device);
             let spec = &guest.record().spec;
             let params = kvm_params(spec)?;
-            if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {
+            if matches!(device, DeviceId::Disk(id) if is_firmware_store_by_id(spec, params, id)) {
                 return Err(HvError::NoHotplug {
-                    why: "for UEFI's variables and the TPM's state".to_owned(),
+                    reason: "for UEFI's variables and the TPM's state".to_owned(),
                 });
             }
-            if !present(guest).await?.contains(&name) {
-                return self.forget_device(guest, device).await;
+            if !list_devices(guest).await?.contains(&name) {
+                return self.clean_up_device(guest, device).await;
             }
-            if requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN) {
-                check_possible(&guest.record(), device)?;
+            if requested_at.is_none_or(|time| time.elapsed() >= UNPLUG_RETRY_INTERVAL) {
+                check_hotpluggable(&guest.record(), device)?;
                 // Some QEMU versions reject this while an earlier request is pending.
                 if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
@@ -288,14 +306,14 @@ impl KvmHypervisor {
             }
             // Let others query the guest while we wait.
             drop(slot);
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(HvError::NotReleased { seconds: RELEASE_TIME_MAX.as_secs() })
+        Err(HvError::NotReleased { seconds: UNPLUG_TIMEOUT.as_secs() })
     }
 
     async fn add_disk(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         disk: &Volume,
         device: &Device,
         position: usize,
@@ -303,13 +321,13 @@ impl KvmHypervisor {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
         self.open_image(guest, blockdev(params, disk, &disk_path(device)?, position)).await?;
-        let device = arguments("driver", &disk_device(params, disk, position));
+        let device = qmp_arguments("driver", &disk_device(params, disk, position));
         guest.execute(DeviceAdd(device)).await
     }
 }
 
 /// Deletes a block node if it exists. QEMU keeps it busy for a moment after its device is gone.
-pub(crate) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
+pub(crate) async fn close_image(guest: &AttachedGuest, node: &str) -> Result<(), HvError> {
     let started = Instant::now();
     loop {
         let nodes = guest.block_nodes().await?;
@@ -317,7 +335,9 @@ pub(crate) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvEr
             return Ok(());
         }
         match guest.execute(BlockdevDel { node_name: node }).await {
-            Err(_) if started.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
+            Err(_) if started.elapsed() < UNPLUG_RETRY_INTERVAL => {
+                tokio::time::sleep(POLL_INTERVAL).await
+            }
             closed => return closed,
         }
     }
@@ -336,12 +356,12 @@ impl Hotplug for KvmHypervisor {
         Box::pin(async move {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
-            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = self.refresh_slot(&self.run_dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
-            let present = present(guest).await?;
+            let present = list_devices(guest).await?;
             let record = guest.record();
-            let known = placed(&record.spec).map(|(device, _)| device);
-            let plugged = known.filter(|device| present.contains(&name_of(guest, *device)));
+            let known = devices_with_positions(&record.spec).map(|(device, _)| device);
+            let plugged = known.filter(|device| present.contains(&qemu_device_id(guest, *device)));
             let firmware = record.spec.disks.iter().filter(|disk| disk.firmware.is_some());
             Ok(plugged.chain(firmware.map(|disk| DeviceId::Disk(disk.uuid))).collect())
         })

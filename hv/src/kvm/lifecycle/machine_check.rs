@@ -12,14 +12,14 @@ use gantry_model::params::{GraphicsCard, KvmParams};
 
 use crate::error::HvError;
 use crate::kvm::cmdline::cpu::{cpu_type, missing_features, model, smp};
-use crate::kvm::cmdline::{Accelerator, machine};
+use crate::kvm::cmdline::{Accelerator, machine_option};
 use crate::kvm::hypervisor::KvmHypervisor;
 
 /// Timeout for the check. It needs 50 ms; a lower value rejects valid guests on a busy machine.
-const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Limit on cached successful checks. A cluster has only a handful of different machines.
-const KNOWN_MAX: usize = 256;
+const CACHED_MACHINES_MAX: usize = 256;
 
 /// QEMU creates the machine, executes nothing, and reads `quit` from its monitor.
 const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
@@ -27,7 +27,7 @@ const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
 impl KvmHypervisor {
     /// Lets QEMU create the machine with its CPUs and graphics card. Skips the check if they are
     /// all defaults, or if the same check has succeeded before.
-    pub(crate) async fn try_machine(
+    pub(crate) async fn check_machine(
         &self,
         program: &Path,
         accelerator: Accelerator,
@@ -44,9 +44,9 @@ impl KvmHypervisor {
         let mut command = Command::new("/bin/sh").args(["-c", SCRIPT]).arg(program);
         command = command
             .args(["-no-user-config", "-nodefaults", "-display", "none", "-S"])
-            .args(["-machine", &machine(params), "-accel", accelerator.as_str()])
+            .args(["-machine", &machine_option(params), "-accel", accelerator.as_str()])
             .args(["-smp", &smp(spec, params), "-monitor", "stdio"])
-            .timeout(TRIAL_TIME_MAX);
+            .timeout(CHECK_TIMEOUT);
         if let Some(model) = model(spec, params) {
             command = command.args(["-cpu", &model]);
         }
@@ -57,13 +57,13 @@ impl KvmHypervisor {
             command = command.args(["-spice", "port=0,disable-ticketing=on"]);
         }
         let line = command.line();
-        if self.good_machines.lock().await.contains(&line) {
+        if self.checked_machines.lock().await.contains(&line) {
             return Ok(());
         }
         match self.config.runner.run(command).await {
             Ok(_) => {
-                let mut cache = self.good_machines.lock().await;
-                if cache.len() >= KNOWN_MAX {
+                let mut cache = self.checked_machines.lock().await;
+                if cache.len() >= CACHED_MACHINES_MAX {
                     cache.clear();
                 }
                 cache.insert(line);
@@ -71,7 +71,7 @@ impl KvmHypervisor {
             }
             Err(source) => {
                 if let CommandError::Failed { stderr_tail, .. } = &source
-                    && let Some(error) = refused(params, cpu, stderr_tail)
+                    && let Some(error) = parameter_error(params, cpu, stderr_tail)
                 {
                     return Err(error);
                 }
@@ -86,7 +86,7 @@ impl KvmHypervisor {
 
 /// Turns QEMU's stderr into an error for the offending parameter. Returns `None` if no parameter
 /// can be at fault.
-fn refused(params: &KvmParams, cpu: &str, stderr: &str) -> Option<HvError> {
+fn parameter_error(params: &KvmParams, cpu: &str, stderr: &str) -> Option<HvError> {
     let features = missing_features(stderr);
     if !features.is_empty() {
         let mut reason = format!("this node's processors lack {}", features.join(", "));
@@ -120,6 +120,6 @@ mod tests {
     #[test]
     fn a_broken_qemu_is_not_blamed_on_a_parameter_that_is_not_set() {
         let stderr = "qemu: error while loading shared libraries";
-        assert!(refused(&KvmParams::default(), "x86-64-v2", stderr).is_none());
+        assert!(parameter_error(&KvmParams::default(), "x86-64-v2", stderr).is_none());
     }
 }

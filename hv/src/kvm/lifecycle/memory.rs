@@ -11,8 +11,8 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 
-use super::hotplug::present;
-use super::watch::Attached;
+use super::hotplug::list_devices;
+use super::watch::AttachedGuest;
 use crate::contract::capabilities::Balloon;
 use crate::error::{HvError, invalid};
 use crate::kvm::cmdline::kvm_params;
@@ -25,34 +25,34 @@ const DIMM_UNIT: MiB = MiB(128);
 
 /// How long the balloon may make no progress. A lower value gives up on a guest that has to swap
 /// first; a higher value holds the job's locks longer for a guest without a balloon driver.
-const STALLED_MAX: Duration = Duration::from_secs(15);
+const BALLOON_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for the whole change, because a guest could give up one page at a time.
-const BALLOON_TIME_MAX: Duration = Duration::from_secs(100);
+const BALLOON_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// The interval at which the balloon is polled.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the guest's actual memory size, which excludes the balloon.
-pub(crate) async fn used(guest: &Attached) -> Result<MiB, HvError> {
+pub(crate) async fn actual_memory(guest: &AttachedGuest) -> Result<MiB, HvError> {
     Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
 }
 
 /// Returns the memory size that the guest was told to use.
-pub(crate) fn allowed(spec: &GuestSpec) -> MiB {
+pub(crate) fn target_memory(spec: &GuestSpec) -> MiB {
     spec.balloon.unwrap_or(spec.memory).min(spec.memory)
 }
 
 /// Sets the balloon's target without waiting for the guest to reach it.
-pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
+pub(crate) async fn send_balloon_target(guest: &AttachedGuest, memory: MiB) -> Result<(), HvError> {
     guest.execute(crate::kvm::qmp::machine::Balloon { value: memory.bytes() }).await
 }
 
 /// Returns the spec with one more DIMM, which brings the memory to `total`.
-fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
+fn with_added_dimm(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
     let max_memory = MiB(kvm_params(spec)?.max_memory.into());
     let added = total.0.saturating_sub(spec.memory.0);
-    let reject = |reason: String| Err(HvError::NoHotplug { why: reason });
+    let reject = |reason: String| Err(HvError::NoHotplug { reason });
     if added == 0 {
         return reject(format!("to {total}: the guest has {}", spec.memory));
     }
@@ -74,12 +74,12 @@ fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
 impl KvmHypervisor {
     /// Hot-plugs a DIMM that brings the memory to `total`. The DIMM is recorded before QEMU gets
     /// it, so that a retry adds it after a crash in between.
-    pub(crate) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
+    pub(crate) async fn add_dimm(&self, guest: &AttachedGuest, total: MiB) -> Result<(), HvError> {
         if guest.record().spec.memory != total {
-            crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
+            crate::kvm::migration::post_copy::check_hotplug_allowed(guest).await?;
             self.forget_missing_dimm(guest).await?;
-            let spec = enlarged(&guest.record().spec, total)?;
-            self.remember(guest, |record| record.spec = spec).await?;
+            let spec = with_added_dimm(&guest.record().spec, total)?;
+            self.update_record(guest, |record| record.spec = spec).await?;
         }
         let record = guest.record();
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
@@ -94,11 +94,11 @@ impl KvmHypervisor {
         added.and(self.forget_missing_dimm(guest).await)
     }
 
-    async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
+    async fn forget_missing_dimm(&self, guest: &AttachedGuest) -> Result<(), HvError> {
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
         // A migration target would not have this backend, and would reject the guest.
         let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
-        self.remember(guest, |record| {
+        self.update_record(guest, |record| {
             record.spec.dimms.truncate(index);
             record.spec.memory.0 -= size.0;
             record.spec.balloon =
@@ -107,40 +107,45 @@ impl KvmHypervisor {
         .await
     }
 
-    async fn allow(&self, guest: &Attached, memory: MiB) -> Result<(), HvError> {
-        self.remember(guest, |record| record.spec.balloon = Some(memory)).await?;
-        aim_at(guest, memory).await
+    async fn set_balloon_target(&self, guest: &AttachedGuest, memory: MiB) -> Result<(), HvError> {
+        self.update_record(guest, |record| record.spec.balloon = Some(memory)).await?;
+        send_balloon_target(guest, memory).await
     }
 
-    async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
-        let set_target = async |guest: &Attached| {
+    async fn resize_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
+        let set_target = async |guest: &AttachedGuest| {
             let memory_max = guest.record().spec.memory;
             if wanted.0 == 0 || wanted > memory_max {
                 let accepted =
                     format!("1 MiB to {memory_max}, which is all that the running guest has");
                 return Err(invalid("memory", wanted, &accepted));
             }
-            let before = allowed(&guest.record().spec);
-            self.allow(guest, wanted).await?;
-            let has = used(guest).await?;
+            let before = target_memory(&guest.record().spec);
+            self.set_balloon_target(guest, wanted).await?;
+            let has = actual_memory(guest).await?;
             // If a crash interrupted an earlier attempt, the record already has the new target.
             Ok((if before == wanted { has } else { before }, has))
         };
-        let (before, mut has) = self.on_guest(instance, set_target).await?;
+        let (before, mut has) = self.with_guest(instance, set_target).await?;
         let started = Instant::now();
         let mut progressed_at = Instant::now();
         while has != wanted {
-            if progressed_at.elapsed() > STALLED_MAX || started.elapsed() > BALLOON_TIME_MAX {
+            if progressed_at.elapsed() > BALLOON_STALL_TIMEOUT
+                || started.elapsed() > BALLOON_TIMEOUT
+            {
                 // Otherwise the guest could still change its size after the job has failed.
-                self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
+                self.with_guest(instance, async |guest| {
+                    self.set_balloon_target(guest, before).await
+                })
+                .await?;
                 return Err(HvError::NotResized {
                     has,
                     wanted,
                     seconds: started.elapsed().as_secs(),
                 });
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
-            let current = self.on_guest(instance, used).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let current = self.with_guest(instance, actual_memory).await?;
             if current != has {
                 has = current;
                 progressed_at = Instant::now();
@@ -151,9 +156,9 @@ impl KvmHypervisor {
 }
 
 /// Returns the index and size of the last recorded DIMM, if QEMU does not have it.
-async fn missing_dimm(guest: &Attached) -> Result<Option<(usize, MiB)>, HvError> {
+async fn missing_dimm(guest: &AttachedGuest) -> Result<Option<(usize, MiB)>, HvError> {
     let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
-    let present = present(guest).await?;
+    let present = list_devices(guest).await?;
     Ok(last.filter(|(index, _)| !present.contains(&format!("dimm{index}"))))
 }
 
@@ -163,6 +168,6 @@ impl Balloon for KvmHypervisor {
         instance: InstanceUuid,
         memory: MiB,
     ) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.follow_balloon(instance, memory))
+        Box::pin(self.resize_balloon(instance, memory))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_host::{Command, CommandError, may_execute};
 use gantry_model::params::{CpuMask, CpuSet, KvmParams};
 
-use super::watch::Attached;
+use super::watch::AttachedGuest;
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::machine::{CpuInfoFast, QueryCpusFast};
@@ -15,14 +15,18 @@ use crate::kvm::qmp::machine::{CpuInfoFast, QueryCpusFast};
 const TASKSET: &str = "/usr/bin/taskset";
 
 /// Timeout for taskset, which makes a single system call.
-const TASKSET_TIME_MAX: Duration = Duration::from_secs(10);
+const TASKSET_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl KvmHypervisor {
     /// Pins the threads of a guest to the CPUs in its `cpu_mask`.
-    pub(crate) async fn pin(&self, attached: &Attached, params: &KvmParams) -> Result<(), HvError> {
+    pub(crate) async fn pin_cpus(
+        &self,
+        attached: &AttachedGuest,
+        params: &KvmParams,
+    ) -> Result<(), HvError> {
         match CpuMask::parse(&params.cpu_mask) {
             Ok(CpuMask::Guest(set)) => {
-                self.bind(attached, &set, attached.process().pid, true).await
+                self.set_affinity(attached, &set, attached.process().pid, true).await
             }
             Ok(CpuMask::PerCpu(sets)) => {
                 if sets.iter().all(|set| *set == CpuSet::All) {
@@ -31,7 +35,7 @@ impl KvmHypervisor {
                 let threads = cpu_threads(attached.execute(QueryCpusFast).await?);
                 for (cpu_idx, set) in sets.iter().enumerate() {
                     if let Some(thread) = threads.get(cpu_idx) {
-                        self.bind(attached, set, *thread, false).await?;
+                        self.set_affinity(attached, set, *thread, false).await?;
                     }
                 }
                 Ok(())
@@ -41,9 +45,9 @@ impl KvmHypervisor {
         }
     }
 
-    async fn bind(
+    async fn set_affinity(
         &self,
-        attached: &Attached,
+        attached: &AttachedGuest,
         set: &CpuSet,
         thread: u32,
         all_threads: bool,
@@ -53,7 +57,7 @@ impl KvmHypervisor {
         if !may_execute(&program) {
             return Err(HvError::ProgramMissing { program, package: "util-linux" });
         }
-        let mut command = Command::new(program).timeout(TASKSET_TIME_MAX);
+        let mut command = Command::new(program).timeout(TASKSET_TIMEOUT);
         if all_threads {
             command = command.arg("-a");
         }

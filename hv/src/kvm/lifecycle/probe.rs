@@ -20,13 +20,13 @@ use crate::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 /// How long the tiny guest may take under KVM. It needs 0.2 s with hardware virtualization. Some
 /// nested hosts interpret each instruction, which takes 3 s or more and is slower than TCG. A lower
 /// value rejects a working KVM on a loaded host; a higher value accepts an interpreted one.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval at which the tiny guest's output is polled.
-const PROBE_POLL: Duration = Duration::from_millis(20);
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long `qemu --version` may take.
-const VERSION_TIME_MAX: Duration = Duration::from_secs(20);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// SeaBIOS refuses to boot from a smaller disk.
 const PROBE_DISK_BYTES: u64 = 1024 * 1024;
@@ -46,7 +46,7 @@ pub enum AcceleratorChoice {
 
 /// The result of probing a QEMU binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Probed {
+pub(crate) struct ProbeResult {
     /// The first line of `--version`.
     pub(crate) version: String,
     /// The accelerator that guests get.
@@ -59,17 +59,17 @@ pub(crate) struct Probed {
 
 /// Why the probe guest did not run under KVM.
 #[derive(Debug, thiserror::Error)]
-pub enum TrialError {
+pub enum ProbeError {
     /// /dev/kvm is missing or inaccessible, or QEMU failed to start.
     #[error("{0}")]
     Unavailable(String),
     /// QEMU runs, but the guest printed nothing in time.
-    #[error("a trial guest did not execute within {PROBE_TIME_MAX:?}")]
+    #[error("a trial guest did not execute within {PROBE_TIMEOUT:?}")]
     TooSlow,
 }
 
-fn unavailable(reason: impl ToString) -> TrialError {
-    TrialError::Unavailable(reason.to_string())
+fn unavailable(reason: impl ToString) -> ProbeError {
+    ProbeError::Unavailable(reason.to_string())
 }
 
 /// Determines the version and the accelerator. The directory `scratch` is created and removed.
@@ -78,9 +78,9 @@ pub(crate) async fn probe(
     program: &Path,
     choice: AcceleratorChoice,
     scratch: &Path,
-) -> Result<Probed, HvError> {
+) -> Result<ProbeResult, HvError> {
     let version = version(runner, program).await?;
-    let result_with = |accelerator, note| Probed {
+    let result_with = |accelerator, note| ProbeResult {
         version: version.clone(),
         accelerator,
         note,
@@ -97,8 +97,8 @@ pub(crate) async fn probe(
             Err(reason) => {
                 tracing::info!(%reason, "kvm is not usable, guests will be emulated");
                 let note = format!("emulated by tcg: kvm is not usable here ({reason})");
-                let is_kvm_slow = matches!(reason, TrialError::TooSlow);
-                Probed { is_kvm_slow, ..result_with(Accelerator::Tcg, Some(note)) }
+                let is_kvm_slow = matches!(reason, ProbeError::TooSlow);
+                ProbeResult { is_kvm_slow, ..result_with(Accelerator::Tcg, Some(note)) }
             }
         }),
     }
@@ -107,7 +107,7 @@ pub(crate) async fn probe(
 /// Returns the first line of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
 pub(crate) async fn version(runner: &dyn CommandRunner, program: &Path) -> Result<String, HvError> {
     let missing = || HvError::ProgramMissing { program: program.to_owned(), package: QEMU_PACKAGE };
-    let command = Command::new(program).arg("--version").timeout(VERSION_TIME_MAX);
+    let command = Command::new(program).arg("--version").timeout(VERSION_TIMEOUT);
     let output = match runner.run(command).await {
         Ok(output) => output,
         Err(CommandError::NotFound { .. }) => return Err(missing()),
@@ -127,7 +127,7 @@ pub async fn try_kvm(
     runner: &dyn CommandRunner,
     program: &Path,
     scratch: &Path,
-) -> Result<(), TrialError> {
+) -> Result<(), ProbeError> {
     if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
         return Err(unavailable(format!("/dev/kvm: {error}")));
     }
@@ -143,14 +143,14 @@ async fn boot_under_kvm(
     program: &Path,
     cpu_level: u8,
     scratch: &Path,
-) -> Result<(), TrialError> {
+) -> Result<(), ProbeError> {
     let disk = scratch.join("disk");
     let serial = scratch.join("serial");
     let log = scratch.join("log");
     make_disk(scratch, &disk).map_err(unavailable)?;
     let escape = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
     let output = format!("file:{}", escape(&serial));
-    end_former_trial(&output);
+    kill_orphaned_probe(&output);
     let command = Command::new(program)
         .args(["-nodefaults", "-no-user-config", "-display", "none"])
         .args(["-accel", "kvm", "-m", "size=16M"])
@@ -161,8 +161,9 @@ async fn boot_under_kvm(
         .arg(&output);
     // QEMU may exit before it has been identified.
     let spawned = runner.spawn_daemon(command, &log).await;
-    let process = Trial(
-        spawned.map_err(|error| hidden_features(&log).unwrap_or_else(|| unavailable(error)))?,
+    let process = ProbeGuest(
+        spawned
+            .map_err(|error| missing_features_error(&log).unwrap_or_else(|| unavailable(error)))?,
     );
     let wait_for_boot = async {
         loop {
@@ -173,16 +174,16 @@ async fn boot_under_kvm(
             if !process.0.is_alive().map_err(unavailable)? {
                 let stderr = std::fs::read(&log).unwrap_or_default();
                 let exited = || unavailable(format!("qemu ended: {}", gantry_host::tail(&stderr)));
-                return Err(hidden_features(&log).unwrap_or_else(exited));
+                return Err(missing_features_error(&log).unwrap_or_else(exited));
             }
-            tokio::time::sleep(PROBE_POLL).await;
+            tokio::time::sleep(PROBE_POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(PROBE_TIME_MAX, wait_for_boot).await.unwrap_or(Err(TrialError::TooSlow))
+    tokio::time::timeout(PROBE_TIMEOUT, wait_for_boot).await.unwrap_or(Err(ProbeError::TooSlow))
 }
 
 /// Returns an error if QEMU's log says that KVM lacks CPU features.
-fn hidden_features(log: &Path) -> Option<TrialError> {
+fn missing_features_error(log: &Path) -> Option<ProbeError> {
     let stderr = std::fs::read_to_string(log).ok()?;
     let missing = missing_features(&stderr).join(", ");
     (!missing.is_empty())
@@ -190,7 +191,7 @@ fn hidden_features(log: &Path) -> Option<TrialError> {
 }
 
 /// Kills the probe guest of a daemon that died during its probe. Nothing else would stop it.
-fn end_former_trial(output: &str) {
+fn kill_orphaned_probe(output: &str) {
     let ended = find_by_arguments(&["-serial", output])
         .and_then(|found| found.iter().try_for_each(|process| process.kill().map(drop)));
     if let Err(error) = ended {
@@ -199,9 +200,9 @@ fn end_former_trial(output: &str) {
 }
 
 /// The process of a probe guest, which is killed on drop.
-struct Trial(ProcessIdentity);
+struct ProbeGuest(ProcessIdentity);
 
-impl Drop for Trial {
+impl Drop for ProbeGuest {
     fn drop(&mut self) {
         if let Err(error) = self.0.kill() {
             tracing::warn!(pid = self.0.pid, %error, "could not end a trial guest");
@@ -218,7 +219,7 @@ fn make_disk(scratch: &Path, disk: &Path) -> Result<(), HvError> {
 
 /// The programs that may run guests if the administrator has not written a list: the QEMU paths of
 /// Debian and Fedora, including the default of `kvm_path`.
-const USUAL_PROGRAMS: [&str; 3] =
+const DEFAULT_PROGRAMS: [&str; 3] =
     ["/usr/bin/qemu-system-x86_64", "/usr/bin/kvm", "/usr/libexec/qemu-kvm"];
 
 /// An installed program that the node's administrator allows to run guests. A guest's `kvm_path` is
@@ -230,7 +231,7 @@ impl Program {
     /// Checks the program that a guest's `kvm_path` names.
     pub(crate) fn named(path: &str, allowed: &PathList) -> Result<Self, HvError> {
         let program = PathBuf::from(path);
-        let listed = programs_in(allowed)?;
+        let listed = allowed_programs(allowed)?;
         if !listed.contains(&program) {
             let file = allowed.file().display();
             let listed = gantry_host::format_paths(&listed);
@@ -245,7 +246,7 @@ impl Program {
 
     /// Returns the first allowed program that is installed.
     pub(crate) fn first(allowed: &PathList) -> Result<Self, HvError> {
-        let mut listed = programs_in(allowed)?.into_iter();
+        let mut listed = allowed_programs(allowed)?.into_iter();
         match listed.find(|program| may_execute(program)) {
             Some(program) => Ok(Self(program)),
             None => Self::named(&KvmParams::default().kvm_path, allowed),
@@ -257,9 +258,9 @@ impl Program {
     }
 }
 
-fn programs_in(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
+fn allowed_programs(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
     let listed = allowed.read().map_err(io_error("read", allowed.file()))?;
-    Ok(listed.unwrap_or_else(|| USUAL_PROGRAMS.map(PathBuf::from).to_vec()))
+    Ok(listed.unwrap_or_else(|| DEFAULT_PROGRAMS.map(PathBuf::from).to_vec()))
 }
 
 #[cfg(test)]
@@ -274,7 +275,7 @@ mod tests {
         let serial = format!("file:{}", scratch.path().join("serial").display());
         let command = Command::new("/bin/sh").args(["-c", "kill -STOP $$", "-serial", &serial]);
         let log = scratch.path().join("orphan");
-        let orphan = Trial(RealRunner.spawn_daemon(command, &log).await.expect("starts"));
+        let orphan = ProbeGuest(RealRunner.spawn_daemon(command, &log).await.expect("starts"));
 
         let result = boot_under_kvm(&RealRunner, Path::new("/bin/false"), 1, scratch.path()).await;
 
@@ -283,7 +284,7 @@ mod tests {
     }
 
     /// Probes a fake QEMU that acts like a nested KVM with only the baseline x86-64 features.
-    async fn boot_on_baseline_kvm(cpu_level: u8) -> Result<(), TrialError> {
+    async fn boot_on_baseline_kvm(cpu_level: u8) -> Result<(), ProbeError> {
         let scratch = tempfile::tempdir().expect("tempdir");
         let script = format!(
             r#"#!/bin/sh

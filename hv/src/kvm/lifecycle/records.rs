@@ -28,8 +28,8 @@ use crate::kvm::sandbox::run_as::Isolation;
 /// Limit on how much of QEMU's log an error quotes.
 const LOG_TAIL_BYTES: u64 = 2048;
 
-/// The variable in QEMU's environment that holds [`GuestRecord::mark`].
-pub(crate) const MARK: &str = "GANTRY_GUEST";
+/// The variable in QEMU's environment that holds [`GuestRecord::marker`].
+pub(crate) const MARKER_ENV_VAR: &str = "GANTRY_GUEST";
 
 /// The durable record of one start of a guest, for recovery after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,16 +45,16 @@ pub struct GuestRecord {
     /// Whether the guest receives an incoming migration instead of booting.
     pub incoming: bool,
     /// A secret that identifies QEMU's process. Its arguments cannot, as any user can copy them.
-    pub mark: Uuid,
+    pub marker: Uuid,
     /// The privileges that QEMU has dropped.
     pub isolation: Isolation,
     /// The state of operations on the guest's disks.
-    pub work: DiskWork,
+    pub disk_ops: DiskOperations,
 }
 
 /// The state of operations on a running guest's disks. Each is recorded before QEMU is told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskWork {
+pub struct DiskOperations {
     /// The disks that are being copied, with the ids of their copies.
     pub(crate) copies: BTreeMap<DiskUuid, Uuid>,
     /// Maps each replacement disk to the original disk, after which its device is still named.
@@ -62,11 +62,11 @@ pub struct DiskWork {
     /// Whether the cluster configuration may already refer to the copies.
     pub(crate) is_switching: bool,
     /// Whether the guest was paused in order to quiesce it.
-    pub(crate) is_held: bool,
+    pub(crate) is_quiesced: bool,
     /// Whether its agent was asked to freeze the file systems.
     pub(crate) is_frozen: bool,
     /// Whether a backup may have fleecing images of the disks open.
-    pub(crate) is_viewed: bool,
+    pub(crate) is_fleecing: bool,
 }
 
 impl GuestRecord {
@@ -94,13 +94,13 @@ impl GuestRecord {
 
 /// The record of a guest's exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct ExitRecord {
     /// The epoch in which the guest was started.
     pub(crate) epoch: RunEpoch,
     /// Whether the guest may have executed an instruction.
     pub(crate) executed: bool,
     /// The end of QEMU's log.
-    pub(crate) last_words: String,
+    pub(crate) log_tail: String,
 }
 
 /// The record of a guest's last reset.
@@ -118,11 +118,11 @@ impl RunDir {
         remove_all(&self.jail().join("dev"))
     }
 
-    fn spec(&self) -> PathBuf {
+    fn spec_path(&self) -> PathBuf {
         self.path().join("spec")
     }
 
-    fn process(&self) -> PathBuf {
+    fn process_path(&self) -> PathBuf {
         self.path().join("process")
     }
 
@@ -131,7 +131,7 @@ impl RunDir {
     }
 
     /// Reads the record of the last reset.
-    pub(crate) fn reset(&self) -> Result<Option<ResetRecord>, HvError> {
+    pub(crate) fn read_reset(&self) -> Result<Option<ResetRecord>, HvError> {
         self.read(&self.reset_path())
     }
 
@@ -140,12 +140,12 @@ impl RunDir {
         self.write(&self.reset_path(), reset)
     }
 
-    fn ended_path(&self) -> PathBuf {
+    fn exit_path(&self) -> PathBuf {
         self.path().join("ended")
     }
 
     /// Removes the leftovers of an earlier start and durably writes the record of a new one.
-    pub(crate) fn begin(&self, record: &GuestRecord) -> Result<(), HvError> {
+    pub(crate) fn begin_start(&self, record: &GuestRecord) -> Result<(), HvError> {
         if let Some(parent) = self.path().parent() {
             durable::create_dir(parent).map_err(io_error("create", parent))?;
         }
@@ -156,77 +156,78 @@ impl RunDir {
         }
         // The exit record is removed last: the old start counts until the new record is written.
         self.remove_volatile()?;
-        remove_file(&self.console())?;
+        remove_file(&self.console_file())?;
         if record.isolation.is_jailed {
             std::fs::create_dir(self.jail()).map_err(io_error("create", &self.jail()))?;
-            crate::kvm::sandbox::fd_passing::open_to_all(&self.jail())?;
+            crate::kvm::sandbox::fd_passing::make_world_readable(&self.jail())?;
         }
         if let Some(cloud_init) = &record.spec.cloud_init {
             // Not flushed: only the guest that starts now reads it.
-            let seed = crate::kvm::cmdline::cloud_init_seed::seed(&record.spec, cloud_init);
-            let written = seed.and_then(|bytes| std::fs::write(self.seed(), bytes));
-            written.map_err(io_error("write", &self.seed()))?;
+            let seed =
+                crate::kvm::cmdline::cloud_init_seed::build_seed_image(&record.spec, cloud_init);
+            let written = seed.and_then(|bytes| std::fs::write(self.seed_file(), bytes));
+            written.map_err(io_error("write", &self.seed_file()))?;
         }
-        self.write(&self.spec(), record)?;
-        let ended = self.ended_path();
+        self.write(&self.spec_path(), record)?;
+        let ended = self.exit_path();
         durable::remove(&ended).map_err(io_error("remove", &ended))
     }
 
     /// Replaces the record of a running guest whose devices change.
-    pub(crate) fn rewrite(&self, record: &GuestRecord) -> Result<(), HvError> {
-        self.write(&self.spec(), record)
+    pub(crate) fn rewrite_record(&self, record: &GuestRecord) -> Result<(), HvError> {
+        self.write(&self.spec_path(), record)
     }
 
     /// Reads the record of the last start.
-    pub(crate) fn record(&self) -> Result<Option<GuestRecord>, HvError> {
-        self.read(&self.spec())
+    pub(crate) fn read_record(&self) -> Result<Option<GuestRecord>, HvError> {
+        self.read(&self.spec_path())
     }
 
     /// Records the guest's process. From now on the guest may execute.
     pub(crate) fn mark_executing(&self, process: &ProcessIdentity) -> Result<(), HvError> {
-        self.write(&self.process(), process)
+        self.write(&self.process_path(), process)
     }
 
     /// Whether the guest has been allowed to execute.
     pub(crate) fn may_execute(&self) -> bool {
-        self.process().exists()
+        self.process_path().exists()
     }
 
     /// Undoes [`Self::mark_executing`] when a start is rolled back.
     pub(crate) fn unmark_executing(&self) -> Result<(), HvError> {
-        let process = self.process();
+        let process = self.process_path();
         durable::remove(&process).map_err(io_error("remove", &process))
     }
 
     /// Reads the exit record, if the guest has exited.
-    pub(crate) fn ended(&self) -> Result<Option<Ended>, HvError> {
-        self.read(&self.ended_path())
+    pub(crate) fn read_exit(&self) -> Result<Option<ExitRecord>, HvError> {
+        self.read(&self.exit_path())
     }
 
     /// Records the guest's exit and removes its runtime files.
-    pub(crate) fn mark_ended(&self, epoch: RunEpoch) -> Result<Ended, HvError> {
-        let executed = self.process().exists();
-        let mut last_words = self.log_tail();
+    pub(crate) fn record_exit(&self, epoch: RunEpoch) -> Result<ExitRecord, HvError> {
+        let executed = self.process_path().exists();
+        let mut log_tail = self.log_tail();
         // If the exit was already recorded, the log is gone and only that record has its tail.
-        if last_words.is_empty()
-            && let Ok(Some(earlier)) = self.ended()
+        if log_tail.is_empty()
+            && let Ok(Some(earlier)) = self.read_exit()
             && earlier.epoch == epoch
         {
-            last_words = earlier.last_words;
+            log_tail = earlier.log_tail;
         }
-        let ended = Ended { epoch, executed, last_words };
-        self.write(&self.ended_path(), &ended)?;
+        let ended = ExitRecord { epoch, executed, log_tail };
+        self.write(&self.exit_path(), &ended)?;
         self.remove_volatile()?;
         Ok(ended)
     }
 
     /// Returns the time of the exit record, or `None` if it is missing or unreadable.
-    pub(crate) fn ended_at(&self) -> Option<std::time::SystemTime> {
-        std::fs::metadata(self.ended_path()).and_then(|metadata| metadata.modified()).ok()
+    pub(crate) fn exited_at(&self) -> Option<std::time::SystemTime> {
+        std::fs::metadata(self.exit_path()).and_then(|metadata| metadata.modified()).ok()
     }
 
     /// Returns all guests of this node that have a process, even if they have no run directory.
-    pub(crate) fn all_at_work(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
+    pub(crate) fn instances_with_process(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
         let to_error =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
         let instance_of = |pid_file: &String| {
@@ -242,28 +243,30 @@ impl RunDir {
 
     /// Finds the live processes of this guest: by the recorded identity, or by command line if a
     /// crash came before that record. There are several while QEMU daemonizes.
-    pub(crate) fn locate(&self) -> Result<Vec<ProcessIdentity>, HvError> {
+    pub(crate) fn find_processes(&self) -> Result<Vec<ProcessIdentity>, HvError> {
         let to_error =
             |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
-        let recorded: Option<ProcessIdentity> = self.read(&self.process())?;
+        let recorded: Option<ProcessIdentity> = self.read(&self.process_path())?;
         if let Some(process) = recorded
             && process.is_alive().map_err(to_error)?
         {
             return Ok(vec![process]);
         }
         // An exit is recorded only when no process is left.
-        if self.ended().is_ok_and(|ended| ended.is_some()) {
+        if self.read_exit().is_ok_and(|ended| ended.is_some()) {
             return Ok(Vec::new());
         }
-        let pid_file = self.pid();
+        let pid_file = self.pid_file();
         let pid_file = pid_file.to_string_lossy();
         let found = find_by_arguments(&["-pidfile", &pid_file]).map_err(to_error)?;
-        let Ok(Some(record)) = self.record() else { return Ok(found) };
-        let mark = record.mark.to_string();
+        let Ok(Some(record)) = self.read_record() else { return Ok(found) };
+        let mark = record.marker.to_string();
         let mut ours = Vec::new();
         for process in found {
             // A process whose environment cannot be read may be the guest.
-            if was_started_with(process.pid, MARK, &mark).map_err(to_error)? != Some(false) {
+            if was_started_with(process.pid, MARKER_ENV_VAR, &mark).map_err(to_error)?
+                != Some(false)
+            {
                 ours.push(process);
             }
         }
@@ -271,24 +274,27 @@ impl RunDir {
     }
 
     /// Finds the QEMU that has just daemonized. Its pid file avoids a scan of all processes.
-    pub(crate) fn launched(&self, mark: Uuid) -> Result<Option<ProcessIdentity>, HvError> {
+    pub(crate) fn find_launched_process(
+        &self,
+        mark: Uuid,
+    ) -> Result<Option<ProcessIdentity>, HvError> {
         let pid =
-            std::fs::read_to_string(self.pid()).ok().and_then(|text| text.trim().parse().ok());
+            std::fs::read_to_string(self.pid_file()).ok().and_then(|text| text.trim().parse().ok());
         let process = pid.and_then(|pid| ProcessIdentity::from_pid(pid).ok()?);
         let is_ours = |process: &ProcessIdentity| {
-            was_started_with(process.pid, MARK, &mark.to_string())
+            was_started_with(process.pid, MARKER_ENV_VAR, &mark.to_string())
                 .is_ok_and(|matches| matches == Some(true))
         };
         match process.filter(is_ours) {
             Some(process) => Ok(Some(process)),
-            None => Ok(self.locate()?.pop()),
+            None => Ok(self.find_processes()?.pop()),
         }
     }
 
     /// Returns the last lines of QEMU's log, or an empty string if there is no log.
     pub(crate) fn log_tail(&self) -> String {
         let read = || -> io::Result<Vec<u8>> {
-            let mut file = File::open(self.log())?;
+            let mut file = File::open(self.log_file())?;
             let length = file.metadata()?.len();
             file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
             let mut bytes = Vec::new();
@@ -306,13 +312,24 @@ impl RunDir {
 
     /// Does not sync: the exit record overrides these files, and the next start removes them again.
     fn remove_volatile(&self) -> Result<(), HvError> {
-        let sockets =
-            [self.qmp(), self.serial(), self.guest_agent(), self.incoming(), self.display()];
-        let files = [self.process(), self.reset_path(), self.pid(), self.log(), self.exports()];
-        for path in files.into_iter().chain(sockets).chain([self.seed()]) {
+        let sockets = [
+            self.qmp_socket(),
+            self.serial_socket(),
+            self.guest_agent_socket(),
+            self.incoming_socket(),
+            self.display_socket(),
+        ];
+        let files = [
+            self.process_path(),
+            self.reset_path(),
+            self.pid_file(),
+            self.log_file(),
+            self.nbd_socket(),
+        ];
+        for path in files.into_iter().chain(sockets).chain([self.seed_file()]) {
             remove_file(&path)?;
         }
-        remove_all(&self.tpm())?;
+        remove_all(&self.tpm_dir())?;
         remove_all(&self.jail())
     }
 
@@ -333,14 +350,14 @@ impl RunDir {
 }
 
 fn remove_file(path: &Path) -> Result<(), HvError> {
-    unless_missing(std::fs::remove_file(path), path)
+    ignore_not_found(std::fs::remove_file(path), path)
 }
 
 fn remove_all(path: &Path) -> Result<(), HvError> {
-    unless_missing(std::fs::remove_dir_all(path), path)
+    ignore_not_found(std::fs::remove_dir_all(path), path)
 }
 
-fn unless_missing(removed: io::Result<()>, path: &Path) -> Result<(), HvError> {
+fn ignore_not_found(removed: io::Result<()>, path: &Path) -> Result<(), HvError> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(io_error("remove", path)),

@@ -5,7 +5,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
 
 use crate::contract::GuestIntent;
-use crate::contract::epoch::{other_epoch, unknown, without_guest};
+use crate::contract::epoch::{outcome_for_other_epoch, outcome_without_guest, unknown_outcome};
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::machine::RunState;
@@ -15,7 +15,7 @@ impl KvmHypervisor {
     pub(crate) async fn recover_intent(&self, intent: GuestIntent<'_>) -> Recovery {
         let recovered = match intent {
             GuestIntent::Start(start) => self.recover_start(start).await,
-            GuestIntent::Stop(stop) => self.running(stop.instance).await.map(|is_running| {
+            GuestIntent::Stop(stop) => self.is_running(stop.instance).await.map(|is_running| {
                 if is_running {
                     Recovery::NotStarted
                 } else {
@@ -24,18 +24,18 @@ impl KvmHypervisor {
             }),
             GuestIntent::Reboot(reboot) => self.recover_reboot(reboot).await,
         };
-        recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+        recovered.unwrap_or_else(|error| unknown_outcome(&error, "ask what became of a guest"))
     }
 
     async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
         let spec = &start.spec;
-        let dir = self.dir(spec.instance);
+        let dir = self.run_dir(spec.instance);
         let slot = self.slot(spec.instance);
         let mut slot = slot.lock().await;
-        if let Some(running) = self.current(&dir, &mut slot).await? {
+        if let Some(running) = self.refresh_slot(&dir, &mut slot).await? {
             let epoch = running.record().spec.epoch;
             if epoch != spec.epoch {
-                return Ok(other_epoch(spec.epoch, epoch));
+                return Ok(outcome_for_other_epoch(spec.epoch, epoch));
             }
             let notes = running.record().notes.clone();
             match running.run_state().await {
@@ -49,19 +49,19 @@ impl KvmHypervisor {
             // QEMU runs, but the guest has not begun. The caller must check again whether it may
             // still start, so roll the start back.
             *slot = None;
-            self.take_back(&dir, spec).await?;
+            self.roll_back_start(&dir, spec).await?;
             return Ok(Recovery::NotStarted);
         }
-        let ended = self.on_disk(&dir, RunDir::ended).await?;
-        Ok(without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
+        let ended = self.in_run_dir(&dir, RunDir::read_exit).await?;
+        Ok(outcome_without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
     }
 
     /// QEMU keeps no trace of a reset, so it is recorded before it is sent and after QEMU has
     /// replied. The outcome is unknown only for the few milliseconds in between.
     async fn recover_reboot(&self, reboot: &InstanceReboot) -> Result<Recovery, HvError> {
         let instance = reboot.instance;
-        if self.running(instance).await? {
-            let last = self.on_disk(&self.dir(instance), RunDir::reset).await?;
+        if self.is_running(instance).await? {
+            let last = self.in_run_dir(&self.run_dir(instance), RunDir::read_reset).await?;
             return Ok(match last.filter(|last| last.mark == reboot.mark) {
                 None => Recovery::NotStarted,
                 Some(last) if last.done => Recovery::Done(CallOutcome::default()),
@@ -76,9 +76,9 @@ impl KvmHypervisor {
         Ok(Recovery::Failed(Fault::new(error.code(), error.to_string())))
     }
 
-    async fn running(&self, instance: InstanceUuid) -> Result<bool, HvError> {
+    async fn is_running(&self, instance: InstanceUuid) -> Result<bool, HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
-        Ok(self.current(&self.dir(instance), &mut slot).await?.is_some())
+        Ok(self.refresh_slot(&self.run_dir(instance), &mut slot).await?.is_some())
     }
 }

@@ -14,14 +14,14 @@ use crate::contract::{Device, Started};
 use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::display::{Display, warn_if_open};
 use crate::kvm::cmdline::firmware::prepare_store;
-use crate::kvm::cmdline::host_paths::check_places;
-use crate::kvm::cmdline::netdev::Cable;
+use crate::kvm::cmdline::host_paths::check_host_resources;
+use crate::kvm::cmdline::netdev::NetdevBackend;
 use crate::kvm::cmdline::{Accelerator, DiskPath, LaunchPlan, check, command, invalid, kvm_params};
-use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
-use crate::kvm::lifecycle::probe::{Probed, QEMU_PACKAGE};
-use crate::kvm::lifecycle::records::{GuestRecord, MARK};
-use crate::kvm::lifecycle::taps::Cables;
-use crate::kvm::lifecycle::watch::{Attached, Monitor};
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIMEOUT};
+use crate::kvm::lifecycle::probe::{ProbeResult, QEMU_PACKAGE};
+use crate::kvm::lifecycle::records::{GuestRecord, MARKER_ENV_VAR};
+use crate::kvm::lifecycle::taps::NicPlan;
+use crate::kvm::lifecycle::watch::{AttachedGuest, Monitor};
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::qmp::machine::{Cont, RunState};
 use crate::kvm::run_dir::RunDir;
@@ -29,10 +29,10 @@ use crate::kvm::sandbox::run_as::RunAs;
 
 /// How long QEMU may take to daemonize. It needs 50 ms, or seconds if it reserves much memory on a
 /// busy node. A lower value fails valid starts; a higher value delays the detection of a hang.
-const LAUNCH_TIME_MAX: Duration = Duration::from_secs(60);
+const LAUNCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a killed QEMU may take to exit. The kernel may have to free a terabyte of memory.
-const GONE_TIME_MAX: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl KvmHypervisor {
     pub(crate) async fn start_guest(
@@ -42,28 +42,28 @@ impl KvmHypervisor {
         paused: bool,
     ) -> Result<Started, HvError> {
         let prepared = self.prepare(spec, disks).await?;
-        let dir = self.dir(spec.instance);
+        let dir = self.run_dir(spec.instance);
         let slot = self.slot(spec.instance);
         let mut slot = slot.lock().await;
-        if let Some(running) = self.current(&dir, &mut slot).await? {
+        if let Some(running) = self.refresh_slot(&dir, &mut slot).await? {
             return self.already_running(running, spec, paused).await;
         }
-        self.refuse_stale(&dir, spec).await?;
+        self.reject_stale_epoch(&dir, spec).await?;
         let mut record = GuestRecord { paused, ..prepared.record(spec) };
         if kvm_params(spec)?.has_uefi() {
             let spec = spec.clone();
             let disks = prepared.disks.clone();
             let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
-            record.notes.extend(self.on_disk(&dir, prepare).await?);
+            record.notes.extend(self.in_run_dir(&dir, prepare).await?);
         }
-        let error = match self.launch(&dir, &record, prepared.outside()).await {
-            Ok(attached) => match self.begin(&dir, slot.insert(attached), paused).await {
+        let error = match self.launch(&dir, &record, prepared.host_resources()).await {
+            Ok(attached) => match self.begin_execution(&dir, slot.insert(attached), paused).await {
                 Ok(started) => return Ok(started),
                 Err(error) => error,
             },
             Err(error) => error,
         };
-        self.clear_away(&dir, spec, &mut slot).await?;
+        self.clean_up_failed_start(&dir, spec, &mut slot).await?;
         Err(error)
     }
 
@@ -72,97 +72,101 @@ impl KvmHypervisor {
         &self,
         spec: &GuestSpec,
         disks: &[Device],
-    ) -> Result<Prepared, HvError> {
-        let ready = self.ready(spec).await?;
+    ) -> Result<PreparedStart, HvError> {
+        let preflight = self.preflight(spec).await?;
         // Choose the user before any side effect, so that the guest never runs as the wrong one.
-        let dir = self.dir(spec.instance);
+        let dir = self.run_dir(spec.instance);
         let params = kvm_params(spec)?;
-        let has_own_network = ready.planned.cables.contains(&Cable::User);
+        let has_own_network = preflight.nic_plan.backends.contains(&NetdevBackend::User);
         let run_as =
-            self.run_as(&dir, spec, params, &ready.probed.version, has_own_network).await?;
-        Ok(Prepared { ready, run_as, disks: disk_paths(spec, disks)? })
+            self.run_as(&dir, spec, params, &preflight.probed.version, has_own_network).await?;
+        Ok(PreparedStart { preflight, run_as, disks: disk_paths(spec, disks)? })
     }
 
     /// Cleans up after a failed start. If the guest has begun to execute, its exit is reported like
     /// any other.
-    pub(crate) async fn clear_away(
+    pub(crate) async fn clean_up_failed_start(
         &self,
         dir: &RunDir,
         spec: &GuestSpec,
-        slot: &mut Option<Attached>,
+        slot: &mut Option<AttachedGuest>,
     ) -> Result<(), HvError> {
         if let Some(attached) = slot.take() {
-            self.end(&attached).await?;
+            self.terminate(&attached).await?;
         }
-        self.take_back(dir, spec).await
+        self.roll_back_start(dir, spec).await
     }
 
     /// Checks whether a start would succeed, as far as possible without starting. Returns warnings.
-    pub(crate) async fn check_here(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
-        let Ready { probed, mut warnings, .. } = self.ready(spec).await?;
+    pub(crate) async fn check_startable(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
+        let Preflight { probed, mut warnings, .. } = self.preflight(spec).await?;
         let params = kvm_params(spec)?;
         // Skip the uid pool: a guest that is about to be restarted may hold the last free id.
         if params.security_model == SecurityModel::User
             || (params.use_chroot && params.security_model != SecurityModel::Pool)
         {
-            self.run_as(&self.dir(spec.instance), spec, params, &probed.version, false).await?;
+            self.run_as(&self.run_dir(spec.instance), spec, params, &probed.version, false).await?;
         }
         warnings.extend(probed.note);
         Ok(warnings)
     }
 
     /// Checks the spec against this node and plans the start, without changing anything.
-    async fn ready(&self, spec: &GuestSpec) -> Result<Ready, HvError> {
+    async fn preflight(&self, spec: &GuestSpec) -> Result<Preflight, HvError> {
         let warnings = check(spec)?;
         let params = kvm_params(spec)?;
         let program = self.program(params)?;
-        self.dir(spec.instance).check_socket_paths()?;
-        check_places(params, &self.config.images)?;
-        let probed = accelerated(params, self.probed(&program).await?)?;
-        self.try_machine(program.path(), probed.accelerator, spec, params).await?;
-        let mut planned = self.taps().plan(spec, params).await?;
-        let display = self.place_of_display(spec, params).await?;
-        planned.notes.extend(warn_if_open(params, &display));
-        Ok(Ready { probed, planned, display, warnings })
+        self.run_dir(spec.instance).check_socket_paths()?;
+        check_host_resources(params, &self.config.images)?;
+        let probed = choose_accelerator(params, self.probed(&program).await?)?;
+        self.check_machine(program.path(), probed.accelerator, spec, params).await?;
+        let mut nic_plan = self.taps().plan(spec, params).await?;
+        let display = self.resolve_display(spec, params).await?;
+        nic_plan.notes.extend(warn_if_open(params, &display));
+        Ok(Preflight { probed, nic_plan, display, warnings })
     }
 
     /// Handles a start of a guest that already runs. It is idempotent for the same epoch, and an
     /// error for any other.
     async fn already_running(
         &self,
-        running: &Attached,
+        running: &AttachedGuest,
         spec: &GuestSpec,
         paused: bool,
     ) -> Result<Started, HvError> {
         let instance = spec.instance;
-        let asked = spec.epoch;
-        if running.record().spec.epoch != asked {
+        let requested = spec.epoch;
+        if running.record().spec.epoch != requested {
             let running = running.record().spec.epoch;
-            return Err(HvError::OtherEpochRuns { instance, asked, running });
+            return Err(HvError::OtherEpochRuns { instance, requested, running });
         }
-        if self.is_arriving(running).await? {
+        if self.is_incoming(running).await? {
             return Err(HvError::Incoming { instance });
         }
-        if running.record().work.is_switching {
+        if running.record().disk_ops.is_switching {
             return Err(HvError::Switching);
         }
         // Also resume a guest that somebody paused, or that QEMU paused because a disk was full.
         let is_stopped =
             |state| matches!(state, RunState::Prelaunch | RunState::Paused | RunState::IoError);
         if !paused && running.run_state().await.is_ok_and(is_stopped) {
-            let dir = self.dir(instance);
-            let started = self.begin(&dir, running, false).await?;
+            let dir = self.run_dir(instance);
+            let started = self.begin_execution(&dir, running, false).await?;
             return Ok(started);
         }
         let report = self.report(running).await?.ok_or(HvError::NotRunning { instance })?;
         Ok(Started { report, notes: running.record().notes.clone() })
     }
 
-    pub(crate) async fn refuse_stale(&self, dir: &RunDir, spec: &GuestSpec) -> Result<(), HvError> {
-        match self.on_disk(dir, RunDir::ended).await? {
+    pub(crate) async fn reject_stale_epoch(
+        &self,
+        dir: &RunDir,
+        spec: &GuestSpec,
+    ) -> Result<(), HvError> {
+        match self.in_run_dir(dir, RunDir::read_exit).await? {
             Some(ended) if ended.epoch > spec.epoch => Err(HvError::StaleEpoch {
                 instance: spec.instance,
-                asked: spec.epoch,
+                requested: spec.epoch,
                 seen: ended.epoch,
             }),
             _ => Ok(()),
@@ -174,24 +178,25 @@ impl KvmHypervisor {
         &self,
         dir: &RunDir,
         record: &GuestRecord,
-        resources: Outside<'_>,
-    ) -> Result<Attached, HvError> {
-        let Outside { disks, cables, display, run_as } = resources;
+        resources: HostResources<'_>,
+    ) -> Result<AttachedGuest, HvError> {
+        let HostResources { disks, netdevs, display, run_as } = resources;
         let spec = &record.spec;
         let params = kvm_params(spec)?;
         let to_write = record.clone();
-        self.on_disk(dir, move |dir| dir.begin(&to_write)).await?;
+        self.in_run_dir(dir, move |dir| dir.begin_start(&to_write)).await?;
 
-        self.taps().make(record, params, cables).await?;
+        self.taps().create_taps(record, params, netdevs).await?;
         self.start_tpm(dir, record, disks).await?;
         let accelerator = record.accelerator;
-        let plan = LaunchPlan { spec, params, disks, cables, display, dir, accelerator };
-        let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIME_MAX);
+        let plan = LaunchPlan { spec, params, disks, netdevs, display, dir, accelerator };
+        let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIMEOUT);
         if record.incoming {
-            command = command.arg("-incoming").arg(format!("unix:{}", dir.incoming().display()));
+            command =
+                command.arg("-incoming").arg(format!("unix:{}", dir.incoming_socket().display()));
         }
         let command = self.config.scopes.wrap(command, record, "guest");
-        let command = command.env(MARK, record.mark.to_string());
+        let command = command.env(MARKER_ENV_VAR, record.marker.to_string());
         match self.config.runner.run(command).await {
             Ok(_) => {}
             Err(CommandError::NotFound { program }) => {
@@ -199,14 +204,16 @@ impl KvmHypervisor {
             }
             Err(source) => return Err(self.start_failed(dir, Some(source)).await),
         }
-        let mark = record.mark;
-        let Some(process) = self.on_disk(dir, move |dir| dir.launched(mark)).await? else {
+        let mark = record.marker;
+        let Some(process) =
+            self.in_run_dir(dir, move |dir| dir.find_launched_process(mark)).await?
+        else {
             return Err(self.start_failed(dir, None).await);
         };
         let monitor = connect_monitor(dir).await?;
         // Connect before the guest begins, so that none of its output is lost.
         let serial = if params.serial_console {
-            let path = dir.serial();
+            let path = dir.serial_socket();
             Some(UnixStream::connect(&path).await.map_err(io_error("connect to", &path))?)
         } else {
             None
@@ -217,21 +224,21 @@ impl KvmHypervisor {
         }
         // An incoming guest receives its balloon state with the migration.
         if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
-            super::memory::aim_at(&attached, memory).await?;
+            super::memory::send_balloon_target(&attached, memory).await?;
         }
-        self.pin(&attached, params).await?;
+        self.pin_cpus(&attached, params).await?;
         Ok(attached)
     }
 
     /// Lets the guest execute, unless `paused` is set.
-    pub(crate) async fn begin(
+    pub(crate) async fn begin_execution(
         &self,
         dir: &RunDir,
-        attached: &Attached,
+        attached: &AttachedGuest,
         paused: bool,
     ) -> Result<Started, HvError> {
         let process: ProcessIdentity = attached.process().clone();
-        self.on_disk(dir, move |dir| dir.mark_executing(&process)).await?;
+        self.in_run_dir(dir, move |dir| dir.mark_executing(&process)).await?;
         if !paused {
             attached.execute(Cont).await?;
         }
@@ -239,14 +246,14 @@ impl KvmHypervisor {
         match self.report(attached).await? {
             Some(report) => Ok(Started { report, notes: attached.record().notes.clone() }),
             None => {
-                let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await?;
+                let log_tail = self.in_run_dir(dir, |dir| Ok(dir.log_tail())).await?;
                 Err(HvError::StartFailed { instance, log_tail, source: None })
             }
         }
     }
 
     async fn start_failed(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
-        let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
+        let log_tail = self.in_run_dir(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
         let instance = dir.instance();
         let is_locked = |output: &str| output.contains("Is another process using the image");
         if is_locked(&log_tail)
@@ -258,19 +265,24 @@ impl KvmHypervisor {
     }
 
     /// Rolls back an incomplete start.
-    pub(crate) async fn take_back(&self, dir: &RunDir, spec: &GuestSpec) -> Result<(), HvError> {
+    pub(crate) async fn roll_back_start(
+        &self,
+        dir: &RunDir,
+        spec: &GuestSpec,
+    ) -> Result<(), HvError> {
         let instance = dir.instance();
-        for process in self.on_disk(dir, RunDir::locate).await? {
+        for process in self.in_run_dir(dir, RunDir::find_processes).await? {
             self.kill_process(instance, &process).await?;
         }
-        if let Ok(Some(record)) = self.on_disk(dir, RunDir::record).await {
-            crate::kvm::sandbox::scope::remove_around(&*self.config.blocking, dir, &record).await?;
+        if let Ok(Some(record)) = self.in_run_dir(dir, RunDir::read_record).await {
+            crate::kvm::sandbox::scope::clean_up_after_exit(&*self.config.blocking, dir, &record)
+                .await?;
         }
-        self.taps().remove(&spec.nics).await?;
+        self.taps().remove_taps(&spec.nics).await?;
         let epoch = spec.epoch;
-        self.on_disk(dir, move |dir| {
+        self.in_run_dir(dir, move |dir| {
             dir.unmark_executing()?;
-            dir.mark_ended(epoch)
+            dir.record_exit(epoch)
         })
         .await
         .map(|_| ())
@@ -283,7 +295,7 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         let to_error = |attempt| move |source| HvError::Process { attempt, instance, source };
         process.kill().map_err(to_error("kill"))?;
-        if process.wait_gone(GONE_TIME_MAX).await.map_err(to_error("wait for"))? {
+        if process.wait_gone(KILL_TIMEOUT).await.map_err(to_error("wait for"))? {
             return Ok(());
         }
         Err(HvError::CannotKill { instance, pid: process.pid })
@@ -291,7 +303,7 @@ impl KvmHypervisor {
 }
 
 async fn connect_monitor(dir: &RunDir) -> Result<Monitor, HvError> {
-    QmpClient::connect(&dir.qmp(), MONITOR_TIME_MAX).await.map_err(|source| HvError::Qmp {
+    QmpClient::connect(&dir.qmp_socket(), MONITOR_TIMEOUT).await.map_err(|source| HvError::Qmp {
         instance: dir.instance(),
         command: "qmp_capabilities".to_owned(),
         source,
@@ -299,47 +311,47 @@ async fn connect_monitor(dir: &RunDir) -> Result<Monitor, HvError> {
 }
 
 /// The results of the checks before a start.
-pub(crate) struct Ready {
-    probed: Probed,
-    planned: Cables,
+pub(crate) struct Preflight {
+    probed: ProbeResult,
+    nic_plan: NicPlan,
     display: Display,
     warnings: Vec<String>,
 }
 
 /// Everything that is needed to run a guest.
-pub(crate) struct Prepared {
-    ready: Ready,
+pub(crate) struct PreparedStart {
+    preflight: Preflight,
     run_as: RunAs,
     disks: Vec<DiskPath>,
 }
 
-impl Prepared {
+impl PreparedStart {
     /// Builds the record for this start.
     pub(crate) fn record(&self, spec: &GuestSpec) -> GuestRecord {
-        let Ready { probed, planned, .. } = &self.ready;
+        let Preflight { probed, nic_plan, .. } = &self.preflight;
         GuestRecord {
             spec: spec.clone(),
             accelerator: probed.accelerator,
             notes: probed
                 .note
                 .iter()
-                .chain(&planned.notes)
+                .chain(&nic_plan.notes)
                 .cloned()
                 .chain(self.run_as.note.map(str::to_owned))
                 .collect(),
             isolation: self.run_as.isolation,
             paused: false,
             incoming: false,
-            mark: Uuid::new_v4(),
-            work: crate::kvm::DiskWork::default(),
+            marker: Uuid::new_v4(),
+            disk_ops: crate::kvm::DiskOperations::default(),
         }
     }
 
-    pub(crate) fn outside(&self) -> Outside<'_> {
-        Outside {
+    pub(crate) fn host_resources(&self) -> HostResources<'_> {
+        HostResources {
             disks: &self.disks,
-            cables: &self.ready.planned.cables,
-            display: &self.ready.display,
+            netdevs: &self.preflight.nic_plan.backends,
+            display: &self.preflight.display,
             run_as: &self.run_as.options,
         }
     }
@@ -347,19 +359,19 @@ impl Prepared {
 
 /// The resources of the node that a guest is connected to.
 #[derive(Clone, Copy)]
-pub(crate) struct Outside<'a> {
+pub(crate) struct HostResources<'a> {
     disks: &'a [DiskPath],
-    cables: &'a [Cable],
+    netdevs: &'a [NetdevBackend],
     display: &'a Display,
     /// QEMU's options for dropping privileges.
     run_as: &'a [String],
 }
 
 /// Chooses the accelerator from the guest's `kvm_flag` and the result of the probe.
-fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError> {
+fn choose_accelerator(params: &KvmParams, mut probed: ProbeResult) -> Result<ProbeResult, HvError> {
     match params.kvm_flag {
         Some(KvmFlag::Enabled) if probed.is_kvm_slow => {
-            Ok(Probed { accelerator: Accelerator::Kvm, note: None, ..probed })
+            Ok(ProbeResult { accelerator: Accelerator::Kvm, note: None, ..probed })
         }
         Some(KvmFlag::Enabled) if probed.accelerator != Accelerator::Kvm => {
             let reason = probed.note.unwrap_or_default();

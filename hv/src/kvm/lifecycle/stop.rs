@@ -9,57 +9,59 @@ use crate::contract::StoppedBy;
 use crate::error::HvError;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::machine::{RunState, SystemPowerdown};
-use crate::shutdown_timeout::{Left, Patience};
+use crate::shutdown_timeout::{DeadlineState, ShutdownDeadline};
 
 /// The interval between presses of the power button; a booting guest misses the first one. With a
 /// lower value, the guest may assume an impatient user and skip parts of its shutdown.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const POWER_BUTTON_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long QEMU gets to close its images after SIGTERM. A higher value delays every forced stop of
 /// a hung QEMU.
-const QUIT_TIME_MAX: Duration = Duration::from_secs(3);
+const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl KvmHypervisor {
     pub(crate) async fn stop_guest(
         &self,
         instance: InstanceUuid,
-        mut timeout: Patience,
+        mut timeout: ShutdownDeadline,
     ) -> Result<StoppedBy, HvError> {
         let mut requested_at: Option<Instant> = None;
         loop {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
-            let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
+            let Some(attached) = self.refresh_slot(&self.run_dir(instance), &mut slot).await?
+            else {
                 return Ok(requested_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
             };
-            let left = timeout.left();
-            if left == Left::GivenUp {
-                return Err(HvError::StillRuns { asked: requested_at.is_some() });
+            let left = timeout.state();
+            if left == DeadlineState::Canceled {
+                return Err(HvError::StopCanceled { asked: requested_at.is_some() });
             }
-            let is_due = requested_at.is_none_or(|time| time.elapsed() >= ASK_AGAIN);
-            if left == Left::Nothing || (is_due && !self.ask(attached).await) {
-                self.end(attached).await?;
+            let is_due = requested_at.is_none_or(|time| time.elapsed() >= POWER_BUTTON_INTERVAL);
+            if left == DeadlineState::Expired || (is_due && !self.request_shutdown(attached).await)
+            {
+                self.terminate(attached).await?;
                 *slot = None;
                 return Ok(match requested_at {
                     Some(_) => StoppedBy::KilledAfterTimeout,
-                    None => StoppedBy::KilledUnasked,
+                    None => StoppedBy::KilledImmediately,
                 });
             }
             let last_request = requested_at.filter(|_| !is_due).unwrap_or_else(Instant::now);
             requested_at = Some(last_request);
-            let mut ended = attached.ended();
+            let mut ended = attached.subscribe_exit();
             // Let others query the guest and use its console while it shuts down.
             drop(slot);
-            let delay = ASK_AGAIN.saturating_sub(last_request.elapsed());
+            let delay = POWER_BUTTON_INTERVAL.saturating_sub(last_request.elapsed());
             timeout.wait(delay, ended.wait_for(|ended| *ended)).await;
         }
     }
 
     /// Presses the power button. Returns false if the guest would never notice. If QEMU does not
     /// answer (the machine may be swapping), the guest keeps its timeout and is asked again.
-    async fn ask(&self, attached: &Attached) -> bool {
+    async fn request_shutdown(&self, attached: &AttachedGuest) -> bool {
         let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
         let state = attached.run_state().await;
         if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
@@ -69,7 +71,7 @@ impl KvmHypervisor {
         if !acpi || state.is_ok_and(|state| state != RunState::Running) {
             return false;
         }
-        attached.note_asked();
+        attached.mark_stop_requested();
         if let Err(error) = attached.execute(SystemPowerdown).await {
             let instance = &attached.record().spec.name;
             tracing::warn!(%instance, %error, "could not press a guest's power button");
@@ -78,20 +80,21 @@ impl KvmHypervisor {
     }
 
     /// Terminates QEMU and waits until its exit is recorded and reported.
-    pub(crate) async fn end(&self, attached: &Attached) -> Result<(), HvError> {
+    pub(crate) async fn terminate(&self, attached: &AttachedGuest) -> Result<(), HvError> {
         let instance = attached.instance();
         let process = attached.process();
         let name = &attached.record().spec.name;
         let to_error = |attempt| move |source| HvError::Process { attempt, instance, source };
-        attached.note_asked();
+        attached.mark_stop_requested();
         // End swtpm before QEMU asks it to shut down.
-        super::tpm::end(&*self.config.blocking, &self.dir(instance), &attached.record()).await?;
+        super::tpm::kill(&*self.config.blocking, &self.run_dir(instance), &attached.record())
+            .await?;
         process.terminate().map_err(to_error("terminate"))?;
-        if !process.wait_gone(QUIT_TIME_MAX).await.map_err(to_error("wait for"))? {
+        if !process.wait_gone(QUIT_TIMEOUT).await.map_err(to_error("wait for"))? {
             tracing::warn!(instance = %name, pid = process.pid, "qemu did not exit, killing it");
             self.kill_process(instance, process).await?;
         }
-        if !attached.wait_ended().await {
+        if !attached.wait_for_exit().await {
             tracing::error!(instance = %name, "the exit of a guest was not recorded in time");
         }
         Ok(())

@@ -17,50 +17,53 @@ use gantry_wire::ErrorChain;
 use super::records::GuestRecord;
 use crate::error::HvError;
 use crate::kvm::cmdline::invalid;
-use crate::kvm::cmdline::netdev::{Cable, n_queues, tap_name};
-use crate::nic::{IP_PROGRAMS, NETWORK_TIME_MAX, Wiring, failed, program, refuse_vlans, refused};
+use crate::kvm::cmdline::netdev::{NetdevBackend, n_queues, tap_name};
+use crate::nic::{
+    IP_PROGRAMS, NETWORK_TIMEOUT, NicSetup, find_program, netlink_error, network_command_error,
+    reject_vlans,
+};
 
 /// The possible paths of the network script. The first one that is executable connects every NIC.
-pub const SCRIPTS: [&str; 2] = ["/etc/gantry/kvm-vif-bridge", "/etc/ganeti/kvm-vif-bridge"];
+pub const NETWORK_SCRIPTS: [&str; 2] = ["/etc/gantry/kvm-vif-bridge", "/etc/ganeti/kvm-vif-bridge"];
 
 /// The kernel device that accelerates virtio NICs.
-const VHOST: &str = "/dev/vhost-net";
+const VHOST_DEVICE: &str = "/dev/vhost-net";
 
 /// How the NICs of a guest will be connected when it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cables {
+pub(crate) struct NicPlan {
     /// The backend of each NIC.
-    pub(crate) cables: Vec<Cable>,
+    pub(crate) backends: Vec<NetdevBackend>,
     /// Messages for the job log.
     pub(crate) notes: Vec<String>,
 }
 
 /// Returns the network script of this node, if it has one.
-pub(crate) fn script() -> Option<PathBuf> {
-    SCRIPTS.iter().map(PathBuf::from).find(|path| may_execute(path))
+pub(crate) fn find_network_script() -> Option<PathBuf> {
+    NETWORK_SCRIPTS.iter().map(PathBuf::from).find(|path| may_execute(path))
 }
 
-impl Wiring<'_> {
+impl NicSetup<'_> {
     /// Chooses a backend for each NIC of a guest, and checks that it can be connected.
     pub(crate) async fn plan(
         &self,
         spec: &GuestSpec,
         params: &KvmParams,
-    ) -> Result<Cables, HvError> {
+    ) -> Result<NicPlan, HvError> {
         let needs_taps = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
         let denied = if needs_taps { check_tap_support().err() } else { None };
         let denied = denied.map(|error| ErrorChain(&error).to_string());
         let vhost = params.nic_type == NicType::Paravirtual
             && params.vhost_net
-            && Path::new(VHOST).exists();
-        let mut plan = Cables::default();
+            && Path::new(VHOST_DEVICE).exists();
+        let mut plan = NicPlan::default();
         for (nic_idx, nic) in spec.nics.iter().enumerate() {
-            plan.cables.push(match (nic.nicparams.mode, &denied) {
+            plan.backends.push(match (nic.nicparams.mode, &denied) {
                 (None, _) => {
                     let mac = &nic.mac;
                     let note = format!("interface {nic_idx} ({mac}) is not connected to anything");
                     plan.notes.push(note);
-                    Cable::Nowhere
+                    NetdevBackend::Unconnected
                 }
                 // User mode networking would put the guest into the node's own network.
                 (Some(mode), Some(reason)) if nix::unistd::geteuid().is_root() => {
@@ -73,16 +76,16 @@ impl Wiring<'_> {
                     ));
                 }
                 (Some(mode), Some(reason)) => {
-                    refuse_vlans(nic, reason)?;
+                    reject_vlans(nic, reason)?;
                     plan.notes.push(format!(
                         "interface {nic_idx} has user mode networking instead of {mode}: {reason}; \
                          the guest can connect out, but cannot be reached"
                     ));
-                    Cable::User
+                    NetdevBackend::User
                 }
                 (Some(mode), None) => {
                     self.check_link(nic_idx, nic, mode).await?;
-                    Cable::Tap { vhost }
+                    NetdevBackend::Tap { vhost }
                 }
             });
         }
@@ -91,54 +94,54 @@ impl Wiring<'_> {
 
     /// Creates and connects the taps of a guest that is about to start. Replaces taps that an
     /// earlier start has left behind.
-    pub(crate) async fn make(
+    pub(crate) async fn create_taps(
         &self,
         guest: &GuestRecord,
         params: &KvmParams,
-        backends: &[Cable],
+        backends: &[NetdevBackend],
     ) -> Result<(), HvError> {
         for (nic_idx, (nic, backend)) in guest.spec.nics.iter().zip(backends).enumerate() {
-            self.make_one(guest, params, nic_idx, nic, *backend).await?;
+            self.create_tap(guest, params, nic_idx, nic, *backend).await?;
         }
         Ok(())
     }
 
     /// Creates and connects the tap of one NIC, if its backend is a tap.
-    pub(crate) async fn make_one(
+    pub(crate) async fn create_tap(
         &self,
         guest: &GuestRecord,
         params: &KvmParams,
         nic_idx: usize,
         nic: &Nic,
-        backend: Cable,
+        backend: NetdevBackend,
     ) -> Result<(), HvError> {
-        if !matches!(backend, Cable::Tap { .. }) {
+        if !matches!(backend, NetdevBackend::Tap { .. }) {
             return Ok(());
         }
-        self.remove_one(nic).await?;
-        self.add(nic, params, guest.isolation.user()).await?;
+        self.remove_tap(nic).await?;
+        self.add_tuntap(nic, params, guest.isolation.user()).await?;
         self.connect(&tap_name(nic), &guest.spec, nic_idx, nic).await
     }
 
     /// Removes the taps of these NICs. Taps that do not exist are skipped.
-    pub(crate) async fn remove(&self, nics: &[Nic]) -> Result<(), HvError> {
+    pub(crate) async fn remove_taps(&self, nics: &[Nic]) -> Result<(), HvError> {
         for nic in nics {
-            self.remove_one(nic).await?;
+            self.remove_tap(nic).await?;
         }
         Ok(())
     }
 
-    async fn remove_one(&self, nic: &Nic) -> Result<(), HvError> {
+    async fn remove_tap(&self, nic: &Nic) -> Result<(), HvError> {
         let tap = tap_name(nic);
-        let to_error = refused("remove", &tap);
+        let to_error = netlink_error("remove", &tap);
         let netlink = Netlink::open().map_err(&to_error)?;
         let Some(link) = netlink.link(&tap).await.map_err(&to_error)? else { return Ok(()) };
         netlink.delete(&link).await.map_err(&to_error)?;
-        self.forget(&tap, nic).await
+        self.disconnect(&tap, nic).await
     }
 
     /// Creates a tap for `owner`. Every user could open a tap that has no owner.
-    async fn add(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
+    async fn add_tuntap(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
         let tap = tap_name(nic);
         let owner = owner.to_string();
         let mut args = vec!["tuntap", "add", "dev", &tap, "mode", "tap", "user", &owner];
@@ -148,12 +151,12 @@ impl Wiring<'_> {
         if params.vnet_hdr {
             args.push("vnet_hdr");
         }
-        self.ip(args).await?.map_err(failed("make", &tap))
+        self.run_ip(args).await?.map_err(network_command_error("make", &tap))
     }
 
     /// Returns the first address of a network interface of this node. `version` is 4, 6, or 0 for
     /// either. `field` is the parameter that an error names.
-    pub(crate) async fn address_of(
+    pub(crate) async fn interface_address(
         &self,
         field: &'static str,
         interface: &str,
@@ -165,10 +168,10 @@ impl Wiring<'_> {
                 format!("an IP address, a directory, or an interface that has an {kind} address");
             invalid(field, interface, &accepted)
         };
-        let command = Command::new(program(self.runner, &IP_PROGRAMS, "iproute2")?)
+        let command = Command::new(find_program(self.runner, &IP_PROGRAMS, "iproute2")?)
             .args((version > 0).then(|| format!("-{version}")))
             .args(["-o", "addr", "show", "dev", interface])
-            .timeout(NETWORK_TIME_MAX);
+            .timeout(NETWORK_TIMEOUT);
         let output = self.runner.run(command).await.map_err(|_| no_address())?;
         first_address(&output.text()).ok_or_else(no_address)
     }

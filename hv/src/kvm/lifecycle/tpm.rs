@@ -12,17 +12,17 @@ use gantry_host::{Blocking, Command, ProcessIdentity, find_by_arguments, was_sta
 use gantry_model::config::{FirmwareDisk, GuestSpec};
 use gantry_model::ids::DiskUuid;
 
-use super::records::{GuestRecord, MARK};
+use super::records::{GuestRecord, MARKER_ENV_VAR};
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::firmware::path_of;
+use crate::kvm::cmdline::firmware::firmware_disk_path;
 use crate::kvm::cmdline::tpm::SWTPM;
 use crate::kvm::cmdline::{DiskPath, kvm_params};
-use crate::kvm::hypervisor::{KvmHypervisor, on_disk};
+use crate::kvm::hypervisor::{KvmHypervisor, in_run_dir};
 use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::fd_passing::copy_device;
 
 /// How long swtpm may take to start or to exit. It needs 50 ms.
-const TIME_MAX: Duration = Duration::from_secs(30);
+const SWTPM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a program with its directory as descriptor 4, because its user cannot enter the parents.
 const WITH_DIRECTORY: &str = r#"exec 4<"$0" "$@""#;
@@ -41,7 +41,7 @@ fn log_argument(record: &GuestRecord) -> String {
 }
 
 /// Rejects a live copy of the TPM's disk. QEMU does not write that disk, so it cannot mirror it.
-pub(crate) fn refuse_copy(
+pub(crate) fn check_copyable(
     spec: &GuestSpec,
     is_copied: impl Fn(DiskUuid) -> bool,
 ) -> Result<(), HvError> {
@@ -53,7 +53,7 @@ pub(crate) fn refuse_copy(
         return Ok(());
     }
     let reason = "the state of a TPM cannot be copied while its guest runs; shut the instance down";
-    Err(HvError::NotCopied { why: reason.to_owned() })
+    Err(HvError::NotCopied { reason: reason.to_owned() })
 }
 
 impl KvmHypervisor {
@@ -67,16 +67,17 @@ impl KvmHypervisor {
         if !kvm_params(&record.spec)?.tpm {
             return Ok(());
         }
-        let disk = path_of(FirmwareDisk::Tpm, &record.spec, disks)?;
+        let disk = firmware_disk_path(FirmwareDisk::Tpm, &record.spec, disks)?;
         let user = record.isolation.user();
         let is_file = disks.contains(&DiskPath::File(disk.to_owned()));
         let device = (!is_file).then(|| disk.to_owned());
-        self.on_disk(dir, move |dir| make_directory(&dir.tpm(), device.as_deref(), user)).await?;
+        self.in_run_dir(dir, move |dir| create_state_dir(&dir.tpm_dir(), device.as_deref(), user))
+            .await?;
         let shell = Command::new("/bin/sh").arg("-c");
         let shell = if is_file {
-            shell.arg(WITH_LOOP).arg(dir.tpm()).arg(disk)
+            shell.arg(WITH_LOOP).arg(dir.tpm_dir()).arg(disk)
         } else {
-            shell.arg(WITH_DIRECTORY).arg(dir.tpm())
+            shell.arg(WITH_DIRECTORY).arg(dir.tpm_dir())
         };
         let command = shell
             .args(["setpriv", "--clear-groups", "--no-new-privs", SWTPM])
@@ -84,8 +85,8 @@ impl KvmHypervisor {
             .args(["--tpmstate", "backend-uri=file:///proc/self/fd/4/state"])
             .args(["--ctrl", "type=unixio,path=/proc/self/fd/4/c,mode=0600"])
             .args(["--log", &log_argument(record)])
-            .env(MARK, record.mark.to_string())
-            .timeout(TIME_MAX);
+            .env(MARKER_ENV_VAR, record.marker.to_string())
+            .timeout(SWTPM_TIMEOUT);
         let started = self.config.runner.run(self.config.scopes.wrap(command, record, "tpm")).await;
         started.map(drop).map_err(|source| HvError::ProgramBroken {
             program: SWTPM.into(),
@@ -94,7 +95,7 @@ impl KvmHypervisor {
     }
 }
 
-fn make_directory(path: &Path, device: Option<&Path>, user: u32) -> Result<(), HvError> {
+fn create_state_dir(path: &Path, device: Option<&Path>, user: u32) -> Result<(), HvError> {
     let created = std::fs::DirBuilder::new().mode(0o700).create(path);
     let created = created.and_then(|()| std::os::unix::fs::chown(path, Some(user), None));
     created.map_err(io_error("create", path))?;
@@ -106,41 +107,42 @@ fn make_directory(path: &Path, device: Option<&Path>, user: u32) -> Result<(), H
     )
 }
 
-async fn find(
+async fn find_processes(
     blocking: &dyn Blocking,
     dir: &RunDir,
     record: &GuestRecord,
 ) -> Result<Vec<ProcessIdentity>, HvError> {
     let instance = dir.instance();
     let log = log_argument(record);
-    let mark = record.mark.to_string();
+    let mark = record.marker.to_string();
     let find = move |_: &RunDir| {
         let to_error = |source| HvError::Process { attempt: "find the TPM of", instance, source };
         let mut processes = find_by_arguments(&["--log", &log]).map_err(to_error)?;
         processes.retain(|process| {
-            was_started_with(process.pid, MARK, &mark).is_ok_and(|matches| matches == Some(true))
+            was_started_with(process.pid, MARKER_ENV_VAR, &mark)
+                .is_ok_and(|matches| matches == Some(true))
         });
         Ok(processes)
     };
-    on_disk(blocking, dir, find).await
+    in_run_dir(blocking, dir, find).await
 }
 
 /// Rejects a migration if swtpm has died. QEMU would fail at the very end, without a reason.
-pub(crate) async fn refuse_dead(
+pub(crate) async fn check_alive(
     blocking: &dyn Blocking,
     dir: &RunDir,
     record: &GuestRecord,
 ) -> Result<(), HvError> {
-    if kvm_params(&record.spec)?.tpm && find(blocking, dir, record).await?.is_empty() {
+    if kvm_params(&record.spec)?.tpm && find_processes(blocking, dir, record).await?.is_empty() {
         let reason = "the process of its TPM has ended; reboot the instance or fail it over".into();
-        return Err(HvError::NotSent { instance: dir.instance(), why: reason });
+        return Err(HvError::NotSent { instance: dir.instance(), reason });
     }
     Ok(())
 }
 
 /// Kills a guest's swtpm, so that its disk can be closed. swtpm writes every change before it
 /// replies. On a clean exit newer versions write again, possibly over another node's state.
-pub(crate) async fn end(
+pub(crate) async fn kill(
     blocking: &dyn Blocking,
     dir: &RunDir,
     record: &GuestRecord,
@@ -150,9 +152,9 @@ pub(crate) async fn end(
     }
     let instance = dir.instance();
     let to_error = move |source| HvError::Process { attempt: "end the TPM of", instance, source };
-    for process in find(blocking, dir, record).await? {
+    for process in find_processes(blocking, dir, record).await? {
         process.kill().map_err(to_error)?;
-        if !process.wait_gone(TIME_MAX).await.map_err(to_error)? {
+        if !process.wait_gone(SWTPM_TIMEOUT).await.map_err(to_error)? {
             return Err(HvError::CannotKill { instance, pid: process.pid });
         }
     }

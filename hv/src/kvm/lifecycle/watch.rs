@@ -18,37 +18,37 @@ use crate::console::{Console, ConsoleHub};
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::{HvError, QmpError};
 use crate::kvm::cmdline::kvm_params;
-use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIMEOUT, in_run_dir};
 use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::migration::post_copy;
 use crate::kvm::qmp::block::{BlockDeviceInfo, QueryNamedBlockNodes};
 use crate::kvm::qmp::machine::{AddFd, DisplayProtocol, Getfd, RunState};
 use crate::kvm::qmp::{QmpClient, QmpCommand, QmpEvent};
 use crate::kvm::run_dir::RunDir;
-use crate::kvm::sandbox::scope::remove_around;
-use crate::nic::Wiring;
+use crate::kvm::sandbox::scope::clean_up_after_exit;
+use crate::nic::NicSetup;
 
 /// How long QEMU may take to exit after its monitor has closed, which is normally milliseconds. A
 /// higher value only delays the first reconnect to a QEMU that keeps running.
-const LAST_BREATH: Duration = Duration::from_millis(500);
+const EXIT_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The delay before reconnecting to a running guest. A higher value means longer without events and
 /// console; a lower value causes needless load.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// How long a guest's task may take to record the exit. It may first have to finish a connection
-/// attempt ([`MONITOR_TIME_MAX`]), and then writes one file. With a lower value, an exit may be
+/// attempt ([`MONITOR_TIMEOUT`]), and then writes one file. With a lower value, an exit may be
 /// reported twice; with a higher value, a bug in the task is noticed later.
-const NOTED_TIME_MAX: Duration = Duration::from_secs(30);
+const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for commands that wait for disks. A lower value fails the snapshot of a guest with much
 /// cached data; a higher value keeps a guest paused longer if its storage hangs.
-const FLUSH_TIME_MAX: Duration = Duration::from_secs(120);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A QMP connection and its event stream.
 pub(crate) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
 
-/// The state that [`Attached`] shares with the guest's tasks.
+/// The state that [`AttachedGuest`] shares with the guest's tasks.
 struct Shared {
     record: Mutex<Arc<GuestRecord>>,
     process: ProcessIdentity,
@@ -56,13 +56,13 @@ struct Shared {
     monitor: Mutex<Option<QmpClient>>,
     console: Option<Arc<ConsoleHub>>,
     /// The guest was asked to shut down.
-    asked: AtomicBool,
+    stop_requested: AtomicBool,
     /// A one-time password has not been used yet.
     has_ticket: AtomicBool,
     /// Notified when the migration status changes.
-    migration: Arc<Notify>,
+    migration_changed: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
-    ended: watch::Sender<bool>,
+    exited: watch::Sender<bool>,
 }
 
 impl Shared {
@@ -72,12 +72,12 @@ impl Shared {
 }
 
 /// A handle on a running guest. Dropping it detaches, and the guest keeps running.
-pub(crate) struct Attached {
+pub(crate) struct AttachedGuest {
     shared: Arc<Shared>,
     tasks: Vec<AbortHandle>,
 }
 
-impl Drop for Attached {
+impl Drop for AttachedGuest {
     fn drop(&mut self) {
         self.tasks.iter().for_each(AbortHandle::abort);
     }
@@ -91,9 +91,9 @@ impl KvmHypervisor {
         dir: &RunDir,
         record: GuestRecord,
         process: ProcessIdentity,
-    ) -> Attached {
+    ) -> AttachedGuest {
         let instance = dir.instance();
-        let monitor = match QmpClient::connect(&dir.qmp(), MONITOR_TIME_MAX).await {
+        let monitor = match QmpClient::connect(&dir.qmp_socket(), MONITOR_TIMEOUT).await {
             Ok(monitor) => Some(monitor),
             Err(error) => {
                 let instance = &record.spec.name;
@@ -102,7 +102,7 @@ impl KvmHypervisor {
             }
         };
         let state = match &monitor {
-            Some((client, _)) => client.run_state(MONITOR_TIME_MAX).await.ok(),
+            Some((client, _)) => client.run_state(MONITOR_TIMEOUT).await.ok(),
             None => None,
         };
         let name = &record.spec.name;
@@ -112,7 +112,7 @@ impl KvmHypervisor {
             state = state.as_ref().map(RunState::to_string).unwrap_or_default(),
             "adopted a running guest"
         );
-        let may_execute = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
+        let may_execute = self.in_run_dir(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
         // An incoming guest that has not started yet is not in `prelaunch`, so check the record.
         let began = state != Some(RunState::Prelaunch) && (may_execute || !record.incoming);
         let change = if state == Some(RunState::Running) {
@@ -123,7 +123,7 @@ impl KvmHypervisor {
         let epoch = record.spec.epoch;
         let attached = self.attach(dir, record, process, monitor, None, began);
         if began {
-            self.push(HvEvent { instance, epoch, change });
+            self.send_event(HvEvent { instance, epoch, change });
         }
         attached
     }
@@ -138,7 +138,7 @@ impl KvmHypervisor {
         monitor: Option<Monitor>,
         serial: Option<UnixStream>,
         began: bool,
-    ) -> Attached {
+    ) -> AttachedGuest {
         let has_console = kvm_params(&record.spec).is_ok_and(|params| params.serial_console);
         let (client, monitor_events) = monitor.unzip();
         let shared = Arc::new(Shared {
@@ -147,11 +147,11 @@ impl KvmHypervisor {
             dir: dir.clone(),
             monitor: Mutex::new(client),
             console: has_console.then(ConsoleHub::new),
-            asked: AtomicBool::new(false),
+            stop_requested: AtomicBool::new(false),
             has_ticket: AtomicBool::new(false),
-            migration: Arc::default(),
+            migration_changed: Arc::default(),
             events: self.events.clone(),
-            ended: watch::Sender::new(false),
+            exited: watch::Sender::new(false),
         });
         let watcher = Watcher {
             shared: Arc::clone(&shared),
@@ -162,14 +162,14 @@ impl KvmHypervisor {
         };
         let mut tasks = vec![tokio::spawn(watcher.run(monitor_events)).abort_handle()];
         if let Some(hub) = &shared.console {
-            let pump = pump_console(Arc::clone(hub), shared.dir.serial().clone(), serial);
+            let pump = pump_console(Arc::clone(hub), shared.dir.serial_socket().clone(), serial);
             tasks.push(tokio::spawn(pump).abort_handle());
         }
-        Attached { shared, tasks }
+        AttachedGuest { shared, tasks }
     }
 }
 
-impl Attached {
+impl AttachedGuest {
     pub(crate) fn instance(&self) -> InstanceUuid {
         self.shared.dir.instance()
     }
@@ -196,33 +196,33 @@ impl Attached {
     }
 
     /// Returns a receiver for the guest's exit, which can be awaited without holding its lock.
-    pub(crate) fn ended(&self) -> watch::Receiver<bool> {
-        self.shared.ended.subscribe()
+    pub(crate) fn subscribe_exit(&self) -> watch::Receiver<bool> {
+        self.shared.exited.subscribe()
     }
 
     /// Waits until the exit is recorded and reported. Returns false on timeout.
-    pub(crate) async fn wait_ended(&self) -> bool {
-        let mut ended = self.ended();
+    pub(crate) async fn wait_for_exit(&self) -> bool {
+        let mut ended = self.subscribe_exit();
         let exited = ended.wait_for(|ended| *ended);
-        tokio::time::timeout(NOTED_TIME_MAX, exited).await.is_ok()
+        tokio::time::timeout(EXIT_RECORD_TIMEOUT, exited).await.is_ok()
     }
 
     /// Marks any later shutdown as requested by us.
-    pub(crate) fn note_asked(&self) {
-        self.shared.asked.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_stop_requested(&self) {
+        self.shared.stop_requested.store(true, Ordering::Relaxed);
     }
 
     /// Notes that a one-time password was issued, so that the next viewer makes it expire.
-    pub(crate) fn note_ticket(&self) {
+    pub(crate) fn mark_ticket_issued(&self) {
         self.shared.has_ticket.store(true, Ordering::Relaxed);
     }
 
     pub(crate) async fn run_state(&self) -> Result<RunState, QmpError> {
-        self.monitor()?.run_state(MONITOR_TIME_MAX).await
+        self.monitor()?.run_state(MONITOR_TIMEOUT).await
     }
 
     pub(crate) async fn execute<C: QmpCommand>(&self, command: C) -> Result<C::Answer, HvError> {
-        self.send(command, None, MONITOR_TIME_MAX).await
+        self.send(command, None, MONITOR_TIMEOUT).await
     }
 
     /// Like [`Self::execute`] with a longer timeout, for commands that wait for the disks.
@@ -230,17 +230,17 @@ impl Attached {
         &self,
         command: C,
     ) -> Result<C::Answer, HvError> {
-        self.send(command, None, FLUSH_TIME_MAX).await
+        self.send(command, None, FLUSH_TIMEOUT).await
     }
 
     /// Passes a file descriptor to QEMU under this name (`getfd`).
-    pub(crate) async fn give_file(&self, name: &str, file: OwnedFd) -> Result<(), HvError> {
-        self.send(Getfd { fdname: name }, Some(file), MONITOR_TIME_MAX).await
+    pub(crate) async fn pass_fd(&self, name: &str, file: OwnedFd) -> Result<(), HvError> {
+        self.send(Getfd { fdname: name }, Some(file), MONITOR_TIMEOUT).await
     }
 
     /// Passes a file descriptor to QEMU as `/dev/fdset/N` (`add-fd`). Returns N.
-    pub(crate) async fn add_file(&self, file: OwnedFd) -> Result<u64, HvError> {
-        Ok(self.send(AddFd, Some(file), MONITOR_TIME_MAX).await?.fdset_id)
+    pub(crate) async fn add_fd(&self, file: OwnedFd) -> Result<u64, HvError> {
+        Ok(self.send(AddFd, Some(file), MONITOR_TIMEOUT).await?.fdset_id)
     }
 
     pub(crate) async fn block_nodes(&self) -> Result<Vec<BlockDeviceInfo>, HvError> {
@@ -262,8 +262,8 @@ impl Attached {
     }
 
     /// Returns the `Notify` that fires when the migration status changes.
-    pub(crate) fn migration(&self) -> Arc<Notify> {
-        Arc::clone(&self.shared.migration)
+    pub(crate) fn migration_changed(&self) -> Arc<Notify> {
+        Arc::clone(&self.shared.migration_changed)
     }
 
     pub(crate) fn console(&self) -> Result<Console, HvError> {
@@ -297,15 +297,16 @@ impl Watcher {
         loop {
             if let Some(mut events) = monitor_events.take() {
                 while let Some(event) = events.recv().await {
-                    self.take(&event);
+                    self.handle_event(&event);
                 }
                 self.set_monitor(None);
-                if self.gone_within(LAST_BREATH).await {
+                if self.exits_within(EXIT_GRACE_PERIOD).await {
                     break;
                 }
                 tracing::warn!(%instance, "the monitor of a running guest closed");
             }
-            match Box::pin(QmpClient::connect(&self.shared.dir.qmp(), MONITOR_TIME_MAX)).await {
+            match Box::pin(QmpClient::connect(&self.shared.dir.qmp_socket(), MONITOR_TIMEOUT)).await
+            {
                 Ok((client, events)) => {
                     tracing::info!(%instance, "connected to the monitor of a guest again");
                     self.set_monitor(Some(client));
@@ -313,22 +314,24 @@ impl Watcher {
                 }
                 Err(error) => {
                     tracing::debug!(%instance, %error, "still no monitor");
-                    if self.gone_within(RECONNECT_PAUSE).await {
+                    if self.exits_within(RECONNECT_DELAY).await {
                         break;
                     }
                 }
             }
         }
         // Boxed, here and above, so that these futures take no memory while the guest runs.
-        Box::pin(self.keep_output()).await;
-        Box::pin(self.finish()).await;
+        Box::pin(self.save_console_output()).await;
+        Box::pin(self.handle_exit()).await;
     }
 
     /// Saves the last console output, which often explains a crash, so that it survives a restart
     /// of the daemon.
-    async fn keep_output(&self) {
-        let Some(output) = self.shared.console.as_ref().map(|hub| hub.retained()) else { return };
-        let path = self.shared.dir.console();
+    async fn save_console_output(&self) {
+        let Some(output) = self.shared.console.as_ref().map(|hub| hub.buffered_output()) else {
+            return;
+        };
+        let path = self.shared.dir.console_file();
         let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
         if let Ok(Err(error)) = write.await {
             let instance = &self.shared.record().spec.name;
@@ -336,7 +339,7 @@ impl Watcher {
         }
     }
 
-    async fn gone_within(&self, timeout: Duration) -> bool {
+    async fn exits_within(&self, timeout: Duration) -> bool {
         match self.shared.process.wait_gone(timeout).await {
             Ok(gone) => gone,
             Err(error) => {
@@ -357,9 +360,9 @@ impl Watcher {
     fn correct_clock(&self) {
         let record = self.shared.record();
         // A frozen guest would reject the command, and its agent must stay free for the thaw.
-        let was_stopped = (self.began || record.incoming) && !record.work.is_frozen;
+        let was_stopped = (self.began || record.incoming) && !record.disk_ops.is_frozen;
         if was_stopped && kvm_params(&record.spec).is_ok_and(|params| params.use_guest_agent) {
-            tokio::spawn(crate::kvm::agent::correct_clock(self.shared.dir.guest_agent()));
+            tokio::spawn(crate::kvm::agent::correct_clock(self.shared.dir.guest_agent_socket()));
         }
     }
 
@@ -369,11 +372,11 @@ impl Watcher {
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor
         {
-            tokio::spawn(super::display::use_up_ticket(monitor, protocol));
+            tokio::spawn(super::display::expire_ticket(monitor, protocol));
         }
     }
 
-    fn take(&mut self, event: &QmpEvent) {
+    fn handle_event(&mut self, event: &QmpEvent) {
         if *event == QmpEvent::Resume {
             self.correct_clock();
         }
@@ -392,28 +395,28 @@ impl Watcher {
             QmpEvent::SpiceInitialized => return self.viewer_connected(DisplayProtocol::Spice),
             QmpEvent::Shutdown { guest } => {
                 self.shut_down = true;
-                let requested = self.shared.asked.load(Ordering::Relaxed);
+                let requested = self.shared.stop_requested.load(Ordering::Relaxed);
                 GuestChange::Shutdown { guest: *guest, requested }
             }
-            QmpEvent::Migration => return self.shared.migration.notify_one(),
+            QmpEvent::Migration => return self.shared.migration_changed.notify_one(),
             QmpEvent::Other(name) => {
                 tracing::debug!(instance = %self.shared.dir.instance(), name, "event of a guest");
                 return;
             }
         };
-        self.push(change);
+        self.send_event(change);
     }
 
-    fn push(&self, change: GuestChange) {
+    fn send_event(&self, change: GuestChange) {
         let instance = self.shared.dir.instance();
         let epoch = self.shared.record().spec.epoch;
         // Sending fails only if nobody is subscribed.
         let _no_receiver = self.shared.events.send(HvEvent { instance, epoch, change });
     }
 
-    async fn finish(self) {
-        let taps = Wiring { runner: &*self.runner, script: None };
-        if let Err(error) = taps.remove(&self.shared.record().spec.nics).await {
+    async fn handle_exit(self) {
+        let taps = NicSetup { runner: &*self.runner, script: None };
+        if let Err(error) = taps.remove_taps(&self.shared.record().spec.nics).await {
             // The next start of the guest removes them.
             tracing::warn!(
                 instance = %self.shared.record().spec.name,
@@ -422,14 +425,14 @@ impl Watcher {
             );
         }
         let record = self.shared.record();
-        if let Err(error) = remove_around(&*self.blocking, &self.shared.dir, &record).await {
+        if let Err(error) = clean_up_after_exit(&*self.blocking, &self.shared.dir, &record).await {
             let instance = &record.spec.name;
             tracing::warn!(%instance, %error, "could not clean up after a guest");
         }
         let epoch = record.spec.epoch;
-        let recorded = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
+        let recorded = in_run_dir(&*self.blocking, &self.shared.dir, move |dir| {
             let detail = dir.log_tail();
-            dir.mark_ended(epoch).map(|_| detail)
+            dir.record_exit(epoch).map(|_| detail)
         });
         let detail = recorded.await.unwrap_or_else(|error| {
             // The next query finds no process and records the exit then.
@@ -441,20 +444,21 @@ impl Watcher {
             String::new()
         });
         if self.began {
-            let signal = self.shared.process.take_exit_signal().or_else(|| signal_in(&detail));
-            self.push(GuestChange::Exited { detail, signal });
+            let signal =
+                self.shared.process.take_exit_signal().or_else(|| parse_exit_signal(&detail));
+            self.send_event(GuestChange::Exited { detail, signal });
         }
         if let Some(hub) = &self.shared.console {
             hub.close();
         }
-        self.shared.ended.send_replace(true);
+        self.shared.exited.send_replace(true);
     }
 }
 
-impl Attached {
+impl AttachedGuest {
     pub(crate) async fn state(&self, run_state: &RunState) -> GuestState {
         let is_leaving = *run_state == RunState::FinishMigrate
-            && post_copy::state(self).await.is_ok_and(|state| state.is_post_copy());
+            && post_copy::migration_status(self).await.is_ok_and(|state| state.is_post_copy());
         if is_leaving { GuestState::Leaving } else { guest_state(run_state) }
     }
 }
@@ -482,7 +486,7 @@ pub(crate) fn guest_state(run_state: &RunState) -> GuestState {
 }
 
 /// Parses the signal that terminated QEMU from its log. QEMU logs only signals that it can catch.
-pub(crate) fn signal_in(log: &str) -> Option<i32> {
+pub(crate) fn parse_exit_signal(log: &str) -> Option<i32> {
     let (_, after) = log.rsplit_once("terminating on signal ")?;
     after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
@@ -502,7 +506,7 @@ async fn pump_console(
             let (mut from_guest, mut to_guest) = socket.into_split();
             let on_output = |bytes: &[u8]| hub.push_output(bytes);
             let reading = async {
-                while let Ok(true) = crate::read_quietly(&mut from_guest, on_output).await {}
+                while let Ok(true) = crate::read_chunk(&mut from_guest, on_output).await {}
             };
             let writing = async {
                 loop {
@@ -519,6 +523,6 @@ async fn pump_console(
             }
         }
         // Either the guest has exited and this task will soon be aborted, or QEMU listens again.
-        tokio::time::sleep(RECONNECT_PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }

@@ -7,10 +7,10 @@ use gantry_model::params::KvmParams;
 
 use crate::error::HvError;
 use crate::kvm::cmdline::display::Display;
-use crate::kvm::cmdline::netdev::Cable;
+use crate::kvm::cmdline::netdev::NetdevBackend;
 use crate::kvm::cmdline::{Accelerator, DiskPath, LaunchPlan, command, kvm_params};
 use crate::kvm::lifecycle::records::GuestRecord;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::run_dir::RunDir;
 
 /// Whether the configured spec yields the machine that is running. Node-local settings may differ:
@@ -38,7 +38,7 @@ pub(crate) fn is_same_machine(
             spec,
             params,
             disks: &vec![disk; spec.disks.len()],
-            cables: &vec![Cable::Nowhere; spec.nics.len()],
+            netdevs: &vec![NetdevBackend::Unconnected; spec.nics.len()],
             display: &Display::None,
             dir,
             accelerator: record.accelerator,
@@ -55,13 +55,13 @@ pub(crate) fn is_same_machine(
 /// Fails if a live migration could corrupt the guest's memory. TCG loses writes unless the memory
 /// size is padded; see `cmdline/memory.rs`. QEMU 9 has a fix, but under 10.0.13 a Linux guest with
 /// two NUMA nodes still broke occasionally, with one CPU as well as with three.
-pub(crate) fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
+pub(crate) fn check_live_migration_safe(attached: &AttachedGuest) -> Result<(), HvError> {
     let record = attached.record();
     let is_plain = crate::kvm::cmdline::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
     if record.accelerator == Accelerator::Tcg && !is_plain {
         let reason = "QEMU can corrupt the memory of an emulated guest with mem_path, numa_nodes \
                       or added memory; use --non-live";
-        return Err(HvError::NotSent { instance: attached.instance(), why: reason.to_owned() });
+        return Err(HvError::NotSent { instance: attached.instance(), reason: reason.to_owned() });
     }
     Ok(())
 }

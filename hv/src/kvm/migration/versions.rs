@@ -6,7 +6,7 @@
 use gantry_model::rpc::facts::FittingVersions;
 
 /// Returns the versions to which a guest can migrate from `version`, such as `10.0.13`.
-pub(crate) fn fitting(version: &str) -> FittingVersions {
+pub(crate) fn compatible_versions(version: &str) -> FittingVersions {
     // Tested with 10.0.13 and 11.1.3. The source reports success, and the target then exits with
     // "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
     if version.starts_with("10.") {
@@ -25,9 +25,9 @@ mod tests {
 
     #[test]
     fn only_version_10_cannot_migrate_to_version_11() {
-        assert!(matches!(fitting("10.0.13"), FittingVersions::Below { major: 11, .. }));
+        assert!(matches!(compatible_versions("10.0.13"), FittingVersions::Below { major: 11, .. }));
         assert_eq!(
-            [fitting("7.2.22"), fitting("11.1.3")],
+            [compatible_versions("7.2.22"), compatible_versions("11.1.3")],
             [FittingVersions::All, FittingVersions::All]
         );
     }

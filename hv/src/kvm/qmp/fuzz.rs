@@ -4,12 +4,12 @@ use super::*;
 
 /// Parses input that arrives in these chunks. Returns the lines, and whether parsing failed.
 fn read<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> (Vec<Value>, bool) {
-    let mut lines = Lines::default();
+    let mut lines = LineBuffer::default();
     let mut parsed = Vec::new();
     for chunk in chunks {
         lines.received.extend_from_slice(chunk);
         loop {
-            match lines.take() {
+            match lines.next_line() {
                 Ok(Some(line)) => parsed.push(line),
                 Ok(None) => break,
                 Err(_) => return (parsed, true),
@@ -43,9 +43,9 @@ fn any_line_is_an_event_an_answer_or_nothing() {
             let (events, mut event_receiver) = mpsc::channel(1);
             let (answer, mut answered) = oneshot::channel();
             let pending = BTreeMap::from([(1, answer)]);
-            let wire = Wire::new(socket);
-            let mut task = Task { wire, requests, events, pending, next_id: 2 };
-            let taken = task.take(line.clone()).await;
+            let wire = JsonStream::new(socket);
+            let mut task = ConnectionTask { wire, requests, events, pending, next_id: 2 };
+            let taken = task.handle_line(line.clone()).await;
             let event = event_receiver.try_recv().is_ok();
             let answer = answered.try_recv().is_ok();
             assert!(!(event && answer), "both: {line}");

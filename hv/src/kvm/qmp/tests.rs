@@ -29,10 +29,10 @@ impl Server {
     async fn greet(&self) -> BufReader<UnixStream> {
         let (socket, _) = self.listener.accept().await.expect("accepts");
         let mut socket = BufReader::new(socket);
-        say(&mut socket, GREETING).await;
-        let hello = hear(&mut socket).await;
+        write_line(&mut socket, GREETING).await;
+        let hello = read_request(&mut socket).await;
         assert_eq!(hello["execute"], "qmp_capabilities");
-        say(&mut socket, &format!(r#"{{"return": {{}}, "id": {}}}"#, hello["id"])).await;
+        write_line(&mut socket, &format!(r#"{{"return": {{}}, "id": {}}}"#, hello["id"])).await;
         socket
     }
 
@@ -43,11 +43,11 @@ impl Server {
     }
 }
 
-async fn say(socket: &mut BufReader<UnixStream>, line: &str) {
+async fn write_line(socket: &mut BufReader<UnixStream>, line: &str) {
     socket.get_mut().write_all(format!("{line}\r\n").as_bytes()).await.expect("writes");
 }
 
-async fn hear(socket: &mut BufReader<UnixStream>) -> Value {
+async fn read_request(socket: &mut BufReader<UnixStream>) -> Value {
     let mut line = String::new();
     socket.read_line(&mut line).await.expect("reads");
     serde_json::from_str(&line).expect("our own lines are json")
@@ -61,13 +61,14 @@ async fn replies_match_their_requests_in_any_order() {
         client.execute_raw("one", Some(json!({"a": 1})), TIMEOUT),
         client.execute_raw("two", None, TIMEOUT),
         async {
-            let first = hear(&mut socket).await;
-            let second = hear(&mut socket).await;
+            let first = read_request(&mut socket).await;
+            let second = read_request(&mut socket).await;
             assert_eq!((&first["execute"], &first["arguments"]["a"]), (&json!("one"), &json!(1)));
             for request in [second, first] {
                 let name = request["execute"].clone();
                 let id = &request["id"];
-                say(&mut socket, &json!({"return": name, "id": id, "new": []}).to_string()).await;
+                write_line(&mut socket, &json!({"return": name, "id": id, "new": []}).to_string())
+                    .await;
             }
         }
     );
@@ -79,11 +80,11 @@ async fn events_and_unknown_messages_may_precede_a_reply() {
     let server = Server::new();
     let (client, mut events, mut socket) = server.connected().await;
     let (reply, ()) = tokio::join!(client.execute_raw("stop", None, TIMEOUT), async {
-        let request = hear(&mut socket).await;
-        say(&mut socket, r#"{"event": "SHUTDOWN", "data": {"guest": true}, "x": 1}"#).await;
-        say(&mut socket, r#"{"telemetry": 5}"#).await;
-        say(&mut socket, "").await;
-        say(&mut socket, &json!({"return": {}, "id": request["id"]}).to_string()).await;
+        let request = read_request(&mut socket).await;
+        write_line(&mut socket, r#"{"event": "SHUTDOWN", "data": {"guest": true}, "x": 1}"#).await;
+        write_line(&mut socket, r#"{"telemetry": 5}"#).await;
+        write_line(&mut socket, "").await;
+        write_line(&mut socket, &json!({"return": {}, "id": request["id"]}).to_string()).await;
     });
     reply.expect("answered");
     let event = events.recv().await.expect("event");
@@ -95,8 +96,8 @@ async fn reply_without_a_required_field_is_an_error() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (reply, ()) = tokio::join!(client.run_state(TIMEOUT), async {
-        let id = hear(&mut socket).await["id"].clone();
-        say(&mut socket, &json!({"return": {"running": true}, "id": id}).to_string()).await;
+        let id = read_request(&mut socket).await["id"].clone();
+        write_line(&mut socket, &json!({"return": {"running": true}, "id": id}).to_string()).await;
     });
     let text = reply.expect_err("incomplete").to_string();
     assert_eq!(text, "not valid QMP: the answer to query-status: missing field `status`");
@@ -107,9 +108,9 @@ async fn error_reply_keeps_its_class_and_description() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (reply, ()) = tokio::join!(client.execute_raw("nope", None, TIMEOUT), async {
-        let id = hear(&mut socket).await["id"].clone();
+        let id = read_request(&mut socket).await["id"].clone();
         let error = json!({"class": "CommandNotFound", "desc": "no nope"});
-        say(&mut socket, &json!({"error": error, "id": id}).to_string()).await;
+        write_line(&mut socket, &json!({"error": error, "id": id}).to_string()).await;
     });
     let text = reply.expect_err("refused").to_string();
     assert_eq!(text, "qemu says CommandNotFound: no nope");
@@ -123,13 +124,13 @@ async fn invalid_json_fails_all_pending_and_later_requests() {
         client.execute_raw("one", None, TIMEOUT),
         client.execute_raw("two", None, TIMEOUT),
         async {
-            hear(&mut socket).await;
-            hear(&mut socket).await;
-            say(&mut socket, "\u{1}\u{2}{{{").await;
+            read_request(&mut socket).await;
+            read_request(&mut socket).await;
+            write_line(&mut socket, "\u{1}\u{2}{{{").await;
         }
     );
     for reply in [one, two, client.execute_raw("later", None, TIMEOUT).await] {
-        assert!(matches!(reply, Err(QmpError::Garbage { .. })), "{reply:?}");
+        assert!(matches!(reply, Err(QmpError::Protocol { .. })), "{reply:?}");
     }
 }
 
@@ -142,7 +143,7 @@ async fn overlong_line_is_rejected() {
         client.execute_raw("one", None, TIMEOUT),
         socket.get_mut().write_all(&endless)
     );
-    assert!(matches!(reply, Err(QmpError::Garbage { .. })), "{reply:?}");
+    assert!(matches!(reply, Err(QmpError::Protocol { .. })), "{reply:?}");
 }
 
 #[tokio::test]
@@ -150,9 +151,9 @@ async fn another_protocol_is_noticed_at_the_greeting() {
     let server = Server::new();
     let (result, ()) = tokio::join!(QmpClient::connect(&server.path, TIMEOUT), async {
         let (socket, _) = server.listener.accept().await.expect("accepts");
-        say(&mut BufReader::new(socket), r#"{"hello": 1}"#).await;
+        write_line(&mut BufReader::new(socket), r#"{"hello": 1}"#).await;
     });
-    assert!(matches!(result.err(), Some(QmpError::Garbage { .. })));
+    assert!(matches!(result.err(), Some(QmpError::Protocol { .. })));
 }
 
 #[tokio::test]
@@ -200,7 +201,7 @@ mod any_bytes {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("runtime").block_on(async {
                 let (ours, mut theirs) = UnixStream::pair().expect("pair");
-                let mut wire = Wire::new(ours);
+                let mut wire = JsonStream::new(ours);
                 for piece in &pieces {
                     theirs.write_all(piece).await.expect("fits the buffer");
                 }

@@ -9,7 +9,7 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 
 use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::lifecycle::watch::AttachedGuest;
 use crate::kvm::qmp::QmpCommand;
 use crate::kvm::qmp::block::BlockdevAdd;
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev};
@@ -23,7 +23,7 @@ impl KvmHypervisor {
     /// Adds a block node. If it is a file or a device, the daemon opens it and passes it to QEMU.
     pub(crate) async fn open_image(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         mut image: Blockdev,
     ) -> Result<(), HvError> {
         let file = image.protocol_node();
@@ -34,7 +34,7 @@ impl KvmHypervisor {
             {
                 let reason = "for a disk with access=userspace, because an isolated QEMU cannot \
                               read Ceph's keys; shut the instance down first";
-                return Err(HvError::NoHotplug { why: reason.to_owned() });
+                return Err(HvError::NoHotplug { reason: reason.to_owned() });
             }
             return guest.execute_slow(BlockdevAdd(image)).await;
         };
@@ -48,7 +48,7 @@ impl KvmHypervisor {
             opened.map(OwnedFd::from).map_err(io_error("open", &path))
         };
         let fdset_id =
-            guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
+            guest.add_fd(self.in_run_dir(&self.run_dir(guest.instance()), open).await?).await?;
         *filename = format!("/dev/fdset/{fdset_id}");
         let added = guest.execute_slow(BlockdevAdd(image)).await;
         // The block node has its own descriptor. The fd set would keep the disk open forever.
@@ -60,7 +60,7 @@ impl KvmHypervisor {
     /// user owns no other guest's tap.
     pub(crate) async fn open_tap(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         backend: Properties,
     ) -> Result<(), HvError> {
         self.execute_with_devices(guest, &NETWORK_DEVICES, NetdevAdd(backend)).await
@@ -69,27 +69,28 @@ impl KvmHypervisor {
     /// Executes one command while these devices, if the node has them, exist in QEMU's jail.
     pub(crate) async fn execute_with_devices(
         &self,
-        guest: &Attached,
+        guest: &AttachedGuest,
         devices: &'static [&str],
         command: impl QmpCommand<Answer = ()>,
     ) -> Result<(), HvError> {
         let isolation = guest.record().isolation;
-        let dir = self.dir(guest.instance());
+        let dir = self.run_dir(guest.instance());
         if !isolation.is_jailed {
             return guest.execute(command).await;
         }
-        self.on_disk(&dir, move |dir| lend_devices(dir, devices, isolation.user())).await?;
+        self.in_run_dir(&dir, move |dir| copy_devices_into_jail(dir, devices, isolation.user()))
+            .await?;
         let result = guest.execute(command).await;
-        result.and(self.on_disk(&dir, RunDir::empty_jail).await)
+        result.and(self.in_run_dir(&dir, RunDir::empty_jail).await)
     }
 }
 
-fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError> {
+fn copy_devices_into_jail(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError> {
     dir.empty_jail()?;
     let net = dir.jail().join("dev/net");
     std::fs::create_dir_all(&net).map_err(io_error("create", &net))?;
     for subdir in ["dev", "dev/net"] {
-        open_to_all(&dir.jail().join(subdir))?;
+        make_world_readable(&dir.jail().join(subdir))?;
     }
     for device in devices {
         let Ok(original) = Path::new("/").join(device).metadata() else { continue };
@@ -108,7 +109,7 @@ pub(crate) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result
 }
 
 /// Makes a directory world-readable and searchable, regardless of the daemon's umask.
-pub(crate) fn open_to_all(directory: &Path) -> Result<(), HvError> {
+pub(crate) fn make_world_readable(directory: &Path) -> Result<(), HvError> {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(directory, mode).map_err(io_error("open up", directory))
 }

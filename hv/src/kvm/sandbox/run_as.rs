@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::error::{HvError, io_error};
-use crate::kvm::cmdline::{escaped, invalid};
+use crate::kvm::cmdline::{escape_commas, invalid};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::run_dir::RunDir;
 
@@ -29,7 +29,7 @@ const RUN_WITH_SINCE: (u32, u32) = (9, 1);
 
 /// The user ids of security model `auto`, which need no accounts. systemd leaves this range unused,
 /// and the usual ranges of containers end below it.
-const OWN_IDS: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
+const AUTO_UID_RANGE: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
 
 /// The seccomp filter, which denies system calls that QEMU never needs. It cannot deny changing the
 /// user or spawning processes, because QEMU applies it before it daemonizes. The filter also keeps
@@ -62,7 +62,7 @@ impl Isolation {
 const LOOKUPS_MAX: usize = 256;
 
 /// The user ids that are reserved for guests that are starting.
-pub(crate) type Reserved = Arc<Mutex<BTreeSet<u32>>>;
+pub(crate) type ReservedUids = Arc<Mutex<BTreeSet<u32>>>;
 
 /// How the QEMU of a guest will drop its privileges.
 #[derive(Default)]
@@ -78,7 +78,7 @@ pub(crate) struct RunAs {
 
 /// Keeps other starts from taking a user id until it is dropped.
 struct Reservation {
-    reserved: Reserved,
+    reserved: ReservedUids,
     uid: u32,
 }
 
@@ -88,7 +88,7 @@ impl Drop for Reservation {
     }
 }
 
-fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
+fn lock(reserved: &ReservedUids) -> MutexGuard<'_, BTreeSet<u32>> {
     reserved.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -116,12 +116,12 @@ impl KvmHypervisor {
         let mut note = None;
         let mut is_jailed = params.use_chroot;
         let (user, reservation) = match model {
-            SecurityModel::Pool => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
+            SecurityModel::Pool => Some(self.reserve_pool_user(dir, &spec.uid_pool).await?).unzip(),
             SecurityModel::User => {
-                (Some(self.known_user(dir, &params.security_domain).await?), None)
+                (Some(self.look_up_user(dir, &params.security_domain).await?), None)
             }
             SecurityModel::Auto if is_root => {
-                let auto_user = self.of_its_own(dir).await?;
+                let auto_user = self.reserve_auto_user(dir).await?;
                 let reads_url =
                     is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
                 note = match auto_user {
@@ -138,7 +138,7 @@ impl KvmHypervisor {
         };
         let jail = is_jailed.then(|| dir.jail());
         let name = user.as_ref().map(|user| user.name.as_str());
-        let mut options = options(name, jail.as_deref(), version_in(version));
+        let mut options = privilege_options(name, jail.as_deref(), parse_version(version));
         if model != SecurityModel::None {
             options.extend(["-sandbox", SANDBOX].map(str::to_owned));
         }
@@ -146,17 +146,21 @@ impl KvmHypervisor {
         Ok(RunAs { options, isolation, note, _reservation: reservation })
     }
 
-    /// Reserves an id from [`OWN_IDS`], unless the daemon's user namespace lacks them. The search
+    /// Reserves an id from [`AUTO_UID_RANGE`], unless the daemon's user namespace lacks them. The search
     /// starts at a random id, because other daemons on this machine do not see our reservations.
-    async fn of_its_own(&self, dir: &RunDir) -> Result<Option<(Account, Reservation)>, HvError> {
+    async fn reserve_auto_user(
+        &self,
+        dir: &RunDir,
+    ) -> Result<Option<(Account, Reservation)>, HvError> {
         let reserved = Arc::clone(&self.reserved_uids);
         let reserve = move |dir: &RunDir| {
-            if !accounts::has_ids(OWN_IDS)
+            if !accounts::has_ids(AUTO_UID_RANGE)
                 .map_err(io_error("read", Path::new("the map of user ids")))?
             {
                 return Ok(None);
             }
-            let first = OWN_IDS.0 + Uuid::new_v4().as_fields().0 % (OWN_IDS.1 - OWN_IDS.0);
+            let first = AUTO_UID_RANGE.0
+                + Uuid::new_v4().as_fields().0 % (AUTO_UID_RANGE.1 - AUTO_UID_RANGE.0);
             let synthetic_account = |uid| {
                 Ok(Some(Account {
                     name: format!("{uid}:{uid}"),
@@ -165,14 +169,19 @@ impl KvmHypervisor {
                     groups: Vec::new(),
                 }))
             };
-            take_from(dir.instance(), &[(first, OWN_IDS.1), OWN_IDS], &reserved, synthetic_account)
+            reserve_from_pool(
+                dir.instance(),
+                &[(first, AUTO_UID_RANGE.1), AUTO_UID_RANGE],
+                &reserved,
+                synthetic_account,
+            )
         };
-        self.on_disk(dir, reserve).await
+        self.in_run_dir(dir, reserve).await
     }
 
-    async fn known_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
+    async fn look_up_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
         let name = user.to_owned();
-        let account = self.on_disk(dir, move |_| Ok(accounts::account_by_name(&name))).await?;
+        let account = self.in_run_dir(dir, move |_| Ok(accounts::account_by_name(&name))).await?;
         match account.map_err(io_error("look up the user", Path::new(user)))? {
             Some(account) => Ok(account),
             None => Err(invalid("security_domain", user, "a user of the node")),
@@ -180,7 +189,7 @@ impl KvmHypervisor {
     }
 
     /// Reserves an account of the pool that no process on this node uses or is about to use.
-    async fn of_pool(
+    async fn reserve_pool_user(
         &self,
         dir: &RunDir,
         pool: &[(u32, u32)],
@@ -191,8 +200,9 @@ impl KvmHypervisor {
             let account = accounts::account(uid);
             account.map_err(io_error("look up the user", Path::new(&uid.to_string())))
         };
-        let account =
-            self.on_disk(dir, move |dir| take_from(dir.instance(), &pool, &reserved, look_up));
+        let account = self.in_run_dir(dir, move |dir| {
+            reserve_from_pool(dir.instance(), &pool, &reserved, look_up)
+        });
         account.await?.ok_or_else(|| {
             let accepted =
                 "auto, none or user, because no account of the pool is free on this node";
@@ -201,10 +211,10 @@ impl KvmHypervisor {
     }
 }
 
-fn take_from(
+fn reserve_from_pool(
     instance: InstanceUuid,
     pool: &[(u32, u32)],
-    reserved: &Reserved,
+    reserved: &ReservedUids,
     look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
 ) -> Result<Option<(Account, Reservation)>, HvError> {
     // Hold the lock throughout, so that two starts cannot choose the same id.
@@ -239,13 +249,17 @@ fn first_free(
 
 /// Returns QEMU's options for the user and the chroot. An unknown version gets the older syntax,
 /// which far more versions understand.
-fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>) -> Vec<String> {
+fn privilege_options(
+    user: Option<&str>,
+    jail: Option<&Path>,
+    version: Option<(u32, u32)>,
+) -> Vec<String> {
     let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
     let jail = jail.map(Path::to_string_lossy);
     let settings = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
     let option = |(property, legacy_option, value): (&str, &str, Option<&str>)| {
         Some(if is_new {
-            ["-run-with".to_owned(), format!("{property}={}", escaped(value?))]
+            ["-run-with".to_owned(), format!("{property}={}", escape_commas(value?))]
         } else {
             [legacy_option.to_owned(), value?.to_owned()]
         })
@@ -254,7 +268,7 @@ fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>)
 }
 
 /// Parses the major and minor version from `QEMU emulator version 7.2.15 (Debian …)`.
-fn version_in(text: &str) -> Option<(u32, u32)> {
+fn parse_version(text: &str) -> Option<(u32, u32)> {
     let (_, rest) = text.split_once("version ")?;
     let mut numbers = rest.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
@@ -264,7 +278,7 @@ fn version_in(text: &str) -> Option<(u32, u32)> {
 mod tests {
     use super::*;
 
-    fn free_of(pool: &[(u32, u32)], busy: &[u32]) -> Option<u32> {
+    fn first_free_uid(pool: &[(u32, u32)], busy: &[u32]) -> Option<u32> {
         let look_up = |uid| {
             let name = format!("guest{uid}");
             let account = Account { name, uid, gid: 100, groups: Vec::new() };
@@ -277,18 +291,18 @@ mod tests {
     // covers: H45
     #[test]
     fn the_first_free_account_of_the_pool_is_taken() {
-        assert_eq!(free_of(&[(2001, 2010), (3000, 3000)], &[]), Some(2002));
-        assert_eq!(free_of(&[(2001, 2010), (3000, 3000)], &[2002, 2006]), Some(2004));
-        assert_eq!(free_of(&[(2001, 2004), (3000, 3000)], &[2002, 2004]), Some(3000));
-        assert_eq!(free_of(&[(2001, 2004)], &[2002, 2004]), None);
-        assert_eq!(free_of(&[(2001, 2001)], &[]), None, "it has no account");
-        assert_eq!(free_of(&[(0, 0)], &[]), None, "root is never chosen");
+        assert_eq!(first_free_uid(&[(2001, 2010), (3000, 3000)], &[]), Some(2002));
+        assert_eq!(first_free_uid(&[(2001, 2010), (3000, 3000)], &[2002, 2006]), Some(2004));
+        assert_eq!(first_free_uid(&[(2001, 2004), (3000, 3000)], &[2002, 2004]), Some(3000));
+        assert_eq!(first_free_uid(&[(2001, 2004)], &[2002, 2004]), None);
+        assert_eq!(first_free_uid(&[(2001, 2001)], &[]), None, "it has no account");
+        assert_eq!(first_free_uid(&[(0, 0)], &[]), None, "root is never chosen");
     }
 
     // covers: H45
     #[test]
     fn dropping_a_reservation_frees_the_uid() {
-        let reserved = Reserved::default();
+        let reserved = ReservedUids::default();
         lock(&reserved).insert(7);
         let reservation = Reservation { reserved: Arc::clone(&reserved), uid: 7 };
         assert!(lock(&reserved).contains(&7));
@@ -307,7 +321,7 @@ mod tests {
             ("something else", "-runas guests"),
         ] {
             assert_eq!(
-                options(Some("guests"), None, version_in(text)).join(" "),
+                privilege_options(Some("guests"), None, parse_version(text)).join(" "),
                 expected,
                 "{text}"
             );

@@ -9,29 +9,29 @@ use gantry_host::{Blocking, Cgroup, Command};
 use nix::unistd::{AccessFlags, access};
 
 use crate::error::{HvError, io_error};
-use crate::kvm::hypervisor::on_disk;
+use crate::kvm::hypervisor::in_run_dir;
 use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::run_dir::RunDir;
 
 /// Without systemd, the cgroups of all guests are below this one.
-const CGROUPS: &str = "gantry-kvm";
+const PARENT_CGROUP: &str = "gantry-kvm";
 
 /// Runs a program in the cgroup whose directory is `$0`.
 const IN_CGROUP: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
 
 /// This directory exists if systemd is the init system.
-const SYSTEMD_RUNS: &str = "/run/systemd/system";
+const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 
 /// The program that creates scopes.
 const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
 
 /// QEMU exits, and its guest with it, if it cannot create a thread for its disks. A unit's default
 /// task limit is a share of the kernel's, which is low on a small machine.
-const TASKS: &str = "TasksMax=infinity";
+const UNLIMITED_TASKS: &str = "TasksMax=infinity";
 
 /// At system shutdown the daemon must be stopped first, so that it can shut the guests down.
 /// systemd stops units in the reverse of their start order.
-const ENDS_AFTER: &str = "Before=gantry.service";
+const STOP_ORDER: &str = "Before=gantry.service";
 
 /// The slice of all guests, so that they can be limited together.
 const SLICE: &str = "gantry.slice";
@@ -40,7 +40,7 @@ const SLICE: &str = "gantry.slice";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuestScopes {
     /// In the cgroup of the daemon.
-    Daemons,
+    Inherit,
     /// In cgroups that the daemon creates.
     Cgroups,
     /// In transient systemd scopes.
@@ -54,18 +54,18 @@ impl GuestScopes {
     /// Detects what this machine supports. Only root uses scopes, because systemd would ask another
     /// user for a password.
     #[must_use]
-    pub fn of_this_machine() -> Self {
+    pub fn detect() -> Self {
         let is_root = gantry_host::accounts::own_uid() == 0;
         let program = Path::new(SYSTEMD_RUN);
         // This file is missing with cgroup v1, and read-only in a container without delegation.
         let root = Cgroup::new("cgroup.subtree_control");
-        let has_systemd = Path::new(SYSTEMD_RUNS).is_dir();
+        let has_systemd = Path::new(SYSTEMD_RUNTIME_DIR).is_dir();
         if has_systemd && is_root && program.exists() {
             Self::Systemd { program: program.to_owned() }
         } else if !has_systemd && access(root.path(), AccessFlags::W_OK).is_ok() {
             Self::Cgroups
         } else {
-            Self::Daemons
+            Self::Inherit
         }
     }
 
@@ -74,7 +74,7 @@ impl GuestScopes {
     pub(crate) fn wrap(&self, command: Command, record: &GuestRecord, role: &str) -> Command {
         let spec = &record.spec;
         let outer = match self {
-            Self::Daemons => return command,
+            Self::Inherit => return command,
             Self::Cgroups => {
                 Command::new("/bin/sh").args(["-c", IN_CGROUP]).arg(cgroup(record).path())
             }
@@ -86,7 +86,7 @@ impl GuestScopes {
                 Command::new(program)
                     .args(["--scope", "--quiet", "--collect", "--slice", SLICE])
                     .args(["--unit", &unit, "--description", &description])
-                    .args(["--property", TASKS, "--property", ENDS_AFTER, "--"])
+                    .args(["--property", UNLIMITED_TASKS, "--property", STOP_ORDER, "--"])
             }
         };
         let mut wrapped = outer
@@ -102,20 +102,24 @@ impl GuestScopes {
 }
 
 fn cgroup(record: &GuestRecord) -> Cgroup {
-    Cgroup::new(format!("{CGROUPS}/{}-{:.8}", record.spec.instance, record.mark.to_string()))
+    Cgroup::new(format!(
+        "{PARENT_CGROUP}/{}-{:.8}",
+        record.spec.instance,
+        record.marker.to_string()
+    ))
 }
 
 /// Cleans up after QEMU has exited: kills swtpm, which has a disk open, and removes the cgroup.
-pub(crate) async fn remove_around(
+pub(crate) async fn clean_up_after_exit(
     blocking: &dyn Blocking,
     dir: &RunDir,
     record: &GuestRecord,
 ) -> Result<(), HvError> {
-    crate::kvm::lifecycle::tpm::end(blocking, dir, record).await?;
+    crate::kvm::lifecycle::tpm::kill(blocking, dir, record).await?;
     let group = cgroup(record);
     let remove =
         move |_: &RunDir| group.kill_and_remove().map_err(io_error("remove", group.path()));
-    on_disk(blocking, dir, remove).await.map(drop)
+    in_run_dir(blocking, dir, remove).await.map(drop)
 }
 
 #[cfg(test)]
@@ -135,7 +139,7 @@ mod tests {
         Command::new("/usr/bin/qemu").args(["-name", "web1"]).timeout(Duration::from_secs(7))
     }
 
-    fn wrapped(scopes: &GuestScopes) -> Command {
+    fn wrapped_command(scopes: &GuestScopes) -> Command {
         let spec = GuestSpec {
             instance: InstanceUuid(Uuid::from_u128(0xa1)),
             name: InstanceName::new("web1.example").expect("a name"),
@@ -162,16 +166,16 @@ mod tests {
             notes: Vec::new(),
             paused: false,
             incoming: false,
-            mark: Uuid::from_u128(0xb2 << 96),
+            marker: Uuid::from_u128(0xb2 << 96),
             isolation: Default::default(),
-            work: Default::default(),
+            disk_ops: Default::default(),
         };
         scopes.wrap(qemu(), &record, "guest")
     }
 
     #[test]
     fn a_guest_has_a_scope_of_its_own_under_systemd() {
-        let command = wrapped(&GuestScopes::Systemd { program: SYSTEMD_RUN.into() });
+        let command = wrapped_command(&GuestScopes::Systemd { program: SYSTEMD_RUN.into() });
         assert_eq!(
             command.line(),
             "/usr/bin/systemd-run --scope --quiet --collect --slice gantry.slice --unit \
@@ -184,6 +188,6 @@ mod tests {
 
     #[test]
     fn without_cgroups_the_command_is_unchanged() {
-        assert_eq!(wrapped(&GuestScopes::Daemons).line(), qemu().line());
+        assert_eq!(wrapped_command(&GuestScopes::Inherit).line(), qemu().line());
     }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use gantry_backup::{Archive, BackupNbdServer};
-use gantry_hv::{Left, Progress};
+use gantry_hv::{DeadlineState, Progress};
 use gantry_model::config::backups::Repository;
 use gantry_model::rpc::calls::LiveRestore;
 use gantry_model::rpc::progress;
@@ -58,7 +58,7 @@ pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failu
     on_thread(env, move || files.create("scratch")).await?;
     check_scratch(env).await?;
     for (_, disk) in &live.disks {
-        hypervisor.overlays()?.cover(live.instance, disk.uuid, &scratch).await?;
+        hypervisor.overlays()?.insert_overlay(live.instance, disk.uuid, &scratch).await?;
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ pub(crate) async fn merge(
             if std::mem::replace(&mut last, progress) != progress {
                 gantry_host::stall::report_progress();
             }
-            if deadline.left() == Left::GivenUp {
+            if deadline.state() == DeadlineState::Canceled {
                 return Err(Canceled.into());
             } else if started_at.elapsed() >= time_slice {
                 return Ok(Some(as_progress(Activity::Restore, progress)));

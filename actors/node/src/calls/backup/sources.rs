@@ -7,7 +7,9 @@ use gantry_backup::{
     Archive, BackupMetadata, BackupOperation, BaseBackup, CreateOperation, DiskSource, FilePrefix,
     NbdSource, Source,
 };
-use gantry_hv::{Freeze, HeldFor, Hypervisor, OpenViews, ViewRequest, ViewedDisk};
+use gantry_hv::{
+    FleecingDisk, FleecingExports, FleecingRequest, Freeze, Hypervisor, QuiesceReason,
+};
 use gantry_model::config::{Capture, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::ImageUuid;
@@ -69,11 +71,11 @@ async fn capture(
     env: &NodeEnv,
     hypervisor: &dyn Hypervisor,
     new: &NewBackup,
-    request: &ViewRequest<'_>,
+    request: &FleecingRequest<'_>,
     firmware: Vec<File>,
-) -> Result<(Freeze, OpenViews, Vec<Vec<u8>>), Failure> {
-    let frozen = hypervisor.holds()?.hold(new.instance, HeldFor::Snapshot).await?;
-    let images = hypervisor.views()?.open(new.instance, request).await?;
+) -> Result<(Freeze, FleecingExports, Vec<Vec<u8>>), Failure> {
+    let frozen = hypervisor.quiescer()?.quiesce(new.instance, QuiesceReason::Snapshot).await?;
+    let images = hypervisor.fleecing()?.open(new.instance, request).await?;
     let read = |file: File| {
         let mut content = Vec::new();
         gantry_host::fs::sparse::drop_cache(&file)?;
@@ -83,7 +85,7 @@ async fn capture(
         firmware.into_iter().map(read).collect::<std::io::Result<_>>()
     });
     let contents = reading.await??;
-    hypervisor.holds()?.release(new.instance).await?;
+    hypervisor.quiescer()?.release(new.instance).await?;
     Ok((frozen, images, contents))
 }
 
@@ -106,7 +108,7 @@ async fn of_guest(
             firmware.push((*uuid, open_disk(env, disk, false).await?));
         } else if used_by(env, disk, ATTEMPTED).await.map_err(plain)?.is_some() {
             let since = base.incremental_base(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
-            fleeced.push(ViewedDisk { disk: *uuid, since });
+            fleeced.push(FleecingDisk { disk: *uuid, since });
         } else {
             // The disk was added without hotplug, so the guest does not use it.
             sources.push(full_source(*uuid, Box::new(open_disk(env, disk, false).await?)));
@@ -116,13 +118,13 @@ async fn of_guest(
     let scratch = files.path("scratch");
     let mark = new.id.to_string();
     on_thread(env, move || files.create("scratch")).await?;
-    let request = ViewRequest { series, mark: &mark, scratch: &scratch, disks: &fleeced };
+    let request = FleecingRequest { series, checkpoint: &mark, scratch: &scratch, disks: &fleeced };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
     let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
     sources.extend(
         ids.into_iter().zip(contents).map(|(id, content)| full_source(id, Box::new(content))),
     );
-    for (ViewedDisk { disk, .. }, bitmap) in fleeced.into_iter().zip(images.bitmaps) {
+    for (FleecingDisk { disk, .. }, bitmap) in fleeced.into_iter().zip(images.bitmaps) {
         let socket = images.socket.clone();
         let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
@@ -149,8 +151,8 @@ async fn of_marks(
     for (uuid, disk) in &new.disks {
         disks.push(Marked::prepare(env, new, base, *uuid, disk).await?);
     }
-    match hypervisor.holds() {
-        Ok(quiesce) => frozen = quiesce.hold(new.instance, HeldFor::Snapshot).await?,
+    match hypervisor.quiescer() {
+        Ok(quiesce) => frozen = quiesce.quiesce(new.instance, QuiesceReason::Snapshot).await?,
         Err(_) if disks.len() > 1 => warnings.push(format!(
             "The disks are captured at different moments, because {} cannot hold a guest",
             hypervisor.kind()

@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{Freeze, HeldFor, Hypervisor};
+use gantry_hv::{Freeze, Hypervisor, QuiesceReason};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, InstanceCapture, Recovery};
 use gantry_storage::StorageError;
@@ -26,13 +26,15 @@ async fn take(
     let to_fault = |error| guest_fault(&error, CAPTURE);
     let report = hypervisor.query(call.instance).await.map_err(to_fault)?;
     let is_running = report.is_some_and(|report| !report.state.is_over());
-    let warning = match hypervisor.holds() {
-        Ok(quiesce) if is_running => match quiesce.hold(call.instance, HeldFor::Snapshot).await {
-            Ok(Freeze::Failed(reason)) => {
-                Some(format!("The file systems were not frozen: {reason}"))
+    let warning = match hypervisor.quiescer() {
+        Ok(quiesce) if is_running => {
+            match quiesce.quiesce(call.instance, QuiesceReason::Snapshot).await {
+                Ok(Freeze::Failed(reason)) => {
+                    Some(format!("The file systems were not frozen: {reason}"))
+                }
+                result => result.map(|_| None).map_err(to_fault)?,
             }
-            result => result.map(|_| None).map_err(to_fault)?,
-        },
+        }
         _ if is_running && call.disks.len() > 1 => {
             let kind = call.hypervisor;
             Some(format!(

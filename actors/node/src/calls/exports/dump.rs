@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_backup::BackupError;
-use gantry_hv::{Left, Patience};
+use gantry_hv::{DeadlineState, ShutdownDeadline};
 use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::NodeUuid;
@@ -76,10 +76,10 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
 }
 
 /// The deadline of a transfer, and the call for which it reports progress.
-pub(crate) struct Oversight<'a>(Patience, Option<&'a InstanceDump>);
+pub(crate) struct Oversight<'a>(ShutdownDeadline, Option<&'a InstanceDump>);
 
-impl From<Patience> for Oversight<'_> {
-    fn from(deadline: Patience) -> Self {
+impl From<ShutdownDeadline> for Oversight<'_> {
+    fn from(deadline: ShutdownDeadline) -> Self {
         Self(deadline, None)
     }
 }
@@ -105,7 +105,7 @@ pub(crate) async fn carry(
     let mut reporter = call.map(|call| (call, Reporter::new(&env.remarks, call.disk.instance)));
     let mut has_ended = false;
     while !has_ended {
-        if deadline.left() == Left::GivenUp {
+        if deadline.state() == DeadlineState::Canceled {
             return Err(Canceled.into());
         }
         let mut batch = Vec::new();

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::fs::durable::remove_dir;
 use gantry_host::{Command, Device};
-use gantry_hv::{GuestChange, HvEvent, Hypervisor, Left};
+use gantry_hv::{DeadlineState, GuestChange, HvEvent, Hypervisor};
 use gantry_model::config::os::usable;
 use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::errors::Fault;
@@ -132,7 +132,7 @@ async fn await_end(
         gantry_host::stall::report_progress();
         let startup_timeout =
             call.script.as_ref().map(|(_, timeout)| *timeout).filter(|_| !has_asked());
-        if deadline.left() == Left::GivenUp {
+        if deadline.state() == DeadlineState::Canceled {
             return Err(Canceled.into());
         } else if let Some(timeout) =
             startup_timeout.filter(|timeout| started_at.elapsed() > Duration::from(*timeout))

@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{
-    CopyTarget, DiskCopy, Endpoint, HeldFor, HvError, Hypervisor, Left, Passage, Patience, Progress,
+    CopyTarget, DeadlineState, DiskCopy, Endpoint, HvError, Hypervisor, MigrationChannel, Progress,
+    QuiesceReason, ShutdownDeadline,
 };
 use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode};
@@ -43,13 +44,14 @@ pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream
 /// Opens connections to the disks on the target node.
 struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
 
-impl Passage for Tunnel<'_> {
+impl MigrationChannel for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         let Self(env, instance, to) = *self;
         let guest = Coming { instance, epoch: to.epoch };
         let open =
             async move { Tunnels::of(env).open::<GuestDisk>(to.node, &to.address, guest).await };
-        let to_error = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
+        let to_error =
+            |error: Failure| HvError::NotCopied { reason: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(to_error)).boxed()
     }
 }
@@ -58,19 +60,19 @@ impl Passage for Tunnel<'_> {
 pub(crate) async fn await_copies(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
-    mut deadline: Patience,
+    mut deadline: ShutdownDeadline,
 ) -> Result<Option<Progress>, Fault> {
     let to_fault = |error| guest_fault(&error, ATTEMPTED);
     let mut last = Progress::default();
-    let copies = hypervisor.copies().map_err(to_fault)?;
+    let copies = hypervisor.live_copy().map_err(to_fault)?;
     while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
         if std::mem::replace(&mut last, progress) != progress {
             gantry_host::stall::report_progress();
         }
-        match deadline.left() {
-            Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,
-            Left::Nothing => return Ok(Some(progress)),
-            Left::GivenUp => {
+        match deadline.state() {
+            DeadlineState::Remaining(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            DeadlineState::Expired => return Ok(Some(progress)),
+            DeadlineState::Canceled => {
                 let text = "the copy was canceled; the guest keeps its disks";
                 return Err(Fault::new(FaultCode::Canceled, text));
             }
@@ -86,7 +88,7 @@ async fn begin(
     to: Option<&Receiver>,
 ) -> Result<(), Fault> {
     let to_fault = |error| guest_fault(&error, ATTEMPTED);
-    let copies = hypervisor.copies().map_err(to_fault)?;
+    let copies = hypervisor.live_copy().map_err(to_fault)?;
     let mut disk_copies = Vec::new();
     let tunnel = to.map(|to| Tunnel(env, call.instance, to));
     for (from, copy) in &call.disks {
@@ -109,11 +111,11 @@ pub(crate) async fn let_go(
     instance: InstanceUuid,
     unwanted: &[uuid::Uuid],
 ) -> Result<(), HvError> {
-    let (Ok(copies), Ok(quiescer)) = (hypervisor.copies(), hypervisor.holds()) else {
+    let (Ok(copies), Ok(quiescer)) = (hypervisor.live_copy(), hypervisor.quiescer()) else {
         return Ok(());
     };
     let mut abandoned = copies.abandon(instance, unwanted).await;
-    if let Ok(fleecing) = hypervisor.views() {
+    if let Ok(fleecing) = hypervisor.fleecing() {
         abandoned = abandoned.and(fleecing.close(instance).await);
     }
     quiescer.release(instance).await.and(abandoned)
@@ -125,7 +127,7 @@ async fn switch(
     hypervisor: &dyn Hypervisor,
     call: &InstanceCopyDisks,
 ) -> Result<CallOutcome, HvError> {
-    let error = match hypervisor.copies()?.switch(call.instance, &call.disks).await {
+    let error = match hypervisor.live_copy()?.switch(call.instance, &call.disks).await {
         Ok(()) => {
             return let_go(hypervisor, call.instance, &[]).await.map(|()| CallOutcome::default());
         }
@@ -185,8 +187,8 @@ impl CallHandler for InstanceCopyDisks {
                     }
                 }
                 CopyStage::Hold => {
-                    let quiescer = hypervisor.holds().map_err(to_fault)?;
-                    quiescer.hold(instance, HeldFor::Switch).await.map_err(to_fault)?;
+                    let quiescer = hypervisor.quiescer().map_err(to_fault)?;
+                    quiescer.quiesce(instance, QuiesceReason::Switch).await.map_err(to_fault)?;
                 }
                 CopyStage::Switch => {
                     let mut outcome = switch(hypervisor, self).await.map_err(to_fault)?;
@@ -198,7 +200,7 @@ impl CallHandler for InstanceCopyDisks {
                     let_go(hypervisor, instance, &unwanted).await.map_err(to_fault)?;
                 }
                 CopyStage::Arrive => {
-                    let end_export = async { hypervisor.copies()?.end_export(instance).await };
+                    let end_export = async { hypervisor.live_copy()?.end_export(instance).await };
                     end_export.await.map_err(|error| guest_fault(&error, "take the guest over"))?;
                     let warnings = reserve(env, self).await;
                     return Ok(CallOutcome { warnings, ..CallOutcome::default() });

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::Device;
-use gantry_hv::{HeldFor, Hypervisor, Left, Patience};
+use gantry_hv::{DeadlineState, Hypervisor, QuiesceReason, ShutdownDeadline};
 use gantry_link::BulkStream;
 use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -175,7 +175,7 @@ impl Verifier<'_> {
         self,
         disks: &[(&Volume, &Volume)],
         offset: u64,
-        deadline: Patience,
+        deadline: ShutdownDeadline,
     ) -> Result<Option<u64>, Failure> {
         let compared = self.compare(disks, offset, deadline).await;
         // Detach all disks, because an interrupted attempt may have attached others.
@@ -189,13 +189,13 @@ impl Verifier<'_> {
         self,
         disks: &[(&Volume, &Volume)],
         offset: u64,
-        mut deadline: Patience,
+        mut deadline: ShutdownDeadline,
     ) -> Result<Option<u64>, Failure> {
         // An earlier attempt may have left the guest paused.
-        self.hypervisor.holds()?.release(self.instance).await?;
+        self.hypervisor.quiescer()?.release(self.instance).await?;
         let mut disk_start = 0;
         for (original, copy) in disks {
-            let length = self.hypervisor.copies()?.length(self.instance, original.uuid).await?;
+            let length = self.hypervisor.live_copy()?.length(self.instance, original.uuid).await?;
             let rest = offset.saturating_sub(disk_start)..length;
             if !rest.is_empty() {
                 let pair = DiskPair::open(self, original, copy).await?;
@@ -255,7 +255,7 @@ impl<'a> DiskPair<'a> {
     async fn compare(
         &self,
         bytes: Range<u64>,
-        deadline: &mut Patience,
+        deadline: &mut ShutdownDeadline,
     ) -> Result<Option<u64>, Failure> {
         let mut pending = Vec::new();
         let mut offset = bytes.start;
@@ -269,10 +269,10 @@ impl<'a> DiskPair<'a> {
             if pending.len() == PENDING_CHUNKS_MAX {
                 self.resolve(std::mem::take(&mut pending)).await?;
             }
-            match deadline.left() {
-                Left::Time(_) => {}
-                Left::Nothing => break,
-                Left::GivenUp => return Err(Canceled.into()),
+            match deadline.state() {
+                DeadlineState::Remaining(_) => {}
+                DeadlineState::Expired => break,
+                DeadlineState::Canceled => return Err(Canceled.into()),
             }
         }
         self.resolve(pending).await?;
@@ -298,12 +298,12 @@ impl<'a> DiskPair<'a> {
         let Verifier { hypervisor, instance, .. } = self.guest;
         tracing::info!(%instance, "pausing a guest to compare blocks whose copy differs");
         let paused = async {
-            hypervisor.holds()?.hold(instance, HeldFor::Comparison).await?;
+            hypervisor.quiescer()?.quiesce(instance, QuiesceReason::Comparison).await?;
             let compared = tokio::time::timeout(PAUSE_TIMEOUT, self.require_equal(&pending));
             compared.await.map_err(|_| VerifyError::TimedOut)?
         };
         let compared = paused.await;
-        hypervisor.holds()?.release(instance).await?;
+        hypervisor.quiescer()?.release(instance).await?;
         compared
     }
 

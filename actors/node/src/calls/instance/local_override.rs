@@ -110,7 +110,7 @@ async fn start(
         let hypervisor = env.hypervisors.get(spec.hvparams.kind());
         let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
         if !is_paused {
-            let allowed = hypervisor.start_again(instance, spec.epoch).await;
+            let allowed = hypervisor.record_restart(instance, spec.epoch).await;
             allowed.map_err(|error| guest_fault(&error, &attempted))?;
         }
         let start = InstanceStart { spec: spec.clone(), paused: false };

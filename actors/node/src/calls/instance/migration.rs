@@ -53,7 +53,7 @@ async fn export(
     spec: &GuestSpec,
     devices: Vec<Device>,
 ) -> Result<IncomingDisks, HvError> {
-    let endpoint = hypervisor.copies()?.export(spec.instance).await?;
+    let endpoint = hypervisor.live_copy()?.export(spec.instance).await?;
     let paths = spec.disks.iter().zip(devices).filter_map(|(disk, device)| match device {
         Device::Path(path) => Some((disk.uuid, path)),
         Device::Rbd(_) | Device::Record => None,
@@ -122,7 +122,7 @@ impl CallHandler for InstanceMigrate {
             let in_progress = outgoing::send(env, self, hypervisor).await?;
             Ok(match in_progress {
                 None => CallOutcome::default(),
-                Some(sent) => Self::outcome(Sending { is_behind: sent.is_behind })
+                Some(sent) => Self::outcome(Sending { is_behind: sent.should_switch })
                     .with_progress(as_progress(Activity::Migration, sent)),
             })
         }

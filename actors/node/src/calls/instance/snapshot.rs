@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{CopyTarget, DiskCopy, Freeze, HeldFor, Hypervisor};
+use gantry_hv::{CopyTarget, DiskCopy, Freeze, Hypervisor, QuiesceReason};
 use gantry_model::config::{Capture, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{
@@ -98,8 +98,9 @@ async fn take(
         take_at_rest(call, &others).await?;
         return Ok(InstanceSnapshot::outcome(Capture::Stopped));
     };
-    let quiescer = hypervisor.holds().map_err(to_fault)?;
-    let copier = (!copies.is_empty()).then(|| hypervisor.copies()).transpose().map_err(to_fault)?;
+    let quiescer = hypervisor.quiescer().map_err(to_fault)?;
+    let copier =
+        (!copies.is_empty()).then(|| hypervisor.live_copy()).transpose().map_err(to_fault)?;
     if let Some(copier) = copier {
         copier.begin(instance, &copies).await.map_err(to_fault)?;
         // A shutdown that waits for this job shortens the deadline, but does not end the copy.
@@ -110,7 +111,7 @@ async fn take(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    let frozen = quiescer.hold(instance, HeldFor::Snapshot).await.map_err(to_fault)?;
+    let frozen = quiescer.quiesce(instance, QuiesceReason::Snapshot).await.map_err(to_fault)?;
     if let Some(copier) = copier {
         copier.finish(instance).await.map_err(to_fault)?;
     }
