@@ -89,7 +89,7 @@ fn a_volume_group_on_a_guests_disk_is_not_the_nodes() {
     assert_zeros(&lab1, "/dev/drbd[0-9]*", 16);
     lab1.run("set /dev/drbd[0-9]*; vgcreate -q --devices $1 guest $1; vgs guest");
 
-    lab1.refuses(&format!("{ADD} -t plain -n lab1 --disk 0:size=4M,vg=guest web2"), "guest");
+    lab1.assert_fails(&format!("{ADD} -t plain -n lab1 --disk 0:size=4M,vg=guest web2"), "guest");
     lab1.run("gantry node list-storage -t lvm-pv").assert_lacks("drbd");
     lab1.try_run("gantry cluster verify --live").assert_matches("LVM scans the disks of guests");
 }
@@ -105,11 +105,11 @@ fn space_is_wiped_although_lvm_has_failed_after_adding_it() {
            chmod +x /sbin/lvm"#,
     );
 
-    lab.refuses("gantry instance grow-disk web1 0 16M", "lvextend");
+    lab.assert_fails("gantry instance grow-disk web1 0 16M", "lvextend");
     lab.run("gantry instance grow-disk --absolute web1 0 32M; gantry instance activate-disks web1");
     assert_zeros(&lab, DISK, 32);
 
-    lab.refuses("gantry instance grow-disk web1 0 16M", "lvextend");
+    lab.assert_fails("gantry instance grow-disk web1 0 16M", "lvextend");
     lab.run("gantry instance startup web1");
     assert_zeros(&lab, DISK, 48);
 }

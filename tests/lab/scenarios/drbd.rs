@@ -67,7 +67,10 @@ fn os_scripts_and_templates_write_to_a_replicated_disk() {
     let add = "gantry instance add -t drbd -n lab2:lab1 -s 4M --no-start -o tiny web0";
     lab1.run(add).assert_matches("create: .*copied");
     lab1.run("gantry instance rename web0 web1").assert_matches("rename: .*copied");
-    lab1.refuses("gantry cluster verify --live", "ERROR: node lab1.example: OS tiny is missing");
+    lab1.assert_fails(
+        "gantry cluster verify --live",
+        "ERROR: node lab1.example: OS tiny is missing",
+    );
     lab1.run("gantry image capture web1 base; gantry instance reinstall -f -o image:base web1");
     remove_and_check(&[&lab1, &lab2]);
 }
@@ -110,7 +113,7 @@ fn replicas_are_reported_and_the_advice_of_verify_repairs_them() {
 
     let disk = lab1.run("gantry instance list --no-headers -o disk.uuid/0");
     lab2.run(&format!("drbdsetup down {}; lvremove -q -f xenvg", disk.text()));
-    lab1.refuses("gantry cluster verify-disks", "lab2.example volume xenvg/");
+    lab1.assert_fails("gantry cluster verify-disks", "lab2.example volume xenvg/");
     follow_advice(&lab1, "EINSTANCEMISSINGDISK", &lab1);
     remove_and_check(&[&lab1, &lab2]);
 }
@@ -169,7 +172,7 @@ fn a_failover_to_an_outdated_replica_needs_force_and_ends_in_a_split_brain() {
     let [lab1, mut lab2, lab3] = cluster_with_guest();
     lab3.run("ip route add blackhole 198.51.100.2");
     lab3.wait_for(STATE, " disk:Outdated");
-    lab1.refuses(
+    lab1.assert_fails(
         "gantry instance migrate -f web1",
         "does not reach the other one|not in sync|lacks",
     );
@@ -178,7 +181,7 @@ fn a_failover_to_an_outdated_replica_needs_force_and_ends_in_a_split_brain() {
 
     lab2.power_off();
     lab1.run("gantry node modify -f --offline yes lab2");
-    lab1.refuses("gantry instance failover -f web1", "degraded on target node");
+    lab1.assert_fails("gantry instance failover -f web1", "degraded on target node");
     lab1.run("gantry instance failover -f --ignore-consistency web1");
     // This replica has missed the second boot.
     lab1.wait_for_guest_boot(2);
@@ -201,7 +204,10 @@ fn a_device_that_is_open_is_not_deactivated() {
     lab1.run("gantry instance activate-disks web1")
         .assert_matches("^lab1.example:disk/0:/dev/drbd[0-9]+$");
     let deactivate = "gantry instance deactivate-disks web1";
-    lab1.refuses(&format!("exec 3</dev/drbd[0-9]*; {deactivate} || exit"), "is in use|opened by");
+    lab1.assert_fails(
+        &format!("exec 3</dev/drbd[0-9]*; {deactivate} || exit"),
+        "is in use|opened by",
+    );
     lab1.run(deactivate);
 }
 

@@ -27,10 +27,10 @@ fn lvmstrap_creates_a_group_on_unused_disks_only() {
     let [lab] = boot(Hardware::Plain);
     lab.run("vgcreate -q used /dev/vdb");
     let init = "gantry cluster init --node-name lab1 --enabled-disk-templates plain c.example";
-    lab.refuses(init, "there is no volume group xenvg on this node");
+    lab.assert_fails(init, "there is no volume group xenvg on this node");
 
     lab.run("gantry lvmstrap diskinfo").assert_matches("/dev/vdc +8.0G N +empty");
-    lab.refuses("gantry lvmstrap create --disks vdb", "disk /dev/vdb is in use: part of LVM");
+    lab.assert_fails("gantry lvmstrap create --disks vdb", "disk /dev/vdb is in use: part of LVM");
     lab.run("gantry lvmstrap create --alldisks");
     lab.run("vgs --noheadings -o pv_name xenvg").assert_is("/dev/vdc");
     lab.run(init);
@@ -44,7 +44,7 @@ fn a_volume_is_adopted_once_and_its_size_is_repaired() {
     let adopt = "gantry instance add -n lab1 --no-nics -t plain --disk 0:adopt=old";
     lab.run(&format!("{adopt} web1"));
     lab.wait_for_guest_boot(1);
-    lab.refuses(&format!("{adopt} web2"), "there is no volume xenvg/old");
+    lab.assert_fails(&format!("{adopt} web2"), "there is no volume xenvg/old");
 
     lab.run("lvextend -q -L 16M /dev/xenvg/*.disk0");
     lab.run("gantry cluster repair-disk-sizes").assert_matches("recorded 12, actual 16");
@@ -60,7 +60,7 @@ fn a_guest_does_not_start_while_its_disk_is_mounted() {
     lab.add_guest("-t plain -s 8M --no-start");
     let device = lab.run("gantry instance activate-disks web1 | cut -d : -f 3");
     lab.run(&format!("mkfs.ext4 -qF {0}; mount {0} /mnt", device.text()));
-    lab.refuses("gantry instance startup web1", "is in use; stop what uses it");
+    lab.assert_fails("gantry instance startup web1", "is in use; stop what uses it");
     lab.run("umount /mnt");
     lab.remove_guest();
 }
@@ -84,7 +84,7 @@ fn a_guest_is_converted_and_exported_while_it_writes() {
     lab.run(&format!("gantry instance modify -t thin web1; {export}; {compare}"));
 
     lab.run("mount -t tmpfs -o size=64k small /srv/ganeti/export");
-    lab.refuses(export, "No space left");
+    lab.assert_fails(export, "No space left");
     lab.run("find /srv/ganeti/export -type f").assert_is("");
     lab.run("lvs xenvg").assert_lacks("snap");
     lab.run("gantry instance list --no-headers -o status").assert_is("running");
@@ -101,14 +101,14 @@ fn the_repair_of_a_group_removes_a_lost_volume_only_when_told_to() {
     lab.run("vgchange -q -an lost; losetup -d /dev/loop1");
 
     let repair = "gantry node repair-storage lab1 lvm-vg lost";
-    lab.refuses(repair, r"would be removed: lost/.*disk0 \(instance web1\)");
+    lab.assert_fails(repair, r"would be removed: lost/.*disk0 \(instance web1\)");
     lab.run("lvs --noheadings lost").assert_matches("disk0");
     lab.run(&format!("{repair} --ignore-consistency --force"));
     lab.run("lvs --noheadings lost").assert_is("");
 
     lab.run("gantry node modify-storage --allocatable yes lab1 lvm-pv /dev/loop2");
     lab.run("gantry instance recreate-disks web1");
-    lab.refuses("gantry instance recreate-disks web1", "disk 0 still exists");
+    lab.assert_fails("gantry instance recreate-disks web1", "disk 0 still exists");
 }
 
 #[test]
@@ -119,9 +119,9 @@ fn with_exclusive_storage_a_disk_stays_on_its_own_devices() {
     lab.run("gantry cluster modify --node-parameters exclusive_storage=yes");
     let add = "gantry instance add -n lab1 --no-install --disk 0:size=8M,vg=whole,spindles=2";
     lab.run(&format!("{add} web1"));
-    lab.refuses(&format!("{add} web2"), "needs 2 empty device.*which has 1");
+    lab.assert_fails(&format!("{add} web2"), "needs 2 empty device.*which has 1");
     lab.run("gantry instance grow-disk web1 0 96M");
-    lab.refuses("gantry instance grow-disk web1 0 32M", "not enough free space");
+    lab.assert_fails("gantry instance grow-disk web1 0 32M", "not enough free space");
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl<'a> Guest<'a> {
         self.succeeds(&format!("ping -c 3 -W 3 {address}"))
     }
 
-    fn plug(&self, options: &str) {
+    fn hotplug_nic(&self, options: &str) {
         self.master.run(&format!("gantry instance modify --net add:{options} {}", self.name));
     }
 }
@@ -87,7 +87,7 @@ fn start_switch(lab: &Machine) {
 #[track_caller]
 fn assert_only_in_vlan_100(lab: &Machine) {
     lab.wait_for("ip netns exec far busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
-    lab.refuses("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
+    lab.assert_fails("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
 }
 
 #[test]
@@ -95,15 +95,15 @@ fn assert_only_in_vlan_100(lab: &Machine) {
 fn vlans_keep_guests_apart_also_after_hotplug_and_migration() {
     let [lab1, lab2] = kvm_cluster();
     let add = "gantry instance add -n lab1 -s 4M --image /srv/tiny.img --net 0:vlan=100 web1";
-    lab1.refuses(add, "vlan_filtering");
+    lab1.assert_fails(add, "vlan_filtering");
     lab1.run(FILTER_VLANS);
     lab2.run(FILTER_VLANS);
     let one = Guest::start(&lab1, "one", "-n lab1 --net 0:vlan=100", "192.0.2.71");
     let two = Guest::start(&lab1, "two", "-t drbd -n lab1:lab2 --net 0:vlan=200", "192.0.2.72");
 
-    one.plug("vlan=300");
+    one.hotplug_nic("vlan=300");
     one.configure("eth1", "10.3.0.1");
-    two.plug("vlan=:300:400");
+    two.hotplug_nic("vlan=:300:400");
     two.configure("eth1", "10.9.0.2");
     for (vlan, address) in [(300, "10.3.0.2"), (100, "10.1.0.2")] {
         assert!(two.succeeds(&format!("ip link add link eth1 name v{vlan} type vlan id {vlan}")));
@@ -132,7 +132,7 @@ fn a_guest_gets_jumbo_frames_and_leaves_its_bridge_as_it_was() {
     );
     let guest = Guest::start(&lab, "one", "--net 0:link=jumbo", "10.9.0.2");
     assert!(guest.succeeds("ip link set eth0 mtu 9000 && ping -c 3 -s 8900 10.9.0.1"));
-    guest.plug("link=jumbo");
+    guest.hotplug_nic("link=jumbo");
     lab.run("cat /sys/class/net/jumbo/{mtu,address}").assert_is("9000\nfc:00:00:00:00:01");
 }
 
@@ -198,7 +198,7 @@ fn a_xen_guest_is_only_in_its_vlan() {
     lab.run("bridge vlan add dev xen-br0 vid 100 pvid untagged self");
     lab.wait_for("busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
     lab.run("bridge vlan add dev xen-br0 vid 1 pvid untagged self");
-    lab.refuses("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
+    lab.assert_fails("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_container_on_open_vswitch_is_in_its_vlan_also_after_it_has_rebooted() {
         let configure = format!("nsenter -n -t {init} ip address add 10.9.0.2/24 dev eth0");
         lab.wait_for(&format!("{configure} && echo added"), "^added$");
         lab.wait_for("ip netns exec v100 busybox ping -c 1 -W 5 10.9.0.2", " 0% packet loss");
-        lab.refuses("ip netns exec v200 busybox ping -c 3 -W 3 10.9.0.2", "100% packet loss");
+        lab.assert_fails("ip netns exec v200 busybox ping -c 3 -W 3 10.9.0.2", "100% packet loss");
     };
     check();
     // This command is killed together with the container.

@@ -113,7 +113,7 @@ fn the_two_commands_need_only_rust_and_a_c_compiler() {
     ));
     let user = Shell::new("user", &["tests/lab/as-user", &root]);
 
-    user.refuses("command -v qemu-img python3 ip git", "");
+    user.assert_fails("command -v qemu-img python3 ip git", "");
     user.run(&demo).assert_matches("^== Done");
     let tested = user.run(&test);
     tested.assert_matches("ignored, needs QEMU");

@@ -108,7 +108,7 @@ fn a_provider_is_checked_and_takes_the_snapshot_for_an_export() {
     lab.run("gantry storage diagnose")
         .assert_matches("lab1.example, status: invalid - .* lacks .*half/attach");
     let disk = "-t ext --disk 0:size=8M,provider=loop,dir=/srv/volumes";
-    lab.refuses(
+    lab.assert_fails(
         &format!("{ADD} {disk},colour=red --no-install web1"),
         "no parameter colour; it has: dir",
     );
@@ -117,7 +117,7 @@ fn a_provider_is_checked_and_takes_the_snapshot_for_an_export() {
     lab.wait_for_guest_boot(1);
     lab.run("cat /srv/volumes/*.ext.disk0.info").assert_is("originstname+web1");
     let export = "gantry backup export -n lab1 --raw --noshutdown web1";
-    lab.refuses(export, "has no snapshot script");
+    lab.assert_fails(export, "has no snapshot script");
     lab.run(&format!("ln -s script /srv/ganeti/extstorage/loop/snapshot; {export}"));
     lab.run("cmp /srv/volumes/*.ext.disk0 $(find /srv/ganeti/export -type f ! -name config.ini)");
     lab.run("ls /srv/volumes; losetup").assert_lacks("snap");
@@ -132,7 +132,7 @@ fn a_guest_runs_from_the_uri_of_a_provider() {
     let disk = "--disk 0:size=8M,name=root,provider=loop,dir=ceph,access=userspace";
     let add = format!("{ADD} -t ext {disk} --no-install web1");
     // The provider puts the guest's image on the volume.
-    lab.refuses(&add, "offers no block device");
+    lab.assert_fails(&add, "offers no block device");
     lab.run("gantry cluster modify --prealloc-wipe-disks no");
     lab.run(&format!("{add}; gantry instance startup web1"));
     lab.run("gantry cluster modify --prealloc-wipe-disks yes");
@@ -154,7 +154,7 @@ fn a_block_device_is_adopted_once_and_keeps_its_data() {
     let adopt = format!("{ADD} -t blockdev --disk 0:adopt=/dev/disk/by-id/lun");
     lab.run(&format!("{adopt} web1"));
     lab.wait_for_guest_boot(1);
-    lab.refuses(&format!("{adopt} web2"), "is a disk of instance web1");
+    lab.assert_fails(&format!("{adopt} web2"), "is a disk of instance web1");
     lab.remove_guest();
     lab.run("cmp -n 512 /srv/tiny.img /dev/vdb");
 }
@@ -166,8 +166,8 @@ fn the_failure_of_a_server_names_its_repair() {
     lab.start_gluster();
     lab.add_guest("-t gluster -s 8M --no-start");
     lab.run("kill -9 $(cat /run/gluster/vols/gv0/*.pid); kill -STOP $(cat /run/ceph/mon.pid)");
-    lab.refuses(&format!("{ADD} -t gluster -s 8M --no-install web2"), "gluster volume status");
-    lab.refuses(&format!("{ADD} -t rbd -s 8M --no-install web2"), "ceph health detail");
+    lab.assert_fails(&format!("{ADD} -t gluster -s 8M --no-install web2"), "gluster volume status");
+    lab.assert_fails(&format!("{ADD} -t rbd -s 8M --no-install web2"), "ceph health detail");
 }
 
 #[test]

@@ -12,18 +12,21 @@ const DISK: &str = "$(echo /dev/xenvg/*.disk0)";
 fn a_full_pool_pauses_the_guest_until_it_grows() {
     let lab = cluster();
     let add = "gantry instance add -n lab1 --no-nics";
-    lab.refuses(
+    lab.assert_fails(
         &format!("{add} -t thin -s 12M --no-install web1"),
         "lvcreate -T -L SIZE xenvg/thin",
     );
     lab.run(CREATE_POOL);
-    lab.refuses(&format!("{add} -t plain --disk 0:adopt=thin web2"), "is a pool for other volumes");
+    lab.assert_fails(
+        &format!("{add} -t plain --disk 0:adopt=thin web2"),
+        "is a pool for other volumes",
+    );
     lab.add_guest("-t thin -s 12M --no-start");
     lab.run("gantry node volumes").assert_matches(r"xenvg/thin +xenvg +.*\.disk0 +12M +web1");
 
     // Because of the snapshot, the guest's first write needs a new block.
     lab.run(&format!("lvcreate -q -s -n kept {DISK}; lvcreate -q -T xenvg/thin -V 64M -n other"));
-    lab.refuses("dd if=/dev/urandom of=/dev/xenvg/other bs=1M oflag=direct", "No space left");
+    lab.assert_fails("dd if=/dev/urandom of=/dev/xenvg/other bs=1M oflag=direct", "No space left");
     lab.wait_for("gantry instance info web1", "100% full.*lvextend");
     lab.run("gantry instance startup web1");
     lab.wait_for("gantry instance info web1", "it is paused");

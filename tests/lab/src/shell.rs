@@ -66,7 +66,7 @@ impl Shell {
 
     /// Runs a script that must fail, with a message that matches a regular expression.
     #[track_caller]
-    pub fn refuses(&self, script: &str, pattern: &str) {
+    pub fn assert_fails(&self, script: &str, pattern: &str) {
         let output = self.log(script, || self.try_run(script));
         let is_ordinary_failure =
             matches!(output.exit_code, Some(code @ 1..FIRST_RESERVED_CODE) if code != PANIC_CODE);
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "expected a refusal")]
     fn a_missing_program_is_not_a_refusal() {
-        Shell::host().refuses("/nonexistent", "nonexistent");
+        Shell::host().assert_fails("/nonexistent", "nonexistent");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 mod pair;
 mod random;
 
-use pair::{HEALTH, Pair};
+use pair::{HEALTH, ReplicaPair};
 
 const FAILOVER: &str = "gantry instance failover -f web1";
 const FORCED_FAILOVER: &str = "gantry instance failover -f --ignore-consistency web1";
@@ -14,7 +14,7 @@ const FORCED_FAILOVER: &str = "gantry instance failover -f --ignore-consistency 
 #[test]
 #[ignore = "needs the lab"]
 fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     pair.isolate(3);
     let unreplicated_block = pair.write(2).expect("it continues");
     pair.master().wait_for(HEALTH, "disconnected");
@@ -22,7 +22,7 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     pair.reconnect(3);
     pair.wait_for_node(3);
     pair.set_offline(2, true);
-    pair.master().refuses(FAILOVER, "degraded on target node.* since ");
+    pair.master().assert_fails(FAILOVER, "degraded on target node.* since ");
     pair.master().run(FORCED_FAILOVER).assert_matches("loses data.* since ");
     pair.write(3).expect("it has taken over");
 
@@ -30,7 +30,7 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
     pair.set_offline(2, false);
     let master = pair.master();
     master.wait_for(HEALTH, "standalone");
-    master.refuses("gantry instance replace-disks -s web1", "resolve-split-brain");
+    master.assert_fails("gantry instance replace-disks -s web1", "resolve-split-brain");
     master.run("gantry instance shutdown web1");
     master.run("gantry instance resolve-split-brain -f --keep lab2 web1");
     master.run("gantry instance startup web1");
@@ -40,7 +40,7 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
 #[test]
 #[ignore = "needs the lab"]
 fn the_secret_of_a_link_is_not_in_the_files_of_the_master() {
-    let pair = Pair::new();
+    let pair = ReplicaPair::new();
     let secret = pair.node(2).run(r#"drbdsetup show | grep shared-secret | cut -d '"' -f 2"#);
     secret.assert_matches("^[0-9a-f]{32}$");
     let master = pair.master();
@@ -55,7 +55,7 @@ fn the_secret_of_a_link_is_not_in_the_files_of_the_master() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     pair.kill_device(2);
     let block_on_peer = pair.write(2).expect("the peer takes it");
     pair.master().wait_for(HEALTH, "^failed");
@@ -65,8 +65,8 @@ fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
     pair.set_offline(3, true);
     let master = pair.master();
     master.wait_for(HEALTH, "outdated");
-    master.refuses("gantry instance replace-disks -n lab1 web1", "since");
-    master.refuses("gantry instance startup web1", "since");
+    master.assert_fails("gantry instance replace-disks -n lab1 web1", "since");
+    master.assert_fails("gantry instance startup web1", "since");
 
     pair.power_on(3);
     pair.set_offline(3, false);
@@ -77,14 +77,14 @@ fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_replica_that_was_never_filled_cannot_be_forced() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     pair.master().run("gantry cluster modify -D drbd:resync-rate=40");
     pair.master().run("gantry instance replace-disks --submit -s web1");
     pair.node(3).wait_for("drbdsetup events2 --now all", "SyncTarget");
     pair.power_off(2);
     pair.set_offline(2, true);
 
-    pair.master().refuses(FORCED_FAILOVER, "never copied completely");
+    pair.master().assert_fails(FORCED_FAILOVER, "never copied completely");
     let report = pair.master().try_run("gantry cluster verify --live");
     report.assert_matches("_data_replaced is an old copy");
     report.assert_lacks("lvremove");
@@ -93,7 +93,7 @@ fn a_replica_that_was_never_filled_cannot_be_forced() {
 #[test]
 #[ignore = "needs the lab"]
 fn with_fencing_a_primary_writes_alone_only_after_the_log_knows() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     pair.set_fencing(true);
     pair.cut_replication(3);
     let recorded = pair.write(2).expect("the master is reachable");
@@ -111,7 +111,7 @@ fn with_fencing_a_primary_writes_alone_only_after_the_log_knows() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     let written = pair.write(2).expect("all is well");
     let master = pair.master();
     master.run("gantry instance shutdown web1");
@@ -128,7 +128,7 @@ fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
 #[test]
 #[ignore = "needs the lab"]
 fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     let block = pair.write(2).expect("all is well");
     // Longer than the next two commands take.
     let endpoints = "$(drbdsetup show | awk '/address/ { print $3 }' | tr -d ';' | tac)";

@@ -12,7 +12,7 @@ const OPTIONS: &str = "--enabled-disk-templates drbd,plain --enabled-hypervisors
 
 /// A cluster with the master `lab1` and the instance `web1` on `lab2` and `lab3`. Synchronous
 /// writes to the device on the primary node simulate the guest's writes.
-pub(super) struct Pair {
+pub(super) struct ReplicaPair {
     machines: [Machine; 3],
     n_writes: u32,
 }
@@ -22,7 +22,7 @@ pub(super) fn peer(node: usize) -> usize {
     5 - node
 }
 
-impl Pair {
+impl ReplicaPair {
     pub(super) fn new() -> Self {
         let machines = boot(Hardware::Plain);
         machines.iter().for_each(Machine::create_volume_group);

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 use gantry_lab::{Output, setting};
 
-use super::pair::{HEALTH, Pair, peer};
+use super::pair::{HEALTH, ReplicaPair, peer};
 use super::{FAILOVER, FORCED_FAILOVER};
 
 /// Maximum number of repair attempts in one round.
 const REPAIRS_MAX: u32 = 12;
 
 struct Round<'a> {
-    pair: &'a mut Pair,
+    pair: &'a mut ReplicaPair,
     rng: Rng,
     primary: usize,
     powered_off: BTreeSet<usize>,
@@ -24,7 +24,7 @@ struct Round<'a> {
 #[test]
 #[ignore = "needs the lab"]
 fn no_acknowledged_write_is_lost_without_consent() {
-    let mut pair = Pair::new();
+    let mut pair = ReplicaPair::new();
     let mut expected = BTreeSet::new();
     let first = setting("SEED", 1);
     for seed in first..first + setting("ROUNDS", 50) {
@@ -60,12 +60,12 @@ fn no_acknowledged_write_is_lost_without_consent() {
 }
 
 /// Returns the commands that `text` quotes in backticks.
-fn commands(text: &str) -> impl Iterator<Item = String> {
+fn quoted_commands(text: &str) -> impl Iterator<Item = String> {
     text.split('`').skip(1).step_by(2).map(|command| command.replace("gnt-", "gantry "))
 }
 
 impl Round<'_> {
-    fn attempt(&self, node: usize, command: &str) -> Output {
+    fn try_run_on(&self, node: usize, command: &str) -> Output {
         let output = self.pair.node(node).try_run(command);
         println!("{output}");
         output
@@ -110,10 +110,10 @@ impl Round<'_> {
         self.bring_back(target);
         self.pair.set_offline(self.primary, true);
         self.offline = Some(self.primary);
-        let unforced = self.attempt(1, FAILOVER);
+        let unforced = self.try_run_on(1, FAILOVER);
         assert!(!unforced.matches("in use on its other node"), "that node has no power");
         if !unforced.succeeded() && unforced.matches("--ignore-consistency") && self.rng.bool() {
-            let forced = self.attempt(1, FORCED_FAILOVER);
+            let forced = self.try_run_on(1, FORCED_FAILOVER);
             if forced.succeeded() {
                 forced.assert_matches("loses");
                 self.keep_only(target);
@@ -139,8 +139,8 @@ impl Round<'_> {
         self.bring_back(3);
         // An impatient operator. Gantry must refuse this if it would lose a write.
         match self.rng.u8(..8) {
-            0 => drop(self.attempt(1, "gantry instance replace-disks --on-secondary web1")),
-            1 => drop(self.attempt(1, "gantry instance replace-disks --on-primary web1")),
+            0 => drop(self.try_run_on(1, "gantry instance replace-disks --on-secondary web1")),
+            1 => drop(self.try_run_on(1, "gantry instance replace-disks --on-primary web1")),
             _ => {}
         }
     }
@@ -148,17 +148,17 @@ impl Round<'_> {
     fn repair(&mut self) {
         for _ in 0..REPAIRS_MAX {
             let list = "gantry instance list --no-headers -o status,disk_health,disk.problems web1";
-            let listed = self.attempt(1, list);
+            let listed = self.try_run_on(1, list);
             match listed.text().split_whitespace().nth(1).unwrap_or_default() {
                 "ok" if !listed.matches("^running") => {
-                    drop(self.attempt(1, "gantry instance startup web1"));
+                    drop(self.try_run_on(1, "gantry instance startup web1"));
                 }
                 "ok" if self.is_replicated() => return self.follow_verify(),
                 // The watcher would do this a little later.
                 "ok" | "disconnected" | "syncing" => {
-                    self.attempt(1, "gantry instance activate-disks --wait-for-sync web1");
+                    self.try_run_on(1, "gantry instance activate-disks --wait-for-sync web1");
                 }
-                _ => self.follow(listed.text()),
+                _ => self.follow_advice(listed.text()),
             }
         }
         panic!("the advice has not repaired the disk: {}", self.pair.master().run(HEALTH));
@@ -172,14 +172,14 @@ impl Round<'_> {
 
     /// Forces a failover. Every write is still expected unless Gantry warns of data loss.
     fn force_failover(&mut self) {
-        let forced = self.attempt(1, FORCED_FAILOVER);
+        let forced = self.try_run_on(1, FORCED_FAILOVER);
         self.primary = self.pair.primary();
         if forced.succeeded() && forced.matches("loses") {
             self.keep_only(self.primary);
         }
     }
 
-    fn follow(&mut self, advice: &str) {
+    fn follow_advice(&mut self, advice: &str) {
         if advice.contains("bring the device back") {
             for node in [2, 3] {
                 if self.pair.node(node).run("dmsetup table").matches(" error") {
@@ -188,9 +188,9 @@ impl Round<'_> {
                 }
             }
         }
-        for command in commands(advice) {
+        for command in quoted_commands(advice) {
             if !command.contains("resolve-split-brain") {
-                let output = self.attempt(1, &command);
+                let output = self.try_run_on(1, &command);
                 if !output.succeeded()
                     && output.matches("`gnt-instance failover --ignore-consistency")
                 {
@@ -200,10 +200,10 @@ impl Round<'_> {
             }
             let kept = self.rng.usize(2..=3);
             if kept != self.primary {
-                self.attempt(1, "gantry instance shutdown web1");
+                self.try_run_on(1, "gantry instance shutdown web1");
             }
             if self
-                .attempt(1, &command.replace("NODE", &format!("lab{kept} -f")))
+                .try_run_on(1, &command.replace("NODE", &format!("lab{kept} -f")))
                 .matches("Discarding")
             {
                 self.keep_only(kept);
@@ -216,8 +216,8 @@ impl Round<'_> {
         let report = self.pair.master().try_run("gantry cluster verify --live --error-codes");
         for line in report.text().lines().filter(|line| line.contains(":ENODEORPHANLV:")) {
             let node = if line.contains(":lab2") { 2 } else { 3 };
-            for command in commands(line).filter(|command| command.starts_with("lvremove")) {
-                self.attempt(node, &format!("{command} -y"));
+            for command in quoted_commands(line).filter(|command| command.starts_with("lvremove")) {
+                self.try_run_on(node, &format!("{command} -y"));
             }
         }
     }
